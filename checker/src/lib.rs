@@ -39,6 +39,7 @@ pub mod levels;
 mod linearizable;
 mod model;
 mod options;
+mod percentile;
 mod report;
 mod run;
 pub mod txn;
@@ -72,3 +73,9 @@ pub use run::criterion::RequestedLevel;
 pub use run::{
     CheckedHistory, FileReport, FileVerdict, Finding, Progress, RunError, RunOptions, RunReport, Source, run, strongest,
 };
+
+/// Items for the `quorate` binary. They are not part of the stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::percentile::{Rank, percentile};
+}

@@ -10,19 +10,20 @@
 //! clocks from the first comparison.
 
 use bytes::Bytes;
-use quorate_core::cluster::ClusterState;
-use quorate_core::io::effect::{Notice, RepairNotice};
-use quorate_core::io::message::{Body, Message, RepairMessage};
-use quorate_core::io::storage_op::{Step, StoreOp};
-use quorate_core::io::wire;
-use quorate_core::storage::store::{self, MapTree};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{ClusterId, Key, NodeId};
-use quorate_core::types::keyspace::{Keyspace, Mode};
-use quorate_core::types::row::Row;
-use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::types::version::{Content, Hlc, Record, Version};
-use quorate_core::{Effect, Effects, Input, Node};
+use quorate_node::cluster::ClusterState;
+use quorate_node::io::effect::{Notice, RepairNotice};
+use quorate_node::io::message::{Body, Message, RepairMessage};
+use quorate_node::io::storage_op::{Step, StoreOp};
+use quorate_node::memory_host::MemoryHost;
+use quorate_node::storage::store;
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{ClusterId, Key, NodeId};
+use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_node::types::row::Row;
+use quorate_node::types::time::{Duration, Instant, Now, WallTime};
+use quorate_node::types::version::{Content, Hlc, Record, Version};
+use quorate_node::wire;
+use quorate_node::{Effect, Input, Node};
 use std::collections::VecDeque;
 
 const CLUSTER: ClusterId = ClusterId(1);
@@ -52,8 +53,7 @@ fn main() {
 }
 
 struct Pair {
-    nodes: Vec<Node>,
-    disks: Vec<MapTree>,
+    hosts: [MemoryHost; 2],
     in_flight: VecDeque<(usize, Message)>,
     now: Instant,
     is_equal: bool,
@@ -74,8 +74,7 @@ impl Pair {
         let config = Config::default();
         let nodes = [1, 2].map(|id| Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), u64::from(id)));
         let mut pair = Self {
-            nodes: nodes.into(),
-            disks: vec![MapTree::default(), MapTree::default()],
+            hosts: nodes.map(MemoryHost::new),
             in_flight: VecDeque::new(),
             now: Instant::ZERO,
             is_equal: false,
@@ -91,17 +90,17 @@ impl Pair {
             let key = Key::new(format!("user:{number:011}").into()).expect("the key is short enough");
             let place = cluster.locate(&key).expect("every key has a partition");
             let row = Row::data(place.group, place.partition, key);
-            for (at, disk) in pair.disks.iter_mut().enumerate() {
+            for (at, host) in pair.hosts.iter_mut().enumerate() {
                 let ticks = 1 + u64::from(at == 1 && number < differing);
                 let version =
                     Version { hlc: Hlc::from_ticks(ticks).expect("the timestamp is in range"), ..Version::ABSENT };
                 let record = Record::versioned(version, Content::Value(value.clone()));
-                disk.execute(StoreOp::step(Step::Merge { row: row.clone(), record }));
+                host.disk.execute(StoreOp::step(Step::Merge { row: row.clone(), record }));
             }
         }
-        for (at, disk) in pair.disks.iter().enumerate() {
-            let facts = store::facts(disk).expect("the node's stored state is readable");
-            pair.nodes[at] = Node::recover(config.clone(), at as u64, &facts, disk.applied());
+        for (at, MemoryHost { node, disk }) in pair.hosts.iter_mut().enumerate() {
+            let facts = store::facts(&*disk).expect("the node's stored state is readable");
+            *node = Node::recover(config.clone(), at as u64, &facts, disk.applied());
         }
         pair
     }
@@ -126,7 +125,7 @@ impl Pair {
             self.now = self.now + Duration::from_millis(10);
             for at in 0..2 {
                 let (peer, within, wall_clock) = (NodeId(2 - at as u32), Duration::ZERO, self.wall_clock());
-                self.handle(at, Input::PeerWall { peer, within, wall: wall_clock });
+                self.handle(at, Input::PeerWallClock { peer, within, wall: wall_clock });
                 self.handle(at, Input::Tick);
             }
             while let Some((to, message)) = self.in_flight.pop_front() {
@@ -153,19 +152,11 @@ impl Pair {
 
     fn handle(&mut self, at: usize, input: Input) {
         let now = Now { monotonic: self.now, wall: self.wall_clock() };
-        let mut effects = Effects::default();
-        self.nodes[at].handle(now, input, &mut effects);
-        let effects: Vec<Effect> = effects.drain().collect();
-        for effect in effects {
+        for effect in self.hosts[at].handle(now, input) {
             match effect {
                 Effect::Send { to, message } => self.in_flight.push_back((to.0 as usize - 1, message)),
-                Effect::Store { token, op } => {
-                    let outcome = self.disks[at].execute(op);
-                    let synced = self.disks[at].applied();
-                    self.handle(at, Input::Stored { token, outcome, synced });
-                }
                 Effect::Notice(Notice::Repair(RepairNotice::Equal { .. })) => self.is_equal = true,
-                Effect::Reply { .. } | Effect::Notice(_) => {}
+                Effect::Store { .. } | Effect::Reply { .. } | Effect::Notice(_) => {}
             }
         }
     }

@@ -12,19 +12,20 @@
 //! difference in counts. The disk and the tree are stubs, so only the core is measured.
 
 use bytes::Bytes;
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::io::message::{Body, Message, ReplicaReply, ReplicaRequest};
-use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::io::wire;
-use quorate_core::storage::store::{MapTree, Piece, Store, Tree, TreeBatch};
-use quorate_core::storage::wal::{Disk, DiskError, Options, SegmentId};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{CallId, ClusterId, GroupId, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::types::row::{Row, RowRange, RowValue};
-use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::types::version::{Content, Hlc, Record, Version};
-use quorate_core::{Effect, Effects, Input, Node};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::io::message::{Body, Message, ReplicaReply, ReplicaRequest};
+use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_node::memory_host::MemoryHost;
+use quorate_node::storage::store::{MapTree, Piece, Store, Tree, TreeBatch};
+use quorate_node::storage::wal::{Disk, DiskError, Options, SegmentId};
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{CallId, ClusterId, GroupId, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_node::types::row::{Row, RowRange, RowValue};
+use quorate_node::types::time::{Duration, Instant, Now, WallTime};
+use quorate_node::types::version::{Content, Hlc, Record, Version};
+use quorate_node::wire;
+use quorate_node::{Effect, Effects, Input, Node};
 use std::collections::VecDeque;
 use std::hint::black_box;
 
@@ -190,38 +191,24 @@ impl Cluster {
         let bootstrap = BootstrapConfig::checked(CLUSTER, (1..=4).map(member).collect(), 256, 3, vec![all]);
         let bootstrap = bootstrap.expect("the bootstrap configuration is valid");
         let node = |id: u32| Node::bootstrap(NodeId(id), bootstrap.clone(), Config::default(), u64::from(id));
-        let mut nodes: Vec<Node> = (1..=4).map(node).collect();
-        let mut disks = vec![MapTree::default(); nodes.len()];
-        let mut inputs: VecDeque<(usize, Input)> = (0..nodes.len()).map(|at| (at, Input::Tick)).collect();
+        let mut hosts: Vec<MemoryHost> = (1..=4).map(node).map(MemoryHost::new).collect();
+        let mut inputs: VecDeque<(usize, Input)> = (0..hosts.len()).map(|at| (at, Input::Tick)).collect();
         // All clocks agree.
         let others = |at: usize| (0..4).filter(move |&peer| peer != at).map(move |peer| (at, NodeId(peer as u32 + 1)));
-        let peer_clock_input = |(at, peer)| (at, Input::PeerWall { peer, within: Duration::ZERO, wall: NOW.wall });
+        let peer_clock_input = |(at, peer)| (at, Input::PeerWallClock { peer, within: Duration::ZERO, wall: NOW.wall });
         inputs.extend((0..4).flat_map(others).map(peer_clock_input));
-        let mut effects = Effects::default();
         let mut has_put = false;
         loop {
             let Some((at, input)) = inputs.pop_front() else {
                 // The first put waits for a durable timestamp reservation. Later puts reuse it.
                 if std::mem::replace(&mut has_put, true) {
-                    return Self { nodes };
+                    return Self { nodes: hosts.into_iter().map(|host| host.node).collect() };
                 }
                 inputs.push_back((0, put(1)));
                 continue;
             };
-            nodes[at].handle(NOW, input, &mut effects);
-            for effect in effects.drain() {
-                match effect {
-                    Effect::Send { to, message } => {
-                        let from = NodeId(at as u32 + 1);
-                        inputs.push_back((to.0 as usize - 1, Input::Message { from, message }));
-                    }
-                    Effect::Store { token, op } => {
-                        let outcome = disks[at].execute(op);
-                        let synced = disks[at].applied();
-                        inputs.push_back((at, Input::Stored { token, outcome, synced }));
-                    }
-                    Effect::Reply { .. } | Effect::Notice(_) => {}
-                }
+            for (to, message) in hosts[at].handle(NOW, input).into_iter().filter_map(as_sent_message) {
+                inputs.push_back((to.0 as usize - 1, Input::Message { from: NodeId(at as u32 + 1), message }));
             }
         }
     }
@@ -241,9 +228,9 @@ impl Cluster {
 /// Returns a put of 100 bytes for a key that node 1 does not replicate.
 fn put(sequence: u64) -> Input {
     let (key, value) = (Key::new(Bytes::from_static(b"user:2")).expect("the key is short enough"), vec![7; 100].into());
-    let command = Command::Put { value, lasts: Lifetime::Forever, context: None, presented: None };
-    let request = ClientRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command };
-    Input::Client { call: CallId { connection: 1, sequence }, request }
+    let command = Command::Put { value, ttl: Lifetime::Forever, context: None, presented: None };
+    let request = KeyRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command };
+    Input::Client { call: CallId { connection: 1, sequence }, request: request.into() }
 }
 
 fn as_sent_message(effect: Effect) -> Option<(NodeId, Message)> {

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::http;
 use crate::ports::free_port;
 
 /// Capacity of a pipe.
@@ -98,11 +99,7 @@ impl Server {
 
     /// Returns the value of the metric `name` from `/metrics`.
     fn metric(&self, name: &str) -> f64 {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.admin)).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).unwrap();
+        let text = http::send(("127.0.0.1", self.admin), "GET /metrics", &[], b"", TIMEOUT).unwrap().text();
         let line = text.lines().find(|line| line.starts_with(&format!("{name} "))).unwrap_or_else(|| panic!("{text}"));
         line.rsplit(' ').next().unwrap().parse().unwrap()
     }
@@ -264,33 +261,21 @@ fn executed_commands_are_answered_before_the_connection_closes() {
     );
 }
 
-/// Sends an HTTP request to the admin port. Returns the status code, the lower-cased headers and the body.
-fn http(server: &Server, request: &str, headers: &str, body: &str) -> (u16, String, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", server.admin)).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let (length, host) = (body.len(), if headers.contains("Host") { "" } else { "Host: 127.0.0.1\r\n" });
-    let text =
-        format!("{request} HTTP/1.1\r\n{host}Connection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}");
-    stream.write_all(text.as_bytes()).unwrap();
-    let mut received = String::new();
-    stream.read_to_string(&mut received).unwrap();
-    let (head, body) = received.split_once("\r\n\r\n").unwrap();
-    (head[9..12].parse().unwrap(), head.to_ascii_lowercase(), body.to_owned())
-}
-
 #[test]
 fn keys_are_read_and_written_over_http() {
     let server = Server::start("", Stdio::null(), Stdio::null());
-    let send = |request: &str, headers: &str, body: &str| http(&server, request, headers, body);
-    let header = |head: &str, name: &str| {
-        let line = head.lines().find_map(|line| line.strip_prefix(&format!("{name}: "))).map(str::to_owned);
-        line.unwrap_or_else(|| panic!("{name} is missing: {head}"))
+    // Returns the status code, the headers and the body.
+    let send = |line: &str, headers: &str, body: &str| {
+        let headers: Vec<_> = headers.lines().map(http::split_header).collect();
+        let response = http::send(("127.0.0.1", server.admin), line, &headers, body.as_bytes(), TIMEOUT).unwrap();
+        let text = response.text();
+        (response.status, response.headers, text)
     };
     assert_eq!(send("GET /v1/kv/none", "", "").0, 404);
     assert_eq!(send("PUT /v1/kv/a%20b/c", "", "one\r\ntwo").0, 204);
     let (code, head, body) = send("GET /v1/kv/a%20b/c?level=all", "", "");
     assert_eq!((code, &body[..]), (200, "one\r\ntwo"));
-    let if_none_match = format!("If-None-Match: {}\r\n", header(&head, "etag"));
+    let if_none_match = format!("If-None-Match: {}\r\n", head["etag"]);
     assert_eq!(send("GET /v1/kv/a%20b/c", &if_none_match, "").0, 304);
     assert_eq!((send("DELETE /v1/kv/a%20b/c", "", "").0, send("GET /v1/kv/a%20b/c", "", "").0), (204, 404));
 
@@ -303,7 +288,7 @@ fn keys_are_read_and_written_over_http() {
     );
     assert_eq!(send("PUT /v1/kv/a", if_absent, "x").0, 400);
     assert_eq!([send("PUT /v1/kv/cas:a", if_absent, "1").0, send("PUT /v1/kv/cas:a", if_absent, "2").0], [201, 412]);
-    let tag = header(&send("GET /v1/kv/cas:a", "", "").1, "etag");
+    let tag = send("GET /v1/kv/cas:a", "", "").1["etag"].clone();
     let if_match = format!("If-Match: {tag}\r\n");
     assert_eq!([send("PUT /v1/kv/cas:a", &if_match, "3").0, send("PUT /v1/kv/cas:a", &if_match, "4").0], [204, 412]);
     assert_eq!(
@@ -316,7 +301,7 @@ fn keys_are_read_and_written_over_http() {
     assert_eq!([send("PUT /v1/kv/sib:a", "", "l").0, send("PUT /v1/kv/sib:a", "", "r").0], [204, 204]);
     let (code, head, body) = send("GET /v1/kv/sib:a", "", "");
     assert!(code == 300 && body.contains("\"l\"") && body.contains("\"r\""), "{code} {body}");
-    let context_header = format!("X-Quorate-Context: {}\r\n", header(&head, "x-quorate-context"));
+    let context_header = format!("X-Quorate-Context: {}\r\n", head["x-quorate-context"]);
     assert_eq!(
         (send("PUT /v1/kv/sib:a", &context_header, "lr").0, &send("GET /v1/kv/sib:a", "", "").2[..]),
         (204, "lr")

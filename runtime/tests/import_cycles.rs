@@ -9,8 +9,17 @@ use std::fs;
 use std::path::Path;
 
 /// The crates that are checked.
-const CRATES: [&str; 9] =
-    ["checker", "core", "core/node", "runtime", "runtime/console", "runtime/server", "runtime/storage", "sim", "traces"];
+const CRATES: [&str; 9] = [
+    "checker",
+    "core",
+    "core/node",
+    "runtime",
+    "runtime/console",
+    "runtime/server",
+    "runtime/storage",
+    "sim",
+    "traces",
+];
 
 /// A module path, as directory and file names. It is empty for the crate root.
 type Module = Vec<String>;
@@ -192,7 +201,7 @@ fn modules_have_no_import_cycles() {
 
 #[test]
 fn core_layers_import_only_lower_layers() {
-    const LAYERS: [&str; 6] = ["types", "cluster", "io", "storage", "state", "protocol"];
+    const LAYERS: [&str; 8] = ["types", "cluster", "io", "v2", "wire", "storage", "state", "protocol"];
     let mut modules = BTreeMap::new();
     read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/node/src"), &[], &mut modules);
     let re_exports = root_reexports(&modules[&Vec::new()], &modules);

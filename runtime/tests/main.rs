@@ -6,6 +6,7 @@ mod architecture;
 mod cli;
 mod cluster;
 mod endpoints;
+mod http;
 mod import_cycles;
 mod operators;
 mod ports;

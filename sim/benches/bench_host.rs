@@ -13,7 +13,7 @@
 #![allow(clippy::disallowed_types, reason = "the benchmark's hash table is never iterated")]
 
 use bytes::Bytes;
-use quorate_node::io::input::{ClientRequest, Command, Lifetime};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::io::storage_op::StoreError;
 use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
 use quorate_node::types::config::{BootstrapConfig, Config, Member};
@@ -143,7 +143,7 @@ impl World {
         let command = if bits & 1 == 0 {
             Command::Put {
                 value: Bytes::copy_from_slice(&bits.to_le_bytes()),
-                lasts: Lifetime::Forever,
+                ttl: Lifetime::Forever,
                 context: None,
                 presented: None,
             }
@@ -152,9 +152,9 @@ impl World {
         };
         self.ops += 1;
         let call = CallId { connection: client, sequence: self.ops };
-        let request = ClientRequest { id: None, key, timeout: None, consistency: Consistency::Quorum, command };
+        let request = KeyRequest { id: None, key, timeout: None, consistency: Consistency::Quorum, command };
         let delay = self.latency();
-        self.schedule(delay, to, Input::Client { call, request });
+        self.schedule(delay, to, Input::Client { call, request: request.into() });
     }
 
     fn step(&mut self) -> bool {
@@ -273,7 +273,7 @@ fn main() {
     for (server, peer) in pairs() {
         let wall_clock = WallTime::from_micros(1_700_000_000_000_000 + world.now);
         let (peer, within) = (NodeId(peer + 1), Duration::ZERO);
-        world.handle(server, Input::PeerWall { peer, within, wall: wall_clock });
+        world.handle(server, Input::PeerWallClock { peer, within, wall: wall_clock });
     }
     for client in 0..clients {
         world.submit_request(client);

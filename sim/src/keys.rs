@@ -8,7 +8,8 @@ use quorate_node::types::keyspace::{Keyspace, Levels, Versions};
 use quorate_node::types::row::Row;
 use quorate_node::types::shared::Shared;
 use quorate_node::types::version::{Summary, Version};
-use quorate_traces::{Op, OpKind, Plan, WorkloadStep};
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{Op, OpKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Index;
@@ -75,8 +76,8 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// Collects the keys that the operations of `plan` use.
-    pub(crate) fn from_plan(plan: &Plan, bootstrap: &BootstrapConfig) -> Result<Self, String> {
-        collect_key_info(plan, &ClusterState::bootstrapped(bootstrap.clone())).map(Self::from)
+    pub(crate) fn from_plan(plan: &Plan, steps: &PlanSteps, bootstrap: &BootstrapConfig) -> Result<Self, String> {
+        collect_key_info(plan, steps, &ClusterState::bootstrapped(bootstrap.clone())).map(Self::from)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -122,12 +123,11 @@ impl Index<usize> for Keys {
 }
 
 /// Computes the information for each key of the plan, in key order.
-fn collect_key_info(plan: &Plan, cluster: &ClusterState) -> Result<Vec<KeyInfo>, String> {
+fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> Result<Vec<KeyInfo>, String> {
     let mut keys: Vec<&Bytes> = plan.ops.iter().map(|op| &op.key.0).collect();
     keys.sort_unstable();
     keys.dedup();
-    let op_of = |step| if let WorkloadStep::Transaction(transaction) = step { Some(transaction.of) } else { None };
-    let transactions: BTreeSet<u32> = plan.workload_steps().filter_map(op_of).collect();
+    let transactions: BTreeSet<u32> = steps.transactions.iter().map(|transaction| transaction.of).collect();
     let info = keys.into_iter().map(|bytes| {
         let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
         let partition = cluster.locate(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;

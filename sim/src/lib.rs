@@ -42,6 +42,7 @@ mod explain;
 pub mod generate;
 mod history;
 mod keys;
+mod message_text;
 mod node_settings;
 mod oracle;
 mod report;
@@ -67,6 +68,12 @@ pub use report::Report;
 pub use run::{EVENTS_MAX, record, run, run_until};
 pub use sweep::{runner, summary};
 pub use world::machine::disk;
+
+/// Items for the other crates of this workspace. They are not part of the supported API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::oracle::Guarantee;
+}
 
 /// A source of real time for budgets, supplied by the caller. A run itself never reads a real clock.
 pub trait Stopwatch: Sync {

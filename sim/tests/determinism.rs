@@ -1,8 +1,8 @@
 //! Determinism tests: a seed gives the same run within one process, in another process, and after a round trip through
 //! a trace file.
 
-use quorate_node::io::effect::{CoordinatorNotice, Notice, PhaseKind};
-use quorate_node::{Effect, Effects};
+use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
+use quorate_core::{Effect, Effects};
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, generate, record, run};
 use quorate_traces::{Expect, NodeTrace, Origin, PlanTrace, VerdictWord};
@@ -82,7 +82,7 @@ fn disabling_tracing_effects_changes_nothing_else() {
     };
     let mut omitted = 0;
     for seed in 0..20 {
-        let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_node::types::id::NodeId(1));
+        let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let (mut node, mut effects) = (trace.start.clone(), Effects::without_tracing());
         for step in &trace.steps {
@@ -104,13 +104,13 @@ fn disabling_tracing_effects_changes_nothing_else() {
 fn recorded_node_replays_identically() {
     for seed in 0..20 {
         let plan = generate(seed, &GenerateOptions::default());
-        let (report, trace) = record(&plan, quorate_node::types::id::NodeId(1));
+        let (report, trace) = record(&plan, quorate_core::types::id::NodeId(1));
         assert_eq!(report, run(&plan), "recording does not change the run");
         let Some(trace) = trace else { continue };
         let mut trace = NodeTrace::read(&trace.write()).expect("a written trace can be read back");
         trace.replay().unwrap_or_else(|divergence| panic!("seed {seed} diverges: {divergence:?}"));
         // A modified recording must be reported as a divergence.
-        let is_send = |effect: &quorate_node::Effect| matches!(effect, quorate_node::Effect::Send { .. });
+        let is_send = |effect: &quorate_core::Effect| matches!(effect, quorate_core::Effect::Send { .. });
         if let Some(step) = trace.steps.iter().position(|step| step.effects.iter().any(is_send)) {
             trace.steps[step].effects.retain(|effect| !is_send(effect));
             assert_eq!(trace.replay().expect_err("an effect is missing").step, step);

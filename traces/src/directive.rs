@@ -68,20 +68,6 @@ pub struct Directive {
     pub by: Option<u64>,
 }
 
-impl Directive {
-    /// Wraps a step of a plan as a directive for a message from node 0, which no run sends.
-    pub(crate) fn holding(step: &impl Serialize) -> Self {
-        // In the text form of a message's name, `#` ends the kind.
-        let kind = serde_json::to_string(step).expect("a step always serializes").replace('#', "\\u0023");
-        Self { message: MessageName { from: NodeId(0), to: NodeId(0), kind, count: 0 }, act: Act::Deliver, by: None }
-    }
-
-    /// Returns the wrapped step, if there is one of this type.
-    pub(crate) fn held<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
-        (self.message.from == NodeId(0)).then(|| serde_json::from_str(&self.message.kind).ok()).flatten()
-    }
-}
-
 /// The action that a directive applies to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | text | `names`, `lines` | text forms of nodes, clients, seeds, keys and values; size-limited JSON Lines input |
 //! | plans | `plan`, `op`, `directive`, `operator`, `workload`, `trigger` | the cluster and its environment, client operations, directives for messages, operator steps, scans, transactions and triggers |
+//! | plan steps | `step_encoding` | how a plan stores operator and workload steps among its directives |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
 //! | node traces | `node`, `node_log` | recording and replay; the steps of a trace from any build, as untyped JSON |
@@ -31,6 +32,7 @@ mod node_log;
 mod op;
 mod operator;
 mod plan;
+mod step_encoding;
 mod trace;
 mod trigger;
 pub mod words;
@@ -53,6 +55,12 @@ pub use plan::{
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 pub use trigger::{Transition, TriggerPlan, TriggeredFault};
 pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadStep};
+
+/// Items for the other crates of this workspace. They are not part of the supported API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::step_encoding::PlanSteps;
+}
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]

@@ -14,9 +14,9 @@
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
-use quorate_node::io::effect::Notice;
-use quorate_node::types::time::Now;
-use quorate_node::{Effect, Effects, Input, Node};
+use quorate_core::io::effect::Notice;
+use quorate_core::types::time::Now;
+use quorate_core::{Effect, Effects, Input, Node};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;

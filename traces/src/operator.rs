@@ -1,11 +1,7 @@
 //! Operator steps: the commands that a plan gives to its cluster, and what its operator does to machines.
-//!
-//! [`Plan`] is a released type and cannot gain a list. A step is therefore held as a [`Directive`] for a message from
-//! node 0, which no run sends. In a trace file it has a line of its own.
 
-use crate::directive::Directive;
 use crate::names;
-use crate::plan::{KeyspacePlan, Plan};
+use crate::plan::KeyspacePlan;
 use quorate_node::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -106,27 +102,5 @@ impl std::fmt::Display for OperatorStep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "operator: {:?}", self.action)?;
         self.within.map_or(Ok(()), |within| write!(f, ", interrupted after {within} µs"))
-    }
-}
-
-impl From<OperatorStep> for Directive {
-    fn from(step: OperatorStep) -> Self {
-        Self::holding(&step)
-    }
-}
-
-impl Directive {
-    /// Returns the operator step that this directive holds, if it holds one.
-    pub fn operator_step(&self) -> Option<OperatorStep> {
-        self.held()
-    }
-}
-
-impl Plan {
-    /// Returns the operator's steps, sorted by time. They need a service with `proposes`.
-    pub fn operator_steps(&self) -> Vec<OperatorStep> {
-        let mut steps: Vec<OperatorStep> = self.directives.iter().filter_map(Directive::operator_step).collect();
-        steps.sort_by_key(|step| step.at);
-        steps
     }
 }

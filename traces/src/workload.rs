@@ -1,9 +1,5 @@
 //! Workload steps: the client requests of cluster version 2, their finalization, slow reads, GC and triggers.
-//!
-//! [`Plan`] and [`crate::Op`] are released types and cannot grow. Like an operator step, a workload step is therefore
-//! held as a [`Directive`] for a message from node 0. In a trace file it has a line of its own.
 
-use crate::directive::Directive;
 use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
 use crate::plan::{Latency, Plan};
@@ -204,30 +200,5 @@ impl std::fmt::Display for WorkloadStep {
                 write!(f, "reads that miss the cache take {latency} µs")
             }
         }
-    }
-}
-
-impl From<WorkloadStep> for Directive {
-    fn from(step: WorkloadStep) -> Self {
-        Self::holding(&step)
-    }
-}
-
-impl Directive {
-    /// Returns the workload step that this directive holds, if it holds one.
-    pub fn workload_step(&self) -> Option<WorkloadStep> {
-        self.held()
-    }
-}
-
-impl Plan {
-    /// Returns the workload steps, in the plan's order.
-    pub fn workload_steps(&self) -> impl Iterator<Item = WorkloadStep> + '_ {
-        self.directives.iter().filter_map(Directive::workload_step)
-    }
-
-    /// Returns the directives that are about messages.
-    pub fn message_directives(&self) -> impl Iterator<Item = &Directive> {
-        self.directives.iter().filter(|directive| directive.message.from != NodeId(0))
     }
 }

@@ -18,6 +18,7 @@ use crate::linearizable::register;
 use crate::model::read_groups::{NONE, ReadGroups};
 use crate::model::rules::Rules;
 use crate::options::Options;
+use crate::percentile::{Rank, percentile};
 
 /// Staleness statistics for the reads of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,7 +51,7 @@ impl Staleness {
     pub(crate) fn text(&self, history: &History) -> String {
         let mut text = String::new();
         let share = |ppm: u64| format!("{}.{:04}%", ppm / 10_000, ppm % 10_000);
-        let at = |percent: usize| self.times.get(self.times.len() * percent / 100).or(self.times.last()).copied();
+        let at = |percent: usize| percentile(&self.times, percent, Rank::Above);
         let _ = writeln!(text, "staleness of {} reads ({} not measured)", self.reads, self.unmeasured);
         let _ = writeln!(text, "  stale reads       {}", share(self.ppm_behind(0)));
         if let (Some(median), Some(p99), Some(most)) = (at(50), at(99), self.times.last()) {
@@ -71,7 +72,7 @@ impl Staleness {
     }
 
     pub(crate) fn json(&self) -> String {
-        let at = |percent: usize| self.times.get(self.times.len() * percent / 100).or(self.times.last()).copied();
+        let at = |percent: usize| percentile(&self.times, percent, Rank::Above);
         let delta = self.delta.map_or("null".to_string(), |delta| delta.to_string());
         let behind: Vec<String> = (0..10).map(|k| self.ppm_behind(k).to_string()).collect();
         format!(

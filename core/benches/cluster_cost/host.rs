@@ -1,10 +1,10 @@
 //! A host for many nodes: a network with a fixed latency, and disks in memory that take no time.
 
-use quorate_core::io::wire;
-use quorate_core::storage::store::MapTree;
-use quorate_core::types::id::{ClusterId, NodeId};
-use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::{Effect, Effects, Input, Node};
+use quorate_node::memory_host::MemoryHost;
+use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::types::time::{Duration, Instant, Now, WallTime};
+use quorate_node::wire;
+use quorate_node::{Effect, Input, Node};
 use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);
@@ -21,8 +21,7 @@ pub(crate) struct Traffic {
 #[derive(Default)]
 pub(crate) struct Host {
     /// The node with id `n` has index `n - 1`.
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) disks: Vec<MapTree>,
+    pub(crate) nodes: Vec<MemoryHost>,
     pub(crate) traffic: Traffic,
     in_flight: VecDeque<(Instant, usize, Input)>,
     deadlines: BTreeSet<(Instant, usize)>,
@@ -31,8 +30,7 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn start(&mut self, node: Node) {
-        self.nodes.push(node);
-        self.disks.push(MapTree::default());
+        self.nodes.push(MemoryHost::new(node));
         self.handle(self.nodes.len() - 1, Input::Tick);
     }
 
@@ -41,30 +39,18 @@ impl Host {
     }
 
     pub(crate) fn handle(&mut self, at: usize, input: Input) {
-        let (now, mut effects) = (self.now(), Effects::without_tracing());
-        let mut inputs = VecDeque::from([input]);
-        if let Some(deadline) = self.nodes[at].next_deadline() {
+        let now = self.now();
+        if let Some(deadline) = self.nodes[at].node.next_deadline() {
             self.deadlines.remove(&(deadline, at));
         }
-        while let Some(input) = inputs.pop_front() {
-            self.nodes[at].handle(now, input, &mut effects);
-            for effect in effects.drain() {
-                match effect {
-                    Effect::Send { to, message } => {
-                        self.traffic.messages += 1;
-                        self.traffic.bytes += wire::encode(CLUSTER, 1, &message).len();
-                        let input = Input::Message { from: NodeId(at as u32 + 1), message };
-                        self.in_flight.push_back((self.now + LATENCY, to.0 as usize - 1, input));
-                    }
-                    Effect::Store { token, op } => {
-                        let outcome = self.disks[at].execute(op);
-                        inputs.push_back(Input::Stored { token, outcome, synced: self.disks[at].applied() });
-                    }
-                    Effect::Reply { .. } | Effect::Notice(_) => {}
-                }
-            }
+        for effect in self.nodes[at].handle(now, input) {
+            let Effect::Send { to, message } = effect else { continue };
+            self.traffic.messages += 1;
+            self.traffic.bytes += wire::encode(CLUSTER, 1, &message).len();
+            let input = Input::Message { from: NodeId(at as u32 + 1), message };
+            self.in_flight.push_back((self.now + LATENCY, to.0 as usize - 1, input));
         }
-        self.deadlines.extend(self.nodes[at].next_deadline().map(|deadline| (deadline, at)));
+        self.deadlines.extend(self.nodes[at].node.next_deadline().map(|deadline| (deadline, at)));
     }
 
     pub(crate) fn run_for(&mut self, span: Duration) {
@@ -85,7 +71,7 @@ impl Host {
     }
 
     /// Runs in steps of 100 ms until the condition holds, and returns the seconds that took.
-    pub(crate) fn run_until(&mut self, what: &str, condition: impl Fn(&[Node]) -> bool) -> f64 {
+    pub(crate) fn run_until(&mut self, what: &str, condition: impl Fn(&[MemoryHost]) -> bool) -> f64 {
         for steps in 0..3_000 {
             if condition(&self.nodes) {
                 return f64::from(steps) / 10.0;

@@ -12,15 +12,16 @@ mod host;
 
 use bytes::Bytes;
 use host::{CLUSTER, Host, Traffic};
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::io::wire::Heartbeat;
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{CallId, Key, NodeId};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::types::row::RowKind;
-use quorate_core::types::time::Duration;
-use quorate_core::{IdentityStatus, Input, Node};
+use quorate_node::cluster::{Amendment, Change, ClusterState, ClusterVersion};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::memory_host::MemoryHost;
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{CallId, Key, NodeId};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::Duration;
+use quorate_node::wire::Heartbeat;
+use quorate_node::{IdentityStatus, Input, Node};
 use std::mem::take;
 
 const VERSION: ClusterVersion = ClusterVersion::LATEST;
@@ -56,8 +57,8 @@ fn bootstrap(size: u32) -> Host {
     host.run_until("all nodes serve", |nodes| nodes.iter().all(is_serving));
     print_traffic("bootstrap, per node", take(&mut host.traffic), host.nodes.len());
     host.run_for(Duration::from_secs(3));
-    let finalize =
-        Amendment::Finalize { version: VERSION }.into_change(state(&host.nodes[leader(&host.nodes)]).epoch());
+    let planned_at = state(&host.nodes[leader(&host.nodes)]).epoch();
+    let finalize = Change::Amend { planned_at, amendment: Amendment::Finalize { version: VERSION } };
     host.handle(leader(&host.nodes), Input::Propose { change: finalize });
     let seconds = host.run_until("all have the version", |nodes| nodes.iter().all(|it| state(it).version() == VERSION));
     println!("  a change reaches all nodes after {seconds:.1} s");
@@ -72,14 +73,14 @@ fn write_keys(host: &mut Host) {
     for sequence in 1..=keys as u64 {
         let key = Key::new(format!("user:{sequence:011}").into()).expect("the key is short enough");
         let value = Bytes::from_static(&[7; 100]);
-        let command = Command::Put { value, lasts: Lifetime::Forever, context: None, presented: None };
-        let request = ClientRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command };
-        host.handle(0, Input::Client { call: CallId { connection: 1, sequence }, request });
+        let command = Command::Put { value, ttl: Lifetime::Forever, context: None, presented: None };
+        let request = KeyRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command };
+        host.handle(0, Input::Client { call: CallId { connection: 1, sequence }, request: request.into() });
         if sequence % 1_024 == 0 {
             host.run_for(Duration::from_millis(2));
         }
     }
-    let copies: usize = host.disks.iter().map(|disk| disk.count(RowKind::Data)).sum();
+    let copies: usize = host.nodes.iter().map(|it| it.disk.count(RowKind::Data)).sum();
     assert_eq!(copies, 3 * keys, "every write reaches three replicas");
     print_traffic("one write of 100 bytes, all nodes", take(&mut host.traffic), keys);
 }
@@ -100,7 +101,7 @@ fn join(host: &mut Host) {
     let (member, bootstrap) = (member(at as u32 + 1), state(&host.nodes[0]).bootstrap().clone());
     let id = member.id;
     host.start(Node::join(id, bootstrap, Config::default(), 0).with_disk_version(VERSION));
-    let incarnation = host.nodes[at].sender().expect("a joining node has an identity").incarnation;
+    let incarnation = host.nodes[at].node.sender().expect("a joining node has an identity").incarnation;
     host.handle(
         leader(&host.nodes),
         Input::Propose { change: Change::Admit { member, address: String::new(), incarnation } },
@@ -122,7 +123,7 @@ fn join(host: &mut Host) {
 fn memory(mut host: Host) {
     let at = host.nodes.len() - 2;
     exchange_clocks(&mut host, at);
-    let node = host.nodes.swap_remove(at);
+    let node = host.nodes.swap_remove(at).node;
     drop(host);
     println!("  heap of one node: {} kB", -allocation_counter::measure(|| drop(node)).bytes_current / 1_000);
 }
@@ -132,7 +133,7 @@ fn exchange_clocks(host: &mut Host, at: usize) {
     for peer in (0..host.nodes.len()).filter(|peer| *peer != at) {
         host.handle(
             at,
-            Input::PeerWall { peer: NodeId(peer as u32 + 1), within: Duration::ZERO, wall: host.now().wall },
+            Input::PeerWallClock { peer: NodeId(peer as u32 + 1), within: Duration::ZERO, wall: host.now().wall },
         );
     }
 }
@@ -145,14 +146,14 @@ fn member(id: u32) -> Member {
     Member::new(NodeId(id), "z", format!("r{}", id % 10))
 }
 
-fn is_serving(node: &Node) -> bool {
-    node.standing() == IdentityStatus::Member
+fn is_serving(host: &MemoryHost) -> bool {
+    host.node.standing() == IdentityStatus::Member
 }
 
-fn state(node: &Node) -> &ClusterState {
-    node.cluster().expect("no node is fenced")
+fn state(host: &MemoryHost) -> &ClusterState {
+    host.node.cluster().expect("no node is fenced")
 }
 
-fn leader(nodes: &[Node]) -> usize {
-    (1..).zip(nodes).position(|(id, node)| node.leader().1 == Some(NodeId(id))).expect("a leader has been elected")
+fn leader(nodes: &[MemoryHost]) -> usize {
+    (1..).zip(nodes).position(|(id, it)| it.node.leader().1 == Some(NodeId(id))).expect("a leader has been elected")
 }

@@ -1,149 +1,62 @@
-//! Aliases that keep programs written for release 0.1.0 compiling. New code uses the names that they point to.
+//! Methods that released programs call on the types which `quorate-core` re-exports, and that this workspace does not.
 #![allow(missing_docs)]
 
+use crate::cluster::ClusterVersion;
 use crate::cluster::placement::Placement;
 use crate::cluster::quorum::{Tally, Target};
-use crate::cluster::{
-    AdmittedIncarnation, ChainMembers, Change, ClusterState, KeyLocation, PartitionConfig, ReplicaSlot, Replicas,
-};
-use crate::io::message::{ChainMessage, ReplicaRequest};
-use crate::io::storage_op::{LostRows, StoreOp, StoreOutcome};
-use crate::io::wire::Hello;
-use crate::storage::store::{MapTree, Store, Tree};
+use crate::cluster::{AdmittedIncarnation, ChainMembers, ClusterState, KeyLocation, ReplicaSlot, Replicas};
+use crate::io::storage_op::LostRows;
+use crate::operator::{self, Instruction, NodeView, Refusal, ServingEvidence};
 use crate::storage::wal::{Batch, Disk, DiskError, Log, Prepare};
-use crate::types::chain_update::{Attempt, Edit, Forgotten, Update};
-use crate::types::config::{BootstrapConfig, Config};
+use crate::types::chain_update::{Attempt, Edit, Forgotten};
+use crate::types::config::BootstrapConfig;
 use crate::types::coverage::Reached;
 use crate::types::dedup::{ClientChanges, Clients};
-use crate::types::id::{ClusterId, EntryId, Epoch, GroupId, Key, NodeId, PartitionId, StoreToken};
+use crate::types::id::{ClusterId, EntryId, Epoch, GroupId, Key, NodeId, PartitionId};
 use crate::types::keyspace::Keyspace;
-use crate::types::row::RowValue;
 use crate::types::shared::Shared;
-use crate::types::time::{Instant, WallTime};
+use crate::types::time::WallTime;
 use crate::types::version::{
     Actor, Content, Expiry, Hlc, HybridClock, Put, PutResult, Record, Siblings, Summary, Version,
 };
-use crate::{Effects, Node};
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use bytes::Bytes;
+use crate::v2::chain::ChainMessage;
+use crate::v2::cluster::{Change, PartitionConfig};
+use crate::v2::message::{Message, ReplicaRequest};
+use crate::v2::update::Update;
+use crate::wire::Hello;
+use serde::{Deserialize, Serialize};
 
-pub use crate::{IdentityStatus as Standing, hint_target as who_missed};
-
-pub mod config {
-    pub use crate::types::config::BootstrapConfig as Founding;
-    pub use crate::types::config::*;
+/// The host's part in carrying out an instruction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Action {
+    /// Deliver `Input::Propose`.
+    Propose(Change),
+    /// Set the data aside, and restart as a joining node.
+    Rejoin,
+    /// Raise the disk format durably, unless it is already that high.
+    RaiseDiskVersion(ClusterVersion),
 }
 
-pub mod durable {
-    pub use crate::io::storage_op::*;
-    pub use crate::io::storage_op::{HintBacklog as Kept, HintTarget as Lacking, StepOutcome as Done};
+impl NodeView {
+    /// Returns the action that carries out an instruction.
+    ///
+    /// # Errors
+    /// A [`Refusal`] if the instruction is invalid or unsafe as far as this node knows.
+    pub fn decide(&self, instruction: &Instruction) -> Result<Action, Refusal> {
+        Ok(match self.action_for(instruction)? {
+            operator::Action::Propose(change) => Action::Propose(change.into()),
+            operator::Action::Rejoin => Action::Rejoin,
+            operator::Action::RaiseDiskVersion(version) => Action::RaiseDiskVersion(version),
+        })
+    }
 }
 
-pub mod effect {
-    pub use crate::io::effect::FenceReason as BlankReason;
-    pub use crate::io::effect::*;
-}
-
-pub mod id {
-    pub use crate::types::id::NamedRequest as Named;
-    pub use crate::types::id::*;
-}
-
-pub mod input {
-    pub use crate::io::input::*;
-}
-
-pub mod keyspace {
-    pub use crate::types::keyspace::*;
-}
-
-pub mod marks {
-    pub use crate::coverage_points::RELEASED_COVERAGE_POINTS as MARKS;
-    pub use crate::coverage_points::*;
-}
-
-pub mod message {
-    pub use crate::io::message::*;
-    pub use crate::io::message::{
-        ForwardOutcome as ForwardedEnd, JoinBase as Base, ObservedValue as There, PartitionAtEpoch as Compared,
-        QueryDetail as Wanted, TimestampRule as StampRule,
-    };
-}
-
-pub mod named {
-    pub use crate::types::dedup::CLIENT_KEY_BYTES as NAME_BYTES;
-    pub use crate::types::dedup::*;
-}
-
-pub mod placement {
-    pub use crate::cluster::placement::*;
-}
-
-pub mod presence {
-    pub use crate::types::member_state::MemberState as Presence;
-    pub use crate::types::member_state::*;
-}
-
-pub mod quorum {
-    pub use crate::cluster::quorum::*;
-}
-
-pub mod reach {
-    pub use crate::types::coverage::*;
-}
-
-pub mod row {
-    pub use crate::types::row::*;
-}
-
-pub mod several {
-    pub use crate::types::non_empty::NonEmpty as Several;
-    pub use crate::types::non_empty::*;
-}
-
-pub mod shared {
-    pub use crate::types::shared::*;
-}
-
-pub mod store {
-    pub use crate::storage::store::execute as carry_out;
-    pub use crate::storage::store::*;
-}
-
-pub mod time {
-    pub use crate::types::time::*;
-}
-
-pub mod timers {
-    pub use crate::io::timers::*;
-    pub use crate::io::timers::{CleanupTimer as VacateTimer, RebuildTimer as RefillTimer};
-}
-
-pub mod update {
-    pub use crate::types::chain_update::*;
-    pub use crate::types::chain_update::{
-        ChainCheckpoint as Page, parse_integer as number_of, update_range as updates,
-    };
-}
-
-pub mod version {
-    pub use crate::types::version::*;
-    pub use crate::types::version::{PutResult as Minted, VersionedValue as Stamped};
-}
-
-pub mod wal {
-    pub use crate::storage::wal::TornTail as Cut;
-    pub use crate::storage::wal::*;
-}
-
-pub mod wire {
-    pub use crate::io::wire::*;
-}
-
-/// Re-exported by `cluster`.
-pub(crate) mod cluster_aliases {
-    pub use crate::cluster::{AdmittedIncarnation as Life, KeyLocation as Place, ReplicaSlot as Home};
+impl ServingEvidence {
+    /// Records a message from the peer.
+    pub fn on_message(&mut self, message: &Message) {
+        operator::record_message(self, &message.clone().into());
+    }
 }
 
 #[doc(hidden)]
@@ -339,14 +252,6 @@ impl Reached {
 }
 
 #[doc(hidden)]
-impl Effects {
-    #[deprecated(note = "renamed to `without_tracing`")]
-    pub fn of_results() -> Self {
-        Self::without_tracing()
-    }
-}
-
-#[doc(hidden)]
 impl ChainMessage {
     #[deprecated(note = "renamed to `proves_sender_receives`")]
     pub fn shows_hearing(&self) -> bool {
@@ -380,104 +285,6 @@ impl Hello {
     #[deprecated(note = "renamed to `is_anonymous`")]
     pub fn is_of_nobody(&self) -> bool {
         self.is_anonymous()
-    }
-}
-
-#[doc(hidden)]
-impl Node {
-    #[deprecated(note = "renamed to `bootstrap`")]
-    pub fn found(me: NodeId, bootstrap: BootstrapConfig, config: Config, seed: u64) -> Self {
-        Self::bootstrap(me, bootstrap, config, seed)
-    }
-
-    #[deprecated(note = "renamed to `join`")]
-    pub fn blank(me: NodeId, bootstrap: BootstrapConfig, config: Config, seed: u64) -> Self {
-        Self::join(me, bootstrap, config, seed)
-    }
-
-    #[deprecated(note = "renamed to `fenced`")]
-    pub fn shut_out() -> Self {
-        Self::fenced()
-    }
-
-    #[deprecated(note = "renamed to `is_awaiting_admission`")]
-    pub fn asks_in(&self) -> bool {
-        self.is_awaiting_admission()
-    }
-
-    #[deprecated(note = "renamed to `awaited_members`")]
-    pub fn awaited(&self) -> Vec<NodeId> {
-        self.awaited_members()
-    }
-
-    #[deprecated(note = "renamed to `can_transfer_leadership`")]
-    pub fn leads_others(&self) -> bool {
-        self.can_transfer_leadership()
-    }
-
-    #[deprecated(note = "renamed to `has_capacity`")]
-    pub fn has_room(&self) -> bool {
-        self.has_capacity()
-    }
-
-    #[deprecated(note = "renamed to `hint_usage`")]
-    pub fn hint_room(&self) -> (usize, Option<Hlc>) {
-        self.hint_usage()
-    }
-
-    #[deprecated(note = "renamed to `rebuilding_partitions`")]
-    pub fn refilling(&self) -> usize {
-        self.rebuilding_partitions()
-    }
-
-    #[deprecated(note = "renamed to `damaged_partitions`")]
-    pub fn lost(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
-        self.damaged_partitions()
-    }
-
-    #[deprecated(note = "renamed to `in_sync_peers`")]
-    pub fn equal(&self) -> BTreeMap<NodeId, Instant> {
-        self.in_sync_peers()
-    }
-
-    #[deprecated(note = "renamed to `merkle_roots`")]
-    pub fn sums<'a>(
-        &self,
-        partition: (GroupId, PartitionId),
-        rows: impl Iterator<Item = (&'a Bytes, &'a RowValue)>,
-    ) -> Option<(u64, u64)> {
-        self.merkle_roots(partition, rows)
-    }
-
-    #[deprecated(note = "renamed to `has_background_writes`")]
-    pub fn is_trailing(&self) -> bool {
-        self.has_background_writes()
-    }
-}
-
-#[doc(hidden)]
-impl MapTree {
-    #[deprecated(note = "renamed to `execute`")]
-    pub fn carry_out(&mut self, op: StoreOp) -> StoreOutcome {
-        self.execute(op)
-    }
-}
-
-#[doc(hidden)]
-impl<T: Tree> Store<T> {
-    #[deprecated(note = "renamed to `seal_commit_marker`")]
-    pub fn seal_mark(&mut self) -> Option<Batch> {
-        self.seal_commit_marker()
-    }
-
-    #[deprecated(note = "renamed to `is_commit_marker_due`")]
-    pub fn mark_due(&self) -> bool {
-        self.is_commit_marker_due()
-    }
-
-    #[deprecated(note = "renamed to `abort_pending`")]
-    pub fn give_up(&mut self, completed: &mut Vec<(StoreToken, StoreOutcome)>) {
-        self.abort_pending(completed)
     }
 }
 

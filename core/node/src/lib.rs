@@ -1,5 +1,7 @@
 //! The protocol core of Quorate: a deterministic, sans-I/O state machine that turns inputs into effects.
 //!
+//! Only the crates of this workspace may use it. `quorate-core` offers the released API on top of it.
+//!
 //! Design rules:
 //!
 //! 1. **One entry point**: [`Node::handle`] is the only way to change a node, so a run is a list of inputs.
@@ -18,15 +20,17 @@
 //! |---|---|
 //! | [`types`] | ids, time, configuration, keyspaces, versions, rows |
 //! | [`cluster`] | cluster metadata, replica placement, quorum rules |
-//! | [`io`] | inputs, effects, timers, storage operations, peer messages and their wire format |
+//! | [`io`] | inputs, effects, timers, storage operations, peer messages |
+//! | [`v2`] | the released types, which are also the schema of the stored formats, and their conversions |
+//! | [`wire`] | the wire format |
 //! | [`storage`] | the write-ahead log and the store built on it; used by hosts |
 //! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
 //! | `protocol` | Raft, SWIM, quorum reads and writes, chain replication, hinted handoff, anti-entropy, rebuild |
 //! | `router`, [`node`] | dispatch of each input to its protocol, and the public [`Node`] |
+//! | [`memory_host`] | a node with a store in memory, for benchmarks |
 //! | [`operator`] | operator commands and status advice, as state machines; used by tools and hosts |
 //!
-//! [`coverage_points`] lists the rare branches that a simulator sweep should reach. The module paths and names of
-//! release 0.1.0 remain available as hidden aliases.
+//! [`coverage_points`] lists the rare branches that a simulator sweep should reach.
 //!
 //! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node.rs`, `router.rs` and
 //! `protocol/coordinator/mod.rs`, in that order.
@@ -34,9 +38,10 @@
 extern crate alloc;
 
 pub mod cluster;
-mod compat;
+pub mod compat;
 pub mod coverage_points;
 pub mod io;
+pub mod memory_host;
 pub mod node;
 pub mod operator;
 mod protocol;
@@ -44,21 +49,15 @@ mod router;
 mod state;
 pub mod storage;
 pub mod types;
+pub mod v2;
+pub mod wire;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use io::effect::{Effect, Effects};
 pub use io::input::Input;
 pub use node::Node;
 pub use protocol::gc::GcStatus;
 pub use protocol::hints::hint_target;
 pub use protocol::identity::IdentityStatus;
-
-/// Items that only the other crates of this workspace use. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::types::chain_position::ChainPosition;
-}
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]

@@ -44,10 +44,13 @@ use crate::state::timestamps::TimestampAllocator;
 use crate::types::chain_position::ChainPosition;
 use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
-use crate::types::id::{Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, Term};
+use crate::types::id::{
+    Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken, Term,
+};
 use crate::types::row::RowValue;
 use crate::types::time::{Duration, Instant, Now};
 use crate::types::version::Hlc;
+use crate::v2;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -233,6 +236,7 @@ impl Node {
             gc: Gc::recover(&shared),
             streams: Streams::recover(&shared),
         };
+        protocols.update_timers(&mut shared);
         Self {
             now: Instant::ZERO,
             role: Role::Initialized(Box::new(InitializedNode {
@@ -245,7 +249,7 @@ impl Node {
         }
     }
 
-    /// Sets the cluster version that the disk's format allows. Report a later raise with [`Input::disk_version_raised`].
+    /// Sets the cluster version that the disk's format allows. Report a later raise with [`Input::DiskVersionRaised`].
     #[must_use]
     pub fn with_disk_version(mut self, version: ClusterVersion) -> Self {
         if let Role::Initialized(node) = &mut self.role {
@@ -286,18 +290,7 @@ impl Node {
     /// Returns when the host should next deliver [`Input::Tick`]. Early or extra ticks are harmless.
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
-            Role::Initialized(node) => {
-                let Protocols { prefix_check, scan_coordinator, backfill, gc, streams, .. } = &node.protocols;
-                let deadlines = [
-                    node.shared.timers.next_deadline(),
-                    prefix_check.deadline(),
-                    scan_coordinator.deadline(),
-                    backfill.deadline(),
-                    gc.deadline(&node.shared),
-                    streams.target.deadline(),
-                ];
-                deadlines.into_iter().flatten().min()
-            }
+            Role::Initialized(node) => node.shared.timers.next_deadline(),
             Role::Fenced { is_reported } => (!is_reported).then_some(self.now),
         }
     }
@@ -313,6 +306,10 @@ impl Node {
             node.protocols.chain.check_all_invariants();
             node.protocols.identity.scan(&node.shared);
             node.protocols.repair.check_invariants(&node.shared);
+            node.protocols.scan_coordinator.check_invariants(&node.shared);
+            node.protocols.scan_replica.check_invariants();
+            node.protocols.gc.check_invariants();
+            node.protocols.streams.check_invariants();
             node.shared.local_partitions.check_invariants(&node.shared.cluster, node.shared.me);
         }
     }
@@ -425,6 +422,7 @@ impl Node {
     pub fn set_gc_delay(&mut self, delay: Duration) {
         if let Role::Initialized(node) = &mut self.role {
             node.protocols.gc.set_delay(delay);
+            node.protocols.update_timers(&mut node.shared);
         }
     }
 
@@ -556,6 +554,22 @@ impl Node {
         }
     }
 
+    /// Returns the token of the operation in flight that a released host knows by this one.
+    pub fn token_of_released(&self, released: v2::storage::StoreToken) -> StoreToken {
+        let Role::Initialized(node) = &self.role else { return released.into() };
+        let Protocols { scan_replica, gc, streams, prefix_check, backfill, .. } = &node.protocols;
+        let token = |owner| StoreToken { owner, number: released.number };
+        let awaited = [
+            Some(token(Owner::Scan)).filter(|token| scan_replica.awaits(*token)),
+            Some(token(Owner::Gc)).filter(|token| gc.awaits(*token)),
+            Some(token(Owner::ChainGc)).filter(|token| gc.awaits(*token)),
+            Some(token(Owner::Stream)).filter(|token| streams.awaits(*token)),
+            Some(token(Owner::PrefixCheck)).filter(|token| prefix_check.awaits(*token)),
+            Some(token(Owner::Backfill)).filter(|token| backfill.awaits(*token)),
+        ];
+        awaited.into_iter().flatten().next().unwrap_or(released.into())
+    }
+
     /// Returns the number of client requests in progress.
     pub fn in_flight(&self) -> usize {
         match &self.role {
@@ -600,6 +614,7 @@ impl InitializedNode {
         while let Some(message) = cx.shared.to_self.pop_front() {
             protocols.on_self_message(cx, message);
         }
+        protocols.update_timers(shared);
         // The identity tables are the largest part of a node in a big cluster, and no other input affects their
         // invariants.
         if concerns_identity {

@@ -3,12 +3,13 @@
 //! This is the only wiring between protocols: a protocol returns whatever another one needs to know, and the router
 //! passes it on.
 
-use crate::cluster::{Change, ClusterState, ClusterVersion, Extension};
-use crate::io::input::Input;
+use crate::cluster::{Change, ClusterState, ClusterVersion};
+use crate::io::input::{Input, Request};
+use crate::io::message::scan::RowsReply;
 use crate::io::message::{
-    Body, ConfigLogMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, Sender, Tunnel,
+    Body, ConfigLogMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ScanMessage,
+    Sender,
 };
-use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
 use crate::protocol::anti_entropy::Repair;
@@ -26,12 +27,12 @@ use crate::protocol::prefix_check::PrefixCheck;
 use crate::protocol::raft::Raft;
 use crate::protocol::rebuild::Rebuild;
 use crate::protocol::replica::Replica;
-use crate::protocol::scan::{ScanCoordinator, ScanMessage, ScanReplica};
+use crate::protocol::scan::{ScanCoordinator, ScanReplica};
 use crate::protocol::stream::Streams;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
-use crate::state::context::{Context, ToSelf};
+use crate::state::context::{Context, NodeState, ToSelf};
 use crate::state::merkle::PartitionRef;
 use crate::types::codec;
 use crate::types::id::{EntryId, Epoch, Key, NodeId, Owner, StoreToken, Term};
@@ -100,11 +101,11 @@ impl ChainSweep for ChainSweeper<'_> {
 impl Protocols {
     pub(crate) fn on_input(&mut self, cx: &mut Context<'_>, input: Input) {
         match input {
-            Input::Client { call, request } if ScanQuery::is_carried_by(&request) => {
+            Input::Client { call, request: Request::Scan(request) } => {
                 let allowed = self.identity.admits_clients(cx);
                 self.scan_coordinator.on_client(cx, call, &request, allowed);
             }
-            Input::Client { call, request } => {
+            Input::Client { call, request: Request::Key(request) } => {
                 let allowed = self.identity.admits_clients(cx);
                 match Chain::owns_key(cx.shared, &request.key) {
                     true => self.chain.on_client(cx, call, request, allowed),
@@ -116,6 +117,7 @@ impl Protocols {
                 self.configuration.on_committed(cx, EntryId { term: Term(0), epoch }, known, change);
             }
             Input::Propose { change } => self.on_propose(cx, change),
+            Input::DiskVersionRaised(version) => self.version_gate.on_disk_raised(version),
             Input::ClientGone { call } => {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
@@ -158,7 +160,7 @@ impl Protocols {
                 self.identity.on_peer_back(cx, peer);
                 self.join_contacts.on_connected(&cx.shared.cluster, peer, self.identity.is_joining());
             }
-            Input::PeerWall { peer, within, wall: wall_clock } => {
+            Input::PeerWallClock { peer, within, wall: wall_clock } => {
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
                     self.coordinator.retry_waiting_writes(cx, true);
                 }
@@ -169,23 +171,26 @@ impl Protocols {
                 self.repair.compare_now(cx, is_serving);
             }
             Input::Tick => {
+                // A node from a recording of release 0.2.0 has not set these yet.
+                self.update_timers(cx.shared);
                 while let Some(timer) = cx.shared.timers.pop_due(cx.now.monotonic) {
                     self.on_timeout(cx, timer);
-                }
-                if self.prefix_check.deadline().is_some_and(|deadline| deadline <= cx.instant()) {
-                    self.check_prefix(cx);
-                }
-                let is_serving = self.identity.status() == IdentityStatus::Member;
-                self.scan_coordinator.on_tick(cx, is_serving);
-                self.streams.target.on_tick(cx, is_serving);
-                if let Some(fence) = self.gc.on_tick(cx, is_serving) {
-                    self.on_propose(cx, fence);
                 }
             }
         }
         // Messages, storage completions and timers can all commit chain updates.
         self.scan_replica.resume(cx, &self.chain);
         self.backfill.advance(cx, self.identity.status() == IdentityStatus::Member);
+    }
+
+    /// Sets the timers of the protocols whose next deadline follows from their state.
+    pub(crate) fn update_timers(&self, shared: &mut NodeState) {
+        let gc_deadline = self.gc.deadline(shared);
+        shared.timers.update(Timer::PrefixCheck, self.prefix_check.deadline());
+        shared.timers.update(Timer::Scan, self.scan_coordinator.deadline());
+        shared.timers.update(Timer::Stream, self.streams.target.deadline());
+        shared.timers.update(Timer::Gc, gc_deadline);
+        shared.timers.update(Timer::Backfill, self.backfill.deadline());
     }
 
     /// Exchanges committed changes with a peer when one of the two does not list the other. Drops all else.
@@ -243,9 +248,6 @@ impl Protocols {
     }
 
     fn on_propose(&mut self, cx: &mut Context<'_>, change: Change) {
-        if let Some(Extension::DiskRaised(version)) = change.extension() {
-            return self.version_gate.on_disk_raised(version);
-        }
         if !self.version_gate.may_propose(&cx.shared.cluster, &change) {
             return;
         }
@@ -299,22 +301,13 @@ impl Protocols {
             Body::Forward(message) => self.coordinator.on_forward(cx, from, message),
             Body::Repair(message) => self.repair.on_message(cx, from, message),
             Body::Membership(message) => self.membership.on_message(cx, from, message),
-            Body::Chain(message) if ScanMessage::is_carried_by(&message) => match ScanMessage::open(message) {
-                Some(ScanMessage::Request(request)) => self.scan_replica.on_request(cx, &self.chain, from, request),
-                Some(ScanMessage::Reply(id, reply)) => self.scan_coordinator.on_reply(cx, from, id, reply),
-                // A malformed message is treated as lost.
-                None => {}
-            },
-            Body::Chain(message) if Tunnel::Gc.carries(&message) => {
-                if let Some(message) = Tunnel::open(&message) {
-                    self.gc.on_message(cx, &self.hints, from, message);
-                }
+            Body::Scan(ScanMessage::Request(request)) => self.scan_replica.on_request(cx, &self.chain, from, request),
+            Body::Scan(ScanMessage::Reply(id, reply)) => self.scan_coordinator.on_reply(cx, from, id, reply),
+            Body::Scan(ScanMessage::Abandoned(id)) => {
+                self.scan_coordinator.on_reply(cx, from, id, RowsReply::Elsewhere)
             }
-            Body::Chain(message) if Tunnel::Stream.carries(&message) => {
-                if let Some(message) = Tunnel::open(&message) {
-                    self.streams.on_message(cx, from, message);
-                }
-            }
+            Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
+            Body::Stream(message) => self.streams.on_message(cx, from, message),
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
@@ -363,10 +356,8 @@ impl Protocols {
 
     fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         match token.owner {
-            Owner::Vacate if self.streams.owns(token) => self.streams.on_stored(cx, token, outcome),
-            Owner::Vacate | Owner::Chain if self.gc.owns(token) => {
-                self.gc.on_stored(cx, (&self.hints, &self.chain), token, outcome)
-            }
+            Owner::Stream => self.streams.on_stored(cx, token, outcome),
+            Owner::Gc | Owner::ChainGc => self.gc.on_stored(cx, (&self.hints, &self.chain), token, outcome),
             Owner::Identity => {
                 if let Some(voter) = self.identity.on_stored(cx, token, outcome) {
                     self.on_propose(cx, Change::Alone(voter));
@@ -401,13 +392,11 @@ impl Protocols {
                 self.config_log.on_stored(cx, token, outcome);
                 self.apply_committed(cx);
             }
-            Owner::Replica if self.scan_replica.owns(token) => {
-                self.scan_replica.on_stored(cx, &mut self.chain, token, outcome)
-            }
+            Owner::Scan => self.scan_replica.on_stored(cx, &mut self.chain, token, outcome),
             Owner::Replica => self.replica.on_stored(cx, token, outcome),
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
             Owner::Hints => self.hints.on_stored(cx, token, outcome),
-            Owner::Repair if self.backfill.owns(token) => {
+            Owner::Backfill => {
                 self.backfill.on_stored(cx, &outcome);
                 // The backfill runs after every start and whenever a partition arrives, long before the next repair.
                 self.repair.load_missing_hashes(cx);
@@ -417,16 +406,15 @@ impl Protocols {
                 let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
                 self.expiry.on_stored(cx, token, outcome, sweeper)
             }
-            // `Owner` is a released enum, so several protocols share this one.
-            Owner::Vacate if self.prefix_check.owns(token) => self.prefix_check.on_stored(cx, outcome),
-            Owner::Vacate => self.cleanup.on_stored(cx, token, outcome),
+            Owner::PrefixCheck => self.prefix_check.on_stored(cx, outcome),
+            Owner::Cleanup => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
-            Owner::Losses => {
+            Owner::DataLoss => {
                 self.data_loss.on_stored(cx, token, &outcome);
                 self.backfill.on_written_off();
             }
             Owner::Host => unreachable!("the host must not deliver completions of its own storage operations"),
-            Owner::Stamps => {
+            Owner::Timestamps => {
                 let is_leased = cx.on_lease_stored(&outcome);
                 self.coordinator.retry_waiting_writes(cx, is_leased);
             }
@@ -457,7 +445,7 @@ impl Protocols {
                 let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
                 self.expiry.on_timeout(cx, timer, sweeper)
             }
-            Timer::Refill(timer) => {
+            Timer::Rebuild(timer) => {
                 if is_serving && cx.shared.uses_indexes() {
                     self.repair.load_missing_hashes(cx);
                 }
@@ -476,7 +464,7 @@ impl Protocols {
                     self.config_log.request_lease(cx);
                 }
             }
-            Timer::Vacate(timer) => {
+            Timer::Cleanup(timer) => {
                 self.cleanup.on_timeout(cx, timer, |partition_ref| self.hints.has_hints_for(partition_ref));
                 if let Some(change) =
                     Cleanup::removal_change(cx, self.hints.holds_fallback_records()).filter(|_| is_serving)
@@ -484,7 +472,7 @@ impl Protocols {
                     self.config_log.propose(cx, change);
                 }
             }
-            Timer::Losses(timer) => {
+            Timer::DataLoss(timer) => {
                 if let Some(change) = self.data_loss.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
                 }
@@ -493,6 +481,15 @@ impl Protocols {
                     self.data_loss.write_off(cx, written_off, hint_steps);
                 }
             }
+            Timer::PrefixCheck => self.check_prefix(cx),
+            Timer::Scan => self.scan_coordinator.on_timeout(cx, is_serving),
+            Timer::Stream => self.streams.target.on_timeout(cx, is_serving),
+            Timer::Gc => {
+                if let Some(fence) = self.gc.on_timeout(cx, is_serving) {
+                    self.on_propose(cx, fence);
+                }
+            }
+            Timer::Backfill => self.backfill.advance(cx, is_serving),
             Timer::Membership(timer) => self.membership.on_timeout(cx, timer, is_serving),
             Timer::ConfigLog(timer) => {
                 self.config_log.on_timeout(cx, timer, is_serving);

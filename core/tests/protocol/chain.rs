@@ -2,14 +2,14 @@
 
 use super::harness::{TestCluster, delete, get, key, put, value};
 use bytes::Bytes;
-use quorate_core::IdentityStatus;
-use quorate_core::cluster::{Change, ClusterState};
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::types::chain_update::{Attempt, Condition, Edit};
-use quorate_core::types::config::Member;
-use quorate_core::types::id::{GroupId, NodeId, PartitionId};
-use quorate_core::types::time::Duration;
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::{Change, ClusterState};
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::{Command, KeyRequest};
+use quorate_node::types::chain_update::{Attempt, Condition, Edit};
+use quorate_node::types::config::Member;
+use quorate_node::types::id::{GroupId, NodeId, PartitionId};
+use quorate_node::types::time::Duration;
 
 const KEY: &str = "cas/k";
 
@@ -17,8 +17,8 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn attempt(when: Condition, then: Edit) -> ClientRequest {
-    ClientRequest { command: Command::Attempt(Attempt { when, then, tells: true }), ..get(KEY) }
+fn attempt(when: Condition, then: Edit) -> KeyRequest {
+    KeyRequest { command: Command::Attempt(Attempt { when, then, tells: true }), ..get(KEY) }
 }
 
 /// Returns `Ok` with the previous value, or `Err` with the current value if the condition failed.
@@ -93,7 +93,7 @@ fn exactly_one_concurrent_compare_and_set_wins() {
 fn unsupported_chain_requests_are_rejected() {
     let mut cluster = TestCluster::with_raft(3);
     cluster.run_for(Duration::from_secs(1));
-    let non_chain_request = ClientRequest { key: key("k"), ..attempt(Condition::Absent, Edit::Delete) };
+    let non_chain_request = KeyRequest { key: key("k"), ..attempt(Condition::Absent, Edit::Delete) };
     let refused = |cluster: &mut TestCluster, request| cluster.execute(1, request).unwrap().outcome;
     assert_eq!(refused(&mut cluster, non_chain_request), Outcome::Refused(RequestRefusal::NotAChain));
     let expire = super::harness::expire(KEY, None);
@@ -228,7 +228,7 @@ fn any_member_resumes_after_whole_chain_crashes() {
     // Three of the five voters are up again. Two chain members stay down.
     cluster.restart(chain[2]);
     for other in &outside {
-        cluster.handle(*other, quorate_core::Input::PeerBack { peer: quorate_core::types::id::NodeId(chain[2]) });
+        cluster.handle(*other, quorate_node::Input::PeerBack { peer: quorate_node::types::id::NodeId(chain[2]) });
     }
     for id in [chain[0], chain[1]] {
         cluster.lose_connection(chain[2], id);
@@ -353,7 +353,7 @@ fn member_that_sends_but_cannot_receive_is_removed() {
         cluster.put(outside, KEY, "before");
         cluster.block_incoming(unreachable_node);
         cluster.submit(unreachable_node, put(KEY, "unanswered"));
-        let long_timeout_put = ClientRequest { timeout: Some(Duration::from_secs(10)), ..put(KEY, "after") };
+        let long_timeout_put = KeyRequest { timeout: Some(Duration::from_secs(10)), ..put(KEY, "after") };
         let call = cluster.submit(outside, long_timeout_put);
         cluster.run_for(Duration::from_secs(1));
         assert_eq!(

@@ -3,30 +3,30 @@
 use super::harness::{TestCluster, expire, get, key, put, value, with_ttl};
 use super::online_changes::finalized;
 use bytes::Bytes;
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::types::chain_update::{Condition, Edit};
-use quorate_core::types::operation::{Operation, OperationError, Ttl};
-use quorate_core::types::time::Duration;
-use quorate_core::types::transaction::Transaction;
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::types::chain_update::{Condition, Edit};
+use quorate_node::types::operation::{Operation, OperationError, Ttl};
+use quorate_node::types::time::Duration;
+use quorate_node::types::transaction::Transaction;
 
 const KEY: &str = "cas/k";
 const HOUR_MICROS: i64 = 3_600_000_000;
 
-fn request(transaction: &Transaction) -> ClientRequest {
-    ClientRequest { command: Command::Attempt(transaction.to_attempt()), ..get(KEY) }
+fn request(transaction: &Transaction) -> KeyRequest {
+    KeyRequest { command: Command::from(transaction.clone()), ..get(KEY) }
 }
 
 fn add(by: i64) -> Operation {
     Operation::Write { when: Condition::Always, then: Edit::Add(by), ttl: Ttl::Keep }
 }
 
-fn lock(owner: &'static str, seconds: u64) -> ClientRequest {
+fn lock(owner: &'static str, seconds: u64) -> KeyRequest {
     let (then, ttl) = (Edit::Put(Bytes::from(owner)), Ttl::After(Duration::from_secs(seconds)));
     request(&Transaction::new(vec![Operation::Write { when: Condition::Absent, then, ttl }]))
 }
 
-fn run(cluster: &mut TestCluster, on: u32, request: ClientRequest) -> ClientResponse {
+fn run(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
     cluster.execute(on, request).expect("no message is lost")
 }
 
@@ -57,7 +57,7 @@ fn lock_is_refused_until_its_ttl_has_passed() {
         cluster.run_for(Duration::from_millis(4_999));
         assert_eq!(run(&mut cluster, 2, lock("other", 5)).outcome, Outcome::Unmet { held: None });
         let read = cluster.get(3, KEY);
-        assert_eq!((value(&read), read.lasts), (owner.to_owned(), Some(Duration::from_millis(1))));
+        assert_eq!((value(&read), read.ttl), (owner.to_owned(), Some(Duration::from_millis(1))));
         cluster.run_for(Duration::from_millis(1));
     }
     (1..=4).for_each(|on| assert_eq!(cluster.get(on, KEY).outcome, Outcome::Missing));
@@ -79,12 +79,12 @@ fn increment_keeps_the_ttl_and_put_clears_it() {
     assert_eq!(run(&mut cluster, 1, expire(KEY, None)).outcome, Outcome::Missing);
     assert_eq!(run(&mut cluster, 1, expire(KEY, Some(ttl))).outcome, Outcome::Stored);
     run(&mut cluster, 2, request(&Transaction::new(vec![add(1)])));
-    assert_eq!((value(&cluster.get(3, KEY)), cluster.get(3, KEY).lasts), ("2".to_owned(), Some(ttl)));
+    assert_eq!((value(&cluster.get(3, KEY)), cluster.get(3, KEY).ttl), ("2".to_owned(), Some(ttl)));
     run(&mut cluster, 2, with_ttl(put(KEY, "3"), Lifetime::AsBefore));
-    assert_eq!(cluster.get(3, KEY).lasts, Some(ttl));
+    assert_eq!(cluster.get(3, KEY).ttl, Some(ttl));
     cluster.put(1, KEY, "4");
     cluster.run_for(ttl + ttl);
-    assert_eq!((value(&cluster.get(3, KEY)), cluster.get(3, KEY).lasts), ("4".to_owned(), None));
+    assert_eq!((value(&cluster.get(3, KEY)), cluster.get(3, KEY).ttl), ("4".to_owned(), None));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn rejoining_member_receives_the_expiry_time() {
     cluster.heal();
     cluster.run_for(Duration::from_secs(10));
     assert!(chain(&cluster, head).contains(&tail));
-    assert_eq!(cluster.get(tail, KEY).lasts, Some(Duration::from_secs(50)));
+    assert_eq!(cluster.get(tail, KEY).ttl, Some(Duration::from_secs(50)));
 }
 
 #[test]
@@ -152,12 +152,13 @@ fn transaction_is_one_update_and_honours_the_watched_version() {
     let transaction = Transaction::new(operations).watching(watched).with_results();
 
     let response = run(&mut cluster, 2, request(&transaction));
-    let Outcome::Changed { before } = response.outcome else { panic!("{response:?}") };
-    let applied: Vec<_> = transaction.results(Ok(before)).unwrap().map(|result| result.is_applied).collect();
+    assert!(matches!(response.outcome, Outcome::Evaluated { is_applied: true, .. }), "{response:?}");
+    let applied: Vec<_> = response.outcome.results(&transaction).unwrap().map(|result| result.is_applied).collect();
     assert_eq!(applied, [Ok(true), Ok(true), Err(OperationError::NotAnInteger), Ok(false)]);
     assert_eq!(response.version.hlc, watched.hlc.successor());
 
-    let Outcome::Unmet { held } = run(&mut cluster, 2, request(&transaction)).outcome else { panic!("it was applied") };
-    assert!(transaction.results(Err(held)).is_none());
+    let outcome = run(&mut cluster, 2, request(&transaction)).outcome;
+    assert!(matches!(outcome, Outcome::Evaluated { is_applied: false, .. }), "{outcome:?}");
+    assert!(outcome.results(&transaction).is_none());
     assert_eq!(value(&cluster.get(3, KEY)), "2.5");
 }

@@ -2,19 +2,19 @@
 //! corrected.
 
 use super::harness::{TestCluster, get, put, value, with_context, with_version};
-use quorate_core::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{CausalContext, Content, Hlc, Record, Version};
+use quorate_node::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{CausalContext, Content, Hlc, Record, Version};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: i64 = 3_600_000_000;
 
-fn at_consistency_one(request: ClientRequest) -> ClientRequest {
-    ClientRequest { consistency: Consistency::One, ..request }
+fn at_consistency_one(request: KeyRequest) -> KeyRequest {
+    KeyRequest { consistency: Consistency::One, ..request }
 }
 
 /// Returns a version that is `ahead` microseconds ahead of the true time.
@@ -36,13 +36,13 @@ pub(crate) fn store_for(
     value: &'static str,
 ) {
     let from = if to == 1 { 2 } else { 1 };
-    let request = quorate_core::types::id::RequestId {
+    let request = quorate_node::types::id::RequestId {
         incarnation: Default::default(),
         boot: Default::default(),
         counter: 1,
         slot: 0,
     };
-    let round = Round { request, phase: 0, epoch: quorate_core::types::id::Epoch(1) };
+    let round = Round { request, phase: 0, epoch: quorate_node::types::id::Epoch(1) };
     let record = Record::versioned(version, Content::Value(value.into()));
     let (within, timestamp) = (SECOND, TimestampRule::Existing);
     cluster.inject(
@@ -222,7 +222,7 @@ fn write_that_waits_for_a_slow_lease_gets_the_timestamp_of_its_arrival() {
     cluster.run_for(SECOND);
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
     let arrival = Hlc::of_wall_clock(cluster.wall_clock(1));
-    let call = cluster.submit(1, ClientRequest { timeout: Some(Duration::from_secs(20)), ..put("k", "first") });
+    let call = cluster.submit(1, KeyRequest { timeout: Some(Duration::from_secs(20)), ..put("k", "first") });
     cluster.run_for(Duration::from_secs(3));
     // This moves the clock of node 1 beyond the bound too.
     assert_eq!(cluster.put(2, "k", "second").outcome, Outcome::Stored);

@@ -4,16 +4,16 @@
 use super::harness::{TestCluster, delete, get, put, value, with_request_id, with_ttl};
 use super::online_changes::{finalized, restart_all};
 use bytes::Bytes;
-use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::io::storage_op::{Step, StoreOp};
-use quorate_core::types::chain_update::{Attempt, Condition, Edit};
-use quorate_core::types::config::Config;
-use quorate_core::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
-use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
-use quorate_core::types::keyspace::{Consistency, Mode};
-use quorate_core::types::row::{RowKind, RowValue};
-use quorate_core::types::time::Duration;
+use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::io::storage_op::{Step, StoreOp};
+use quorate_node::types::chain_update::{Attempt, Condition, Edit};
+use quorate_node::types::config::Config;
+use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
+use quorate_node::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_node::types::keyspace::{Consistency, Mode};
+use quorate_node::types::row::{RowKind, RowValue};
+use quorate_node::types::time::Duration;
 
 const KEY: &str = "cas/k";
 /// Two keys of one partition.
@@ -22,20 +22,20 @@ const B: &str = "cas/{p64}b";
 const REUSED: Outcome = Outcome::Refused(RequestRefusal::IdReused);
 
 /// Returns an increment by client `number` with the given sequence number.
-fn add(number: u64, sequence: u64) -> ClientRequest {
+fn add(number: u64, sequence: u64) -> KeyRequest {
     let client = ClientId { incarnation: Incarnation(7), boot: Boot(1), number };
     let id = OperationId::checked(Bytes::from(client.to_string()), sequence);
     let command = Command::Attempt(Attempt { when: Condition::Always, then: Edit::Add(1), tells: false });
-    ClientRequest { id, command, ..get(KEY) }
+    KeyRequest { id, command, ..get(KEY) }
 }
 
 /// Gives a request the ID of client 1 with this sequence number.
-fn named(sequence: u64, request: ClientRequest) -> ClientRequest {
-    ClientRequest { id: add(1, sequence).id, ..request }
+fn named(sequence: u64, request: KeyRequest) -> KeyRequest {
+    KeyRequest { id: add(1, sequence).id, ..request }
 }
 
-fn swap(k: &str, when: Condition, value: &'static str) -> ClientRequest {
-    ClientRequest { command: Command::Attempt(Attempt { when, then: Edit::Put(value.into()), tells: false }), ..get(k) }
+fn swap(k: &str, when: Condition, value: &'static str) -> KeyRequest {
+    KeyRequest { command: Command::Attempt(Attempt { when, then: Edit::Put(value.into()), tells: false }), ..get(k) }
 }
 
 /// Leaves the disks as release 0.2.0 would: client rows without fingerprints, and stubs only if `keeps_stubs`.
@@ -64,7 +64,7 @@ fn started() -> TestCluster {
     cluster
 }
 
-fn ask(cluster: &mut TestCluster, on: u32, request: ClientRequest) -> Outcome {
+fn ask(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> Outcome {
     let call = cluster.submit(on, request);
     cluster.run_for(Duration::from_millis(900));
     cluster.responses[&call].outcome.clone()
@@ -135,7 +135,7 @@ fn retry_of_evicted_request_is_not_executed() {
 #[test]
 fn unregistered_client_id_is_rejected() {
     let mut cluster = started();
-    let unregistered = ClientRequest { id: OperationId::checked(Bytes::from_static(b"me"), 1), ..put(KEY, "v") };
+    let unregistered = KeyRequest { id: OperationId::checked(Bytes::from_static(b"me"), 1), ..put(KEY, "v") };
     let refused = Outcome::Refused(RequestRefusal::NotRegistered);
     assert_eq!(cluster.execute(1, unregistered).unwrap().outcome, refused);
     assert_eq!(value(&cluster.get(1, KEY)), "(missing)");
@@ -254,7 +254,7 @@ fn client_id_from_a_future_boot_is_rejected() {
         for (ahead, expected) in [(0, Outcome::Stored), (1, Outcome::Refused(RequestRefusal::NotRegistered))] {
             let client = ClientId { incarnation: issuer.incarnation, boot: Boot(issuer.boot.0 + ahead), number: 1 };
             let id = OperationId::checked(Bytes::from(client.to_string()), 1);
-            assert_eq!(ask(&mut cluster, on, ClientRequest { id, ..put(KEY, "v") }), expected);
+            assert_eq!(ask(&mut cluster, on, KeyRequest { id, ..put(KEY, "v") }), expected);
         }
     }
 }
@@ -278,7 +278,7 @@ fn quorum_write_that_reuses_an_id_does_not_get_the_other_version() {
         let version = cluster.execute(1, with_request_id(put(k, "v"), sequence)).unwrap().version;
         let mut send = |request| cluster.execute(1, with_request_id(request, sequence)).unwrap();
         assert_eq!(send(with_ttl(put(k, "v"), Lifetime::For(Duration::from_secs(9)))).outcome, REUSED);
-        let invalid = |value| ClientRequest { consistency: Consistency::Homes(9), ..put(k, value) };
+        let invalid = |value| KeyRequest { consistency: Consistency::Homes(9), ..put(k, value) };
         let (retry, reuse) = (send(invalid("v")), send(invalid("w")));
         assert_eq!((retry.outcome, retry.version), (Outcome::Unknown, version));
         assert!(matches!(reuse.outcome, Outcome::Refused(_)) && reuse.version.is_absent(), "{reuse:?}");

@@ -2,12 +2,12 @@
 //! to its client.
 
 use super::harness::{TestCluster, get, put, scripted_config, value, with_request_id};
-use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::io::message::{Body, ForwardMessage, Message};
-use quorate_core::types::config::Config;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::Version;
+use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::io::message::{Body, ForwardMessage, Message};
+use quorate_node::types::config::Config;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::Version;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -24,8 +24,8 @@ fn cluster_with_restarted_node() -> (TestCluster, String) {
 }
 
 /// Sets a timeout too short to wait until the clock is usable.
-fn with_short_timeout(request: ClientRequest) -> ClientRequest {
-    ClientRequest { timeout: Some(Duration::from_millis(300)), ..request }
+fn with_short_timeout(request: KeyRequest) -> KeyRequest {
+    KeyRequest { timeout: Some(Duration::from_millis(300)), ..request }
 }
 
 /// Returns the number of versions assigned by all nodes.

@@ -4,19 +4,20 @@
 //! operations become durable immediately unless the test stalls them. A crash discards stalled operations.
 
 use bytes::Bytes;
-use quorate_core::cluster::{Change, ClusterState, PartitionConfig};
-use quorate_core::io::effect::{ClientResponse, Notice, Outcome};
-use quorate_core::io::input::{ClientRequest, Command, Lifetime};
-use quorate_core::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
-use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::{self, MapTree};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_core::types::row::{Row, RowKind};
-use quorate_core::types::time::{Duration, Instant, Now, WallTime};
-use quorate_core::types::version::{CausalContext, Hlc, Record, Version};
-use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
+use quorate_node::cluster::{Change, ClusterState, PartitionConfig};
+use quorate_node::io::effect::{ClientResponse, Notice, Outcome};
+use quorate_node::io::input::Request;
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
+use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_node::storage::store::{self, MapTree};
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_node::types::row::{Row, RowKind};
+use quorate_node::types::time::{Duration, Instant, Now, WallTime};
+use quorate_node::types::version::{CausalContext, Hlc, Record, Version};
+use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(crate) struct Host {
@@ -315,7 +316,7 @@ impl TestCluster {
         let drops_data = |step: &Step| matches!(step, Step::DeleteRange { range, .. } if range.kind == RowKind::Data);
         let host = self.hosts.get_mut(&id).unwrap();
         let is_rejected = host.fails_hint_deletes && count_steps(&op, deletes_hint) > 0
-            || host.fails_cleanup && token.owner == Owner::Vacate && count_steps(&op, drops_data) > 0;
+            || host.fails_cleanup && token.owner == Owner::Cleanup && count_steps(&op, drops_data) > 0;
         host.merges += count_steps(&op, is_merge);
         let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { host.execute(op) };
         let synced = LogPosition(host.disk.applied().0);
@@ -442,7 +443,7 @@ impl TestCluster {
         for (id, peer) in ids.iter().flat_map(|&id| ids.iter().map(move |&peer| (id, peer))) {
             if id != peer && self.hosts[&peer].up && !self.partition.contains(&(peer, id)) {
                 let (within, wall_clock) = (Duration::from_millis(1), self.wall_clock(peer));
-                self.handle(id, Input::PeerWall { peer: NodeId(peer), within, wall: wall_clock });
+                self.handle(id, Input::PeerWallClock { peer: NodeId(peer), within, wall: wall_clock });
             }
         }
     }
@@ -555,15 +556,15 @@ impl TestCluster {
         self.deliver();
     }
 
-    pub(crate) fn submit(&mut self, on: u32, request: ClientRequest) -> u64 {
+    pub(crate) fn submit(&mut self, on: u32, request: impl Into<Request>) -> u64 {
         self.calls += 1;
         let call = CallId { connection: u64::from(on), sequence: self.calls };
-        self.handle(on, Input::Client { call, request });
+        self.handle(on, Input::Client { call, request: request.into() });
         self.calls
     }
 
     /// Submits a request and delivers messages. Returns the response if it arrives without time advancing.
-    pub(crate) fn execute(&mut self, on: u32, request: ClientRequest) -> Option<ClientResponse> {
+    pub(crate) fn execute(&mut self, on: u32, request: impl Into<Request>) -> Option<ClientResponse> {
         let call = self.submit(on, request);
         self.deliver();
         self.responses.get(&call).cloned()
@@ -604,9 +605,9 @@ pub(crate) fn key(k: &str) -> Key {
     Key::new(Bytes::copy_from_slice(k.as_bytes())).unwrap()
 }
 
-pub(crate) fn get(k: &str) -> ClientRequest {
+pub(crate) fn get(k: &str) -> KeyRequest {
     let (timeout, consistency) = (None, Consistency::Keyspace);
-    ClientRequest {
+    KeyRequest {
         id: None,
         key: key(k),
         timeout,
@@ -615,43 +616,44 @@ pub(crate) fn get(k: &str) -> ClientRequest {
     }
 }
 
-pub(crate) fn put(k: &str, value: &str) -> ClientRequest {
+pub(crate) fn put(k: &str, value: &str) -> KeyRequest {
     let value = Bytes::copy_from_slice(value.as_bytes());
-    ClientRequest {
-        command: Command::Put { value, lasts: Lifetime::Forever, context: None, presented: None },
-        ..get(k)
-    }
+    KeyRequest { command: Command::Put { value, ttl: Lifetime::Forever, context: None, presented: None }, ..get(k) }
 }
 
 /// Sets the TTL of a put.
-pub(crate) fn with_ttl(mut request: ClientRequest, lifetime: Lifetime) -> ClientRequest {
-    let Command::Put { lasts: ttl, .. } = &mut request.command else { panic!("only a put has a TTL") };
+pub(crate) fn with_ttl(mut request: KeyRequest, lifetime: Lifetime) -> KeyRequest {
+    let Command::Put { ttl, .. } = &mut request.command else { panic!("only a put has a TTL") };
     *ttl = lifetime;
     request
 }
 
 /// Returns a request that changes the TTL of a key.
-pub(crate) fn expire(k: &str, after: Option<Duration>) -> ClientRequest {
-    ClientRequest { command: Command::Expire { after }, ..get(k) }
+pub(crate) fn expire(k: &str, after: Option<Duration>) -> KeyRequest {
+    KeyRequest { command: Command::Expire { after }, ..get(k) }
 }
 
-pub(crate) fn delete(k: &str) -> ClientRequest {
-    ClientRequest { command: Command::Delete { context: None, presented: None }, ..get(k) }
+pub(crate) fn delete(k: &str) -> KeyRequest {
+    KeyRequest { command: Command::Delete { context: None, presented: None }, ..get(k) }
 }
 
 /// Turns a write into a retry that presents `version`.
-pub(crate) fn with_version(mut request: ClientRequest, version: Version) -> ClientRequest {
+pub(crate) fn with_version(mut request: KeyRequest, version: Version) -> KeyRequest {
     match &mut request.command {
-        Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => panic!("only writes have a version"),
+        Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
+            panic!("only writes have a version")
+        }
         Command::Put { presented, .. } | Command::Delete { presented, .. } => *presented = Some(version),
     }
     request
 }
 
 /// Adds a causal context to a request.
-pub(crate) fn with_context(mut request: ClientRequest, seen: CausalContext) -> ClientRequest {
+pub(crate) fn with_context(mut request: KeyRequest, seen: CausalContext) -> KeyRequest {
     match &mut request.command {
-        Command::Expire { .. } | Command::Attempt(_) => panic!("this command takes no context"),
+        Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
+            panic!("this command takes no context")
+        }
         Command::Get { context, .. } | Command::Put { context, .. } | Command::Delete { context, .. } => {
             *context = Some(seen);
         }
@@ -660,8 +662,8 @@ pub(crate) fn with_context(mut request: ClientRequest, seen: CausalContext) -> C
 }
 
 /// Adds a client request ID to a request.
-pub(crate) fn with_request_id(request: ClientRequest, sequence: u64) -> ClientRequest {
-    ClientRequest { id: OperationId::checked(Bytes::from_static(b"client"), sequence), ..request }
+pub(crate) fn with_request_id(request: KeyRequest, sequence: u64) -> KeyRequest {
+    KeyRequest { id: OperationId::checked(Bytes::from_static(b"client"), sequence), ..request }
 }
 
 pub(crate) fn value(response: &ClientResponse) -> String {

@@ -2,17 +2,17 @@
 
 use super::clocks::{store_as_repair, store_for};
 use super::harness::{TestCluster, delete, get, key, put, scripted_config, value};
-use quorate_core::cluster::Change;
-use quorate_core::io::effect::{HintNotice, Notice, Outcome, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::io::message::{Body, HintMessage};
-use quorate_core::io::storage_op::StoreOp;
-use quorate_core::types::config::Config;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::row::RowKind;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Content, Record, Version};
+use quorate_node::cluster::Change;
+use quorate_node::io::effect::{HintNotice, Notice, Outcome, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::io::message::{Body, HintMessage};
+use quorate_node::io::storage_op::StoreOp;
+use quorate_node::types::config::Config;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{Content, Record, Version};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -38,12 +38,12 @@ fn newest_record_of_each_missed_key_is_replayed_once_without_reads() {
     }
     cluster.execute(2, delete("gone")).unwrap();
     cluster.run_for(SECOND);
-    assert_eq!(count_notices(&cluster, 1, HintNotice::Kept { home: NodeId(3) }), 12, "one hint per missed write");
+    assert_eq!(count_notices(&cluster, 1, HintNotice::Kept { replica: NodeId(3) }), 12, "one hint per missed write");
     assert_eq!(cluster.hosts[&1].node.hints()[&NodeId(3)], 4, "hints cover four partitions");
     cluster.heal();
     cluster.run_for(SECOND + SECOND + SECOND);
     assert!(is_replicated_everywhere(&cluster, &keys));
-    let replayed = count_notices(&cluster, 1, HintNotice::Taken { home: NodeId(3) });
+    let replayed = count_notices(&cluster, 1, HintNotice::Taken { replica: NodeId(3) });
     assert_eq!(replayed, 4, "only the current record of each key is replayed, once");
     for id in 1..=3 {
         assert!(cluster.hosts[&id].node.hints().is_empty());
@@ -113,7 +113,7 @@ fn hint_overflow_without_anti_entropy_replays_everything() {
     let config = Config { hint_bytes_max: 80, repair_interval: Duration::ZERO, ..scripted_config() };
     let mut cluster = TestCluster::with(3, config);
     let keys = write_keys_missed_by_n3(&mut cluster, 40);
-    assert!(count_notices(&cluster, 1, HintNotice::Everything { home: NodeId(3), is_late: false }) > 0);
+    assert!(count_notices(&cluster, 1, HintNotice::Everything { replica: NodeId(3), is_late: false }) > 0);
     cluster.heal();
     cluster.run_for(SECOND + SECOND + SECOND);
     assert!(is_replicated_everywhere(&cluster, &keys.iter().map(String::as_str).collect::<Vec<_>>()));
@@ -140,7 +140,7 @@ fn hint_overflow_with_anti_entropy_replays_only_differences() {
         // Let anti-entropy find all replicas in sync first.
         cluster.run_for(Duration::from_secs(40));
         let keys = write_keys_missed_by_n3(&mut cluster, 20);
-        let rejected = |is_late| HintNotice::Everything { home: NodeId(3), is_late };
+        let rejected = |is_late| HintNotice::Everything { replica: NodeId(3), is_late };
         assert!(
             (1..=2).any(|id| count_notices(&cluster, id, rejected(false))
                 + count_notices(&cluster, id, rejected(true))
@@ -160,7 +160,7 @@ fn hint_overflow_with_anti_entropy_replays_only_differences() {
         assert!(polls < 200, "{:?}", cluster.hosts[&1].node.hints());
         assert!(is_replicated_everywhere(&cluster, &keys.iter().map(String::as_str).collect::<Vec<_>>()));
         let replayed: usize =
-            (1..=2).map(|id| count_notices(&cluster, id, HintNotice::Taken { home: NodeId(3) })).sum();
+            (1..=2).map(|id| count_notices(&cluster, id, HintNotice::Taken { replica: NodeId(3) })).sum();
         assert!(
             replayed < 3 * keys.len(),
             "{replayed} records were replayed to a replica that missed only {}",
@@ -219,7 +219,7 @@ fn check_write_during_replay(config: Config) {
     let version = Version { hlc: old.version.hlc.successor(), ..old.version };
     let record = Record::versioned(version, Content::Value("new".into()));
     store_as_repair(&mut cluster, 1, "k", version, "new");
-    cluster.inject(2, 1, Body::Hint(HintMessage::Keep { key: key("k"), homes: vec![NodeId(3)] }));
+    cluster.inject(2, 1, Body::Hint(HintMessage::Keep { key: key("k"), replicas: vec![NodeId(3)] }));
     cluster.hosts.get_mut(&3).unwrap().is_storage_stalled = false;
     cluster.release_storage(3);
     cluster.run_for(SECOND + SECOND + SECOND + SECOND);
@@ -260,7 +260,7 @@ fn storage_result_of_abandoned_handoff_is_ignored() {
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
-    cluster.inject(2, 1, Body::Hint(HintMessage::Keep { key: key(late), homes: vec![NodeId(3)] }));
+    cluster.inject(2, 1, Body::Hint(HintMessage::Keep { key: key(late), replicas: vec![NodeId(3)] }));
     cluster.run_for(SECOND + SECOND + SECOND + SECOND);
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = false;
     cluster.release_storage(1);
@@ -284,10 +284,10 @@ fn receiver_grants_two_handoffs_at_a_time() {
     let mut grants = Vec::new();
     for &from in &others {
         let sender = cluster.hosts[&from].node.sender().unwrap();
-        let message = quorate_core::io::message::Message {
+        let message = quorate_node::io::message::Message {
             sender,
-            clock: quorate_core::types::version::Hlc::ZERO,
-            epoch: quorate_core::types::id::Epoch(1),
+            clock: quorate_node::types::version::Hlc::ZERO,
+            epoch: quorate_node::types::id::Epoch(1),
             body: Body::Hint(HintMessage::Offer),
         };
         cluster.receive(replica, from, message);
@@ -320,7 +320,7 @@ fn fallbacks_accept_writes_and_hand_them_off() {
         assert_eq!((written.outcome, written.acks, written.hints), (Outcome::Stored, 0, 2), "{k}");
         let read = cluster.get(others[1], k);
         assert_eq!((value(&read), read.hints), ("v".to_owned(), 2), "a read from the fallback replicas sees the write");
-        let strict = ClientRequest { consistency: Consistency::Homes(2), ..get(k) };
+        let strict = KeyRequest { consistency: Consistency::Homes(2), ..get(k) };
         let strict = cluster.execute(others[1], strict).unwrap().outcome;
         assert!(matches!(strict, Outcome::Unavailable(Unavailable::Silent { .. })), "{strict:?}");
         let other_side = cluster.get(replicas[0], k);

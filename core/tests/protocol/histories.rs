@@ -2,11 +2,12 @@
 
 use super::harness::{TestCluster, key, put, value};
 use super::recovery::{admit, assert_recovers, cluster_with_data, forced_recovery, node, state, wipe_the_others};
-use quorate_core::IdentityStatus;
-use quorate_core::cluster::Change;
-use quorate_core::io::effect::FenceReason;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::time::Duration;
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::Change;
+use quorate_node::cluster::Metadata;
+use quorate_node::io::effect::FenceReason;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::time::Duration;
 
 const FENCED: IdentityStatus = IdentityStatus::Blank(FenceReason::Replaced);
 
@@ -114,7 +115,7 @@ fn members_that_missed_only_the_recoveries_keep_their_data() {
 fn member_that_learned_a_configuration_that_was_given_up_is_fenced() {
     let mut cluster = cluster_with_data();
     let place = state(&cluster).locate(&key("cas/x")).unwrap();
-    let mut config = state(&cluster).partition_config(place.group, place.partition);
+    let mut config = state(&cluster).config_of(place.group, place.partition);
     cut_off(&mut cluster, &[1], &[2, 3]);
     config.epoch = state(&cluster).epoch().next();
     cluster.dropped_kind = Some("Append");

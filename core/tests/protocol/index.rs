@@ -1,24 +1,25 @@
 //! Tests of the stored Merkle leaves and the hash index: the rows that a restart and a repair read, and the backfill.
 
 use super::harness::{TestCluster, key, scripted_config};
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_core::io::effect::{Notice, RepairNotice};
-use quorate_core::io::storage_op::{Step, StoreOp};
-use quorate_core::storage::store::{IndexStatus, check_index};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{ClusterId, Epoch, GroupId, NodeId, PartitionId};
-use quorate_core::types::keyspace::{Keyspace, Mode};
-use quorate_core::types::row::{RowKind, RowRange};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Content, Record};
+use quorate_node::Input;
+use quorate_node::cluster::Change;
+use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_node::io::effect::{Notice, RepairNotice};
+use quorate_node::io::storage_op::{Step, StoreOp};
+use quorate_node::storage::store::{IndexStatus, check_index};
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{ClusterId, Epoch, GroupId, NodeId, PartitionId};
+use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_node::types::row::{RowKind, RowRange};
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{Content, Record};
 use std::collections::BTreeSet;
 
 const SECOND: Duration = Duration::from_secs(1);
 const PARTITIONS: u16 = 16;
 /// The partition of the hash tag `{b}`, which all keys have.
 const DATA: RowRange = RowRange::data(GroupId(0), PartitionId(3));
-const INDEX: RowRange = RowRange { kind: RowKind::Floor, ..DATA };
+const INDEX: RowRange = RowRange { kind: RowKind::Index, ..DATA };
 
 /// Creates a cluster at version 1 with two replicas of each partition.
 fn new_cluster(nodes: u32, repair_interval: Duration) -> TestCluster {
@@ -32,8 +33,8 @@ fn new_cluster(nodes: u32, repair_interval: Duration) -> TestCluster {
 
 fn finalize(cluster: &mut TestCluster) {
     let (ids, version) = (cluster.ids(), ClusterVersion(2));
-    ids.iter().for_each(|&id| cluster.handle(id, Input::disk_version_raised(version)));
-    cluster.commit(&ids, 2, &Amendment::Finalize { version }.into_change(Epoch(1)));
+    ids.iter().for_each(|&id| cluster.handle(id, Input::DiskVersionRaised(version)));
+    cluster.commit(&ids, 2, &Change::amend(Amendment::Finalize { version }, Epoch(1)));
 }
 
 fn names(count: usize) -> Vec<String> {
@@ -75,7 +76,7 @@ fn status(cluster: &TestCluster, id: u32) -> IndexStatus {
 /// Returns the numbers of data rows and of index rows that a node has scanned since the last call.
 fn take_scanned(cluster: &mut TestCluster, id: u32) -> [usize; 2] {
     let scanned = std::mem::take(&mut cluster.hosts.get_mut(&id).unwrap().rows_scanned);
-    [RowKind::Data, RowKind::Floor].map(|kind| scanned.get(&kind).copied().unwrap_or(0))
+    [RowKind::Data, RowKind::Index].map(|kind| scanned.get(&kind).copied().unwrap_or(0))
 }
 
 /// Has both nodes load their Merkle hashes, without comparing them.
@@ -118,7 +119,7 @@ fn version_1_writes_no_index_and_reads_all_data_after_a_restart() {
     load_hashes(&mut cluster);
     assert_eq!(take_scanned(&mut cluster, 1), [5_000, 0]);
     cluster.put(1, "k", "a");
-    assert_eq!(cluster.hosts[&1].disk.count(RowKind::Floor), 0);
+    assert_eq!(cluster.hosts[&1].disk.count(RowKind::Index), 0);
 }
 
 #[test]

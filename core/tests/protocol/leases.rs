@@ -1,12 +1,12 @@
 //! Tests of read leases: with different `lease` and `election_timeout` settings, and during moves.
 
 use super::harness::{TestCluster, get, put, value};
-use quorate_core::Input;
-use quorate_core::cluster::Change;
-use quorate_core::io::message::{Body, ConfigLogMessage};
-use quorate_core::types::config::{Config, Member};
-use quorate_core::types::id::{Epoch, NodeId};
-use quorate_core::types::time::Duration;
+use quorate_node::Input;
+use quorate_node::cluster::Change;
+use quorate_node::io::message::{Body, ConfigLogMessage};
+use quorate_node::types::config::{Config, Member};
+use quorate_node::types::id::{Epoch, NodeId};
+use quorate_node::types::time::Duration;
 
 const KEY: &str = "cas/k";
 

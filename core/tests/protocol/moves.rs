@@ -2,12 +2,12 @@
 
 use super::harness::{TestCluster, key, scripted_config, value};
 use super::online_changes::finalized;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
-use quorate_core::types::config::{Config, Member};
-use quorate_core::types::id::NodeId;
-use quorate_core::types::row::RowKind;
-use quorate_core::types::time::Duration;
+use quorate_node::Input;
+use quorate_node::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
+use quorate_node::types::config::{Config, Member};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::Duration;
 
 const TICK: Duration = Duration::from_millis(10);
 const ROWS: usize = 20;
@@ -22,7 +22,7 @@ fn move_outlasts_a_restart_of_its_target_but_not_a_long_absence() {
     // The moves never finish.
     cluster.dropped_kind = Some("Fill");
     cluster.add(4, 44);
-    cluster.handle(4, Input::disk_version_raised(ClusterVersion(2)));
+    cluster.handle(4, Input::DiskVersionRaised(ClusterVersion(2)));
     let incarnation = cluster.hosts[&4].node.sender().unwrap().incarnation;
     cluster
         .propose(1, &Change::Admit { member: Member::new(NodeId(4), "z", "r4"), address: String::new(), incarnation });
@@ -56,7 +56,7 @@ fn commit(cluster: &mut TestCluster, change: &Change) {
 
 fn move_to(cluster: &mut TestCluster, nodes: &[u32]) {
     let (group, partition) = state(cluster).locate(&key("{k}")).map(|at| (at.group, at.partition)).unwrap();
-    for step in [Step::WriteBoth { homes: nodes.iter().copied().map(NodeId).collect() }, Step::UseNew] {
+    for step in [Step::WriteBoth { replicas: nodes.iter().copied().map(NodeId).collect() }, Step::UseNew] {
         commit(cluster, &Change::Partitions(vec![PartitionChange { group, partition, step }]));
     }
 }
@@ -69,8 +69,8 @@ fn rows(cluster: &TestCluster, id: u32) -> usize {
 /// deleted. Returns that node too.
 fn deleting(refill_share: u8) -> (TestCluster, u32) {
     let mut cluster = TestCluster::with(4, Config { refill_share, ..scripted_config() });
-    (1..=4).for_each(|id| cluster.handle(id, Input::disk_version_raised(ClusterVersion(2))));
-    let finalize = Amendment::Finalize { version: ClusterVersion(2) }.into_change(state(&cluster).epoch());
+    (1..=4).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
+    let finalize = Change::amend(Amendment::Finalize { version: ClusterVersion(2) }, state(&cluster).epoch());
     commit(&mut cluster, &finalize);
     for number in 0..ROWS {
         cluster.put(1, &format!("{{k}}{number}"), &"v".repeat(64 << 10));

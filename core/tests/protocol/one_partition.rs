@@ -2,13 +2,13 @@
 
 use super::harness::{TestCluster, key};
 use bytes::Bytes;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step};
-use quorate_core::io::message::{Body, HintMessage};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{ClusterId, GroupId, NodeId, PartitionId};
-use quorate_core::types::keyspace::{Keyspace, Mode};
-use quorate_core::types::time::Duration;
+use quorate_node::Input;
+use quorate_node::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step};
+use quorate_node::io::message::{Body, HintMessage};
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{ClusterId, GroupId, NodeId, PartitionId};
+use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_node::types::time::Duration;
 
 /// The size of a batch in a transfer.
 pub(crate) const BATCH_BYTES: u32 = 2_000;
@@ -24,9 +24,9 @@ impl TestCluster {
         let mut cluster = Self::from_bootstrap_config(bootstrap, config);
         cluster.settle();
         cluster.run_for(Duration::from_secs(1));
-        (1..=4).for_each(|id| cluster.handle(id, Input::disk_version_raised(ClusterVersion(2))));
+        (1..=4).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
         for amendment in [Amendment::Finalize { version: ClusterVersion(2) }, Amendment::Pause] {
-            cluster.propose(1, &amendment.into_change(cluster.hosts[&1].node.cluster().unwrap().epoch()));
+            cluster.propose(1, &Change::amend(amendment, cluster.hosts[&1].node.cluster().unwrap().epoch()));
             cluster.run_for(Duration::from_secs(2));
         }
         cluster
@@ -48,7 +48,7 @@ impl TestCluster {
     }
 
     pub(crate) fn move_to(&mut self, replicas: [u32; 3]) {
-        self.change_partition(replicas[0], Step::WriteBoth { homes: replicas.map(NodeId).into() });
+        self.change_partition(replicas[0], Step::WriteBoth { replicas: replicas.map(NodeId).into() });
     }
 
     /// Returns whether node `on` sees no move and no rebuild.
@@ -58,7 +58,7 @@ impl TestCluster {
 
     /// Makes `holder` record that `target` has missed a write to a key.
     pub(crate) fn request_hint(&mut self, holder: u32, target: u32, k: &str) {
-        self.inject(target, holder, Body::Hint(HintMessage::Keep { key: key(k), homes: vec![NodeId(target)] }));
+        self.inject(target, holder, Body::Hint(HintMessage::Keep { key: key(k), replicas: vec![NodeId(target)] }));
     }
 
     /// Runs until a condition holds, and returns the milliseconds that this took.

@@ -2,10 +2,11 @@
 
 use super::harness::{TestCluster, delete, get, put, value};
 use bytes::Bytes;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_core::types::keyspace::{Keyspace, Mode};
-use quorate_core::types::time::Duration;
+use quorate_node::Input;
+use quorate_node::cluster::Change;
+use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_node::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -14,14 +15,14 @@ fn state(cluster: &TestCluster) -> &ClusterState {
 }
 
 pub(crate) fn amend(cluster: &mut TestCluster, amendment: Amendment) {
-    cluster.propose(1, &amendment.into_change(state(cluster).epoch()));
+    cluster.propose(1, &Change::amend(amendment, state(cluster).epoch()));
     cluster.run_for(Duration::from_secs(8));
 }
 
 pub(crate) fn finalized(size: u32) -> TestCluster {
     let mut cluster = TestCluster::with_raft(size);
     cluster.run_for(SECOND);
-    (1..=size).for_each(|id| cluster.handle(id, Input::disk_version_raised(ClusterVersion(2))));
+    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
     amend(&mut cluster, Amendment::Finalize { version: ClusterVersion(2) });
     cluster
 }

@@ -3,14 +3,14 @@
 use super::harness::{
     TestCluster, delete, get, key, put, scripted_config, value, with_context, with_request_id, with_version,
 };
-use quorate_core::io::effect::{CoordinatorNotice, FenceReason, Notice, Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::io::message::{Body, IdentityRefusal, QueryDetail, ReplicaRequest};
-use quorate_core::types::config::Config;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Values, Version};
-use quorate_core::{IdentityStatus, Input};
+use quorate_node::io::effect::{CoordinatorNotice, FenceReason, Notice, Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::io::message::{Body, IdentityRefusal, QueryDetail, ReplicaRequest};
+use quorate_node::types::config::Config;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{Values, Version};
+use quorate_node::{IdentityStatus, Input};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -404,10 +404,10 @@ fn cloned_node_is_detected() {
     let host = cluster.hosts.get_mut(&3).unwrap();
     host.disk = copy;
     host.wall_clock_offset_micros = 1;
-    let config = quorate_core::types::config::Config::default();
-    let position = quorate_core::types::id::LogPosition(host.disk.applied().0);
-    let facts = quorate_core::storage::store::facts(&host.disk).unwrap();
-    host.node = quorate_core::Node::recover(config, 999, &facts, position);
+    let config = quorate_node::types::config::Config::default();
+    let position = quorate_node::types::id::LogPosition(host.disk.applied().0);
+    let facts = quorate_node::storage::store::facts(&host.disk).unwrap();
+    host.node = quorate_node::Node::recover(config, 999, &facts, position);
     cluster.restart_as_is(3);
     cluster.run_for(SECOND);
     let standing = cluster.hosts[&3].node.standing();
@@ -432,7 +432,7 @@ fn bootstrap_waits_for_all_members() {
 #[test]
 fn consistency_level_is_honored_or_rejected() {
     let mut cluster = TestCluster::new(3);
-    let at = |request: ClientRequest, consistency| ClientRequest { consistency, ..request };
+    let at = |request: KeyRequest, consistency| KeyRequest { consistency, ..request };
     let outcome = |cluster: &mut TestCluster, request| cluster.execute(1, request).unwrap().outcome;
     assert_eq!(outcome(&mut cluster, at(put("k", "a"), Consistency::All)), Outcome::Stored);
     assert_eq!(
@@ -461,20 +461,20 @@ fn node_restored_from_snapshot_behaves_identically() {
     let mut cluster = TestCluster::new(3);
     cluster.put(1, "reg/x", "a");
     let bytes = postcard::to_allocvec(&cluster.hosts[&1].node).unwrap();
-    let mut copy: quorate_core::Node = postcard::from_bytes(&bytes).unwrap();
-    let call = quorate_core::types::id::CallId { connection: 9, sequence: 9 };
-    let input = Input::Client { call, request: put("reg/x", "b") };
-    let now = quorate_core::types::time::Now {
-        monotonic: quorate_core::types::time::Instant::from_micros(60_000_000),
-        wall: quorate_core::types::time::WallTime::from_micros(1_700_000_060_000_000),
+    let mut copy: quorate_node::Node = postcard::from_bytes(&bytes).unwrap();
+    let call = quorate_node::types::id::CallId { connection: 9, sequence: 9 };
+    let input = Input::Client { call, request: put("reg/x", "b").into() };
+    let now = quorate_node::types::time::Now {
+        monotonic: quorate_node::types::time::Instant::from_micros(60_000_000),
+        wall: quorate_node::types::time::WallTime::from_micros(1_700_000_060_000_000),
     };
-    let mut original_effects = quorate_core::Effects::default();
-    let mut copy_effects = quorate_core::Effects::default();
+    let mut original_effects = quorate_node::Effects::default();
+    let mut copy_effects = quorate_node::Effects::default();
     cluster.hosts.get_mut(&1).unwrap().node.handle(now, input.clone(), &mut original_effects);
     copy.handle(now, input, &mut copy_effects);
     assert_eq!(original_effects.as_slice(), copy_effects.as_slice());
     assert!(!original_effects.as_slice().is_empty());
-    let after = |node: &quorate_core::Node| postcard::to_allocvec(node).unwrap();
+    let after = |node: &quorate_node::Node| postcard::to_allocvec(node).unwrap();
     assert_eq!(after(&cluster.hosts[&1].node), after(&copy));
     assert!(cluster.stored_record(1, "reg/x").is_some_and(|record| !record.summary().is_absent()));
     assert_eq!(key("a").bytes().len(), 1);
@@ -543,7 +543,7 @@ fn requests_fail_fast_while_quorum_is_unreachable() {
             assert_eq!(cluster.responses[&call].outcome, refused);
         }
         assert!(!cluster.responses.contains_key(&probe));
-        let single_replica_read = cluster.submit(1, ClientRequest { consistency: Consistency::One, ..get("plain") });
+        let single_replica_read = cluster.submit(1, KeyRequest { consistency: Consistency::One, ..get("plain") });
         assert!(
             cluster.responses.contains_key(&single_replica_read),
             "a request that needs one replica is still served"
@@ -563,7 +563,7 @@ fn requests_fail_fast_while_quorum_is_unreachable() {
 fn read_never_returns_less_than_its_context() {
     let mut cluster = TestCluster::new(5);
     let replicas = cluster.replicas("plain");
-    let at_consistency_one = |request| ClientRequest { consistency: Consistency::One, ..request };
+    let at_consistency_one = |request| KeyRequest { consistency: Consistency::One, ..request };
     cluster.put(replicas[0], "plain", "old");
     // Only one replica has the newest write.
     cluster.partition(&replicas[..1], &replicas[1..]);
@@ -614,12 +614,12 @@ fn restored_old_disk_serves_no_reads_before_it_is_fenced() {
     let mut cluster = TestCluster::new(3);
     cluster.settle();
     let copy = cluster.hosts[&1].disk.clone();
-    let at_consistency_all = |request: ClientRequest| ClientRequest { consistency: Consistency::All, ..request };
+    let at_consistency_all = |request: KeyRequest| KeyRequest { consistency: Consistency::All, ..request };
     assert_eq!(cluster.execute(2, at_consistency_all(put("k", "a"))).unwrap().outcome, Outcome::Stored);
     cluster.crash(1);
     cluster.hosts.get_mut(&1).unwrap().disk = copy;
     cluster.restart(1);
-    let at_consistency_one = |request: ClientRequest| ClientRequest { consistency: Consistency::One, ..request };
+    let at_consistency_one = |request: KeyRequest| KeyRequest { consistency: Consistency::One, ..request };
     let early = cluster.submit(1, at_consistency_one(get("k")));
     assert_eq!(cluster.responses[&early].outcome, Outcome::Unavailable(Unavailable::Starting));
     cluster.settle();
@@ -633,7 +633,7 @@ fn rollback_is_detected_if_only_one_peer_remembers_log_position() {
     let mut cluster = TestCluster::new(3);
     cluster.settle();
     let copy = cluster.hosts[&1].disk.clone();
-    cluster.execute(2, ClientRequest { consistency: Consistency::All, ..put("k", "a") }).unwrap();
+    cluster.execute(2, KeyRequest { consistency: Consistency::All, ..put("k", "a") }).unwrap();
     cluster.crash(1);
     // Peers' log positions are kept only in memory, so node 3 forgets them.
     cluster.crash(3);
@@ -652,7 +652,7 @@ fn rollback_is_detected_if_only_one_peer_remembers_log_position() {
 fn read_at_one_uses_other_replicas_if_local_disk_stalls() {
     let mut cluster = TestCluster::new(3);
     cluster.put(1, "k", "v");
-    let one = || ClientRequest { consistency: Consistency::One, ..get("k") };
+    let one = || KeyRequest { consistency: Consistency::One, ..get("k") };
     cluster.hosts.get_mut(&2).unwrap().is_storage_stalled = true;
     let call = cluster.submit(2, one());
     cluster.run_for(Duration::from_millis(400));

@@ -1,12 +1,13 @@
 //! Raft tests for the configuration log: committed changes survive leader crashes and network partitions.
 
 use super::harness::{TestCluster, value};
-use quorate_core::cluster::{Change, ClusterRow, ClusterState, Entry};
-use quorate_core::io::message::{Body, ConfigLogMessage};
-use quorate_core::types::config::Member;
-use quorate_core::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
-use quorate_core::types::time::Duration;
-use quorate_core::{IdentityStatus, Input};
+use quorate_node::cluster::Metadata;
+use quorate_node::cluster::{Change, ClusterRow, ClusterState, Entry};
+use quorate_node::io::message::{Body, ConfigLogMessage};
+use quorate_node::types::config::Member;
+use quorate_node::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
+use quorate_node::types::time::Duration;
+use quorate_node::{IdentityStatus, Input};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -192,11 +193,11 @@ fn snapshot_discards_conflicting_log_suffix() {
     cluster.run_for(SECOND + SECOND);
     let committed = state(&cluster, rest[0]).clone();
     let behind = |cluster: &TestCluster| {
-        let facts = quorate_core::storage::store::facts(&cluster.hosts[&deposed].disk).unwrap();
+        let facts = quorate_node::storage::store::facts(&cluster.hosts[&deposed].disk).unwrap();
         facts.entries.range(committed.epoch().next()..).count()
     };
     assert!(behind(&cluster) > 0, "the deposed leader has entries beyond the committed index");
-    let (read, rows) = (committed.last_applied(), committed.rows().all().collect());
+    let (read, rows) = (committed.last_applied(), committed.snapshot().collect());
     cluster.inject(rest[0], deposed, Body::ConfigLog(ConfigLogMessage::State { read, rows }));
     assert_eq!((state(&cluster, deposed), behind(&cluster)), (&committed, 0));
 }
@@ -442,7 +443,7 @@ fn vote_rejection_carries_voters_current_term() {
     cluster.inject(
         gone,
         behind,
-        Body::ConfigLog(ConfigLogMessage::RequestVote { term, last, is_trial: false, is_called: false }),
+        Body::ConfigLog(ConfigLogMessage::RequestVote { term, last, pre_vote: false, is_called: false }),
     );
     cluster.run_for(SECOND);
     cluster.heal();
@@ -486,7 +487,7 @@ fn snapshot_is_installed_despite_many_pending_writes() {
     let entries = vec![Entry { term, known: after, change: Change::Nothing }; 1_100];
     cluster.inject(1, 3, Body::ConfigLog(ConfigLogMessage::Entries { after, entries }));
     let read = EntryId { term, epoch: Epoch(2_000) };
-    cluster.inject(1, 3, Body::ConfigLog(ConfigLogMessage::State { read, rows: vec![ClusterRow::Read(read)] }));
+    cluster.inject(1, 3, Body::ConfigLog(ConfigLogMessage::State { read, rows: vec![ClusterRow::Applied(read)] }));
     cluster.release_storage(3);
     assert_eq!(last_read(&cluster), read);
 }

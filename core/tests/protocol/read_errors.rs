@@ -2,16 +2,16 @@
 
 use super::clocks::{store_as_repair, store_for};
 use super::harness::{TestCluster, get, scripted_config, value};
-use quorate_core::io::effect::Outcome;
-use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::io::storage_op::StoreError;
-use quorate_core::types::chain_update::{Attempt, Edit};
-use quorate_core::types::config::Config;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::Mode;
-use quorate_core::types::row::RowKind;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::Version;
+use quorate_node::io::effect::Outcome;
+use quorate_node::io::input::{Command, KeyRequest};
+use quorate_node::io::storage_op::StoreError;
+use quorate_node::types::chain_update::{Attempt, Edit};
+use quorate_node::types::config::Config;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Mode;
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::Version;
 
 const A_WHILE: Duration = Duration::from_secs(5);
 const CHAIN_KEY: &str = "cas/k";
@@ -21,9 +21,9 @@ fn fail_reads(cluster: &mut TestCluster, ids: &[u32], failing: Option<(RowKind, 
 }
 
 /// Returns a chain write that needs the key's current value.
-fn swap() -> ClientRequest {
+fn swap() -> KeyRequest {
     let attempt = Attempt { tells: true, ..Attempt::unconditional(Edit::Put("new".into())) };
-    ClientRequest { command: Command::Attempt(attempt), ..get(CHAIN_KEY) }
+    KeyRequest { command: Command::Attempt(attempt), ..get(CHAIN_KEY) }
 }
 
 /// Returns a cluster whose chain key is stored in the data rows of all members.
@@ -95,7 +95,7 @@ fn move_completes_after_its_target_failed_to_load_its_hashes() {
     cluster.restart(d);
     cluster.run_for(A_WHILE);
     // The stored leaves are index rows, which have this kind.
-    fail_reads(&mut cluster, &[d], Some((RowKind::Floor, StoreError::Io)));
+    fail_reads(&mut cluster, &[d], Some((RowKind::Index, StoreError::Io)));
     cluster.move_to([a, b, d]);
     cluster.run_for(A_WHILE);
     assert!(!cluster.is_settled(a), "the rebuild waits for the hashes");
@@ -141,7 +141,7 @@ fn head_whose_reads_keep_failing_is_replaced() {
     let mut cluster = cluster_with_chain_key();
     let head = cluster.replicas(CHAIN_KEY)[0];
     fail_reads(&mut cluster, &[head], Some((RowKind::Data, StoreError::Io)));
-    let call = cluster.submit(head % 3 + 1, ClientRequest { timeout: Some(A_WHILE), ..swap() });
+    let call = cluster.submit(head % 3 + 1, KeyRequest { timeout: Some(A_WHILE), ..swap() });
     cluster.run_for(A_WHILE);
     assert_eq!(cluster.responses[&call].outcome, Outcome::Changed { before: Some("old".into()) });
 }

@@ -2,14 +2,15 @@
 //! epoch.
 
 use super::harness::{TestCluster, get, key, put, value};
-use quorate_core::IdentityStatus;
-use quorate_core::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
-use quorate_core::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Notice, Outcome, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::types::config::Member;
-use quorate_core::types::id::{Epoch, GroupId, Incarnation, NodeId, PartitionId};
-use quorate_core::types::keyspace::{Consistency, Regional};
-use quorate_core::types::time::Duration;
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::Metadata;
+use quorate_node::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
+use quorate_node::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Notice, Outcome, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::types::config::Member;
+use quorate_node::types::id::{Epoch, GroupId, Incarnation, NodeId, PartitionId};
+use quorate_node::types::keyspace::{Consistency, Regional};
+use quorate_node::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const ALL: [u32; 5] = [1, 2, 3, 4, 5];
@@ -27,7 +28,7 @@ fn step(cluster: &TestCluster, k: &str, step: Step) -> Change {
 fn replacing(cluster: &TestCluster, k: &str, from: u32, to: u32) -> Change {
     let replicas =
         cluster.replicas(k).into_iter().map(|replica| NodeId(if replica == from { to } else { replica })).collect();
-    step(cluster, k, Step::WriteBoth { homes: replicas })
+    step(cluster, k, Step::WriteBoth { replicas })
 }
 
 fn admitting(id: u32, incarnation: Incarnation) -> Change {
@@ -113,11 +114,11 @@ fn regional_quorum_during_move_needs_old_and_new_replicas() {
     let replicas = cluster.replicas("plain");
     let others: Vec<u32> = ALL.into_iter().filter(|id| !replicas.contains(id)).collect();
     let to = [replicas[2], others[0], others[1]].map(NodeId).into();
-    cluster.commit(&ALL, 2, &step(&cluster, "plain", Step::WriteBoth { homes: to }));
+    cluster.commit(&ALL, 2, &step(&cluster, "plain", Step::WriteBoth { replicas: to }));
     cluster.crash(others[0]);
     cluster.crash(others[1]);
     let consistency = Consistency::Regional(Regional::EachQuorum);
-    let call = cluster.submit(replicas[0], ClientRequest { consistency, ..put("plain", "x") });
+    let call = cluster.submit(replicas[0], KeyRequest { consistency, ..put("plain", "x") });
     cluster.run_for(SECOND + SECOND);
     assert_eq!(cluster.responses[&call].outcome, Outcome::Unknown, "only one of the new replicas has the write");
 }
@@ -129,7 +130,7 @@ fn quorum_during_move_needs_old_and_new_replicas() {
         let replicas = cluster.replicas(k);
         let others: Vec<u32> = ALL.into_iter().filter(|id| !replicas.contains(id)).collect();
         let to = [replicas[2], others[0], others[1]].map(NodeId).into();
-        cluster.commit(&ALL, 2, &step(&cluster, k, Step::WriteBoth { homes: to }));
+        cluster.commit(&ALL, 2, &step(&cluster, k, Step::WriteBoth { replicas: to }));
         // A majority of the old replicas is up, but only one of the new ones.
         cluster.crash(others[0]);
         cluster.crash(others[1]);
@@ -267,7 +268,7 @@ fn epoch_change_restarts_phase_and_ignores_old_replies() {
     }
     let everything_moves = step(&cluster, k, {
         let others = ALL.into_iter().filter(|id| !replicas.contains(id)).map(NodeId);
-        Step::WriteBoth { homes: others.chain([NodeId(replicas[2])]).collect() }
+        Step::WriteBoth { replicas: others.chain([NodeId(replicas[2])]).collect() }
     });
     cluster.commit(&ALL, 2, &everything_moves);
     // Now deliver them: a majority of the old replicas, replying in the old epoch.
@@ -318,7 +319,7 @@ fn wiped_node_rejoins_with_out_of_sync_replicas() {
         cluster.restart(replicas[1]);
         cluster.settle();
         // A configuration change marks the replica as in sync.
-        let count = Step::Count { node: NodeId(wiped), life: Epoch(2) };
+        let count = Step::Count { node: NodeId(wiped), generation: Epoch(2) };
         cluster.commit(&[1, 2, 3], 3, &step(&cluster, k, count));
         cluster.crash(replicas[1]);
         assert_eq!(value(&cluster.get(replicas[0], k)), "b");
@@ -442,7 +443,7 @@ fn new_node_joins_and_its_address_is_reported_to_host() {
 fn invalid_partition_configuration_is_ignored() {
     let mut cluster = TestCluster::new(3);
     let partition = PartitionId(0);
-    let mut config = cluster.hosts[&1].node.cluster().unwrap().partition_config(GroupId(0), partition);
+    let mut config = cluster.hosts[&1].node.cluster().unwrap().config_of(GroupId(0), partition);
     config.epoch = Epoch(9);
     config.old.pop();
     cluster.send_partition_config(1, 2, config);

@@ -2,13 +2,14 @@
 
 use super::harness::{TestCluster, get, key, put, value};
 use proptest::prelude::*;
-use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Step};
-use quorate_core::io::message::{Body, ConfigLogMessage};
-use quorate_core::types::config::Member;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::Mode;
-use quorate_core::types::time::Duration;
-use quorate_core::{IdentityStatus, Input, Node};
+use quorate_node::cluster::Metadata;
+use quorate_node::cluster::{Change, ClusterState, ClusterVersion, Step};
+use quorate_node::io::message::{Body, ConfigLogMessage};
+use quorate_node::types::config::Member;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Mode;
+use quorate_node::types::time::Duration;
+use quorate_node::{IdentityStatus, Input, Node};
 
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: [&str; 3] = ["plain", "reg/x", "cas/x"];
@@ -64,7 +65,7 @@ fn run_operator_round(cluster: &mut TestCluster) -> bool {
         [2, 3].into_iter().filter(|&id| node(cluster, id).standing() != IdentityStatus::Member).collect();
     non_members.iter().for_each(|&id| admit(cluster, id));
     if let Some(change) = state(cluster).accept_data_loss(|_| true) {
-        cluster.propose(1, &change);
+        cluster.propose(1, &change.into());
     }
     non_members.is_empty() && [1, 2, 3].into_iter().all(|id| node(cluster, id).rebuilding_partitions() == 0)
 }
@@ -201,7 +202,7 @@ fn configuration_learned_from_the_lost_majority_is_dropped() {
     for (name, ahead) in [("cas/x", 1), ("cas/x", 40), ("reg/x", 40)] {
         let mut cluster = cluster_with_data();
         let place = state(&cluster).locate(&key(name)).unwrap();
-        let mut config = state(&cluster).partition_config(place.group, place.partition);
+        let mut config = state(&cluster).config_of(place.group, place.partition);
         config.epoch.0 = state(&cluster).epoch().0 + ahead;
         config.old.iter_mut().for_each(|slot| slot.counted = slot.node != NodeId(1));
         cluster.send_partition_config(1, 2, config);
@@ -225,7 +226,7 @@ fn leader_commits_until_its_log_has_passed_a_learned_configuration() {
     let mut cluster = cluster_with_data();
     let leader = node(&cluster, 1).leader().1.unwrap().0;
     let place = state(&cluster).locate(&key("reg/x")).unwrap();
-    let mut config = state(&cluster).partition_config(place.group, place.partition);
+    let mut config = state(&cluster).config_of(place.group, place.partition);
     config.epoch.0 = state(&cluster).epoch().0 + 5;
     cluster.send_partition_config(leader, leader % 3 + 1, config);
     cluster.run_for(SECOND);
@@ -294,7 +295,7 @@ fn shrink_to_three(cluster: &mut TestCluster, size: u32) -> Vec<(String, bool)> 
     for _ in 0..12 {
         cluster.run_for(Duration::from_secs(5));
         if let Some(change) = state(cluster).accept_data_loss(|node| node.0 <= 3) {
-            cluster.propose(1, &change);
+            cluster.propose(1, &change.into());
         }
     }
     expected
@@ -393,8 +394,8 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
     cluster.run_for(Duration::from_secs(3));
     admit_through(cluster, behind, lost);
     cluster.run_for(Duration::from_secs(3));
-    cluster.handle(lost, Input::disk_version_raised(ClusterVersion(2)));
-    let change = node(cluster, behind).cluster().unwrap().accept_data_loss(|node| node.0 == behind).unwrap();
+    cluster.handle(lost, Input::DiskVersionRaised(ClusterVersion(2)));
+    let change = node(cluster, behind).cluster().unwrap().accept_data_loss(|node| node.0 == behind).unwrap().into();
     cluster.propose(behind, &change);
     cluster.run_for(SECOND);
     (0..writes).for_each(|_| write(cluster, overwritten, "new"));

@@ -2,20 +2,20 @@
 
 use super::clocks::store_as_repair;
 use super::harness::{TestCluster, get, key, put, value};
-use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::io::message::{Body, HintKind, HintMessage, Kind, RepairKind, ReplicaKind};
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::{Consistency, Regional};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Record, Version};
+use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::io::message::{Body, HintKind, HintMessage, Kind, RepairKind, ReplicaKind};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::{Consistency, Regional};
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{Record, Version};
 
 const A: [u32; 3] = [1, 4, 7];
 const B: [u32; 3] = [2, 5, 8];
 const C: [u32; 3] = [3, 6, 9];
 
-fn at_level(level: Regional, request: ClientRequest) -> ClientRequest {
-    ClientRequest { consistency: Consistency::Regional(level), ..request }
+fn at_level(level: Regional, request: KeyRequest) -> KeyRequest {
+    KeyRequest { consistency: Consistency::Regional(level), ..request }
 }
 
 /// Isolates region a, and notifies both sides of the lost connections.
@@ -214,7 +214,7 @@ fn write_missed_during_region_fanout_is_replayed() {
     };
     let version = Version { hlc: old.version.hlc.successor(), ..old.version };
     store_as_repair(&mut cluster, hint_holder, k, version, "newer");
-    cluster.inject(5, hint_holder, Body::Hint(HintMessage::Keep { key: key(k), homes: vec![NodeId(4), NodeId(7)] }));
+    cluster.inject(5, hint_holder, Body::Hint(HintMessage::Keep { key: key(k), replicas: vec![NodeId(4), NodeId(7)] }));
     for replica in A {
         cluster.hosts.get_mut(&replica).unwrap().is_storage_stalled = false;
         cluster.release_storage(replica);

@@ -1,14 +1,14 @@
 //! Tests the replica information in replies, and reads of a node's own replica.
 
 use super::harness::{TestCluster, get, value};
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::ClientRequest;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::Duration;
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::KeyRequest;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::time::Duration;
 
-fn read_local_replica(k: &str) -> ClientRequest {
-    ClientRequest { consistency: Consistency::Own, ..get(k) }
+fn read_local_replica(k: &str) -> KeyRequest {
+    KeyRequest { consistency: Consistency::Own, ..get(k) }
 }
 
 #[test]
@@ -54,6 +54,6 @@ fn local_read_does_not_fall_back_to_other_replicas() {
 #[test]
 fn write_to_own_replica_only_is_rejected() {
     let mut cluster = TestCluster::new(3);
-    let write = ClientRequest { consistency: Consistency::Own, ..super::harness::put("k", "v") };
+    let write = KeyRequest { consistency: Consistency::Own, ..super::harness::put("k", "v") };
     assert_eq!(cluster.execute(1, write).unwrap().outcome, Outcome::Refused(RequestRefusal::LevelFixed));
 }

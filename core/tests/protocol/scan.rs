@@ -2,16 +2,18 @@
 
 use super::harness::{TestCluster, delete, key, put, with_ttl};
 use bytes::Bytes;
-use quorate_core::Input;
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
-use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
-use quorate_core::io::input::Lifetime;
-use quorate_core::io::message::{Body, ChainMessage};
-use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
-use quorate_core::types::config::{BootstrapConfig, Config, Member};
-use quorate_core::types::id::{ClusterId, GroupId, NodeId, PartitionId};
-use quorate_core::types::keyspace::{Consistency, Keyspace, Mode, Regional};
-use quorate_core::types::time::Duration;
+use quorate_node::Input;
+use quorate_node::cluster::Metadata;
+use quorate_node::cluster::{Amendment, Change, ClusterState, ClusterVersion};
+use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::input::Lifetime;
+use quorate_node::io::input::Request;
+use quorate_node::io::message::Body;
+use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
+use quorate_node::types::config::{BootstrapConfig, Config, Member};
+use quorate_node::types::id::{ClusterId, GroupId, NodeId, PartitionId};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Mode, Regional};
+use quorate_node::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
@@ -22,14 +24,14 @@ fn state(cluster: &TestCluster) -> &ClusterState {
 }
 
 fn propose(cluster: &mut TestCluster, amendment: Amendment) {
-    cluster.propose(1, &amendment.into_change(state(cluster).epoch()));
+    cluster.propose(1, &Change::amend(amendment, state(cluster).epoch()));
 }
 
 /// Creates a cluster at version 2, without anti-entropy.
 fn finalized(size: u32) -> TestCluster {
     let mut cluster = TestCluster::with(size, Config { repair_interval: Duration::ZERO, ..Config::default() });
     cluster.run_for(SECOND);
-    (1..=size).for_each(|id| cluster.handle(id, Input::disk_version_raised(ClusterVersion(2))));
+    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion(2))));
     propose(&mut cluster, Amendment::Finalize { version: ClusterVersion(2) });
     cluster.run_for(SECOND);
     cluster
@@ -47,7 +49,7 @@ fn wait_for(cluster: &mut TestCluster, call: u64) -> Result<ScanPage, Outcome> {
     cluster.deliver();
     for _ in 0..1_000 {
         if let Some(response) = cluster.responses.get(&call) {
-            return ScanPage::from_response(response).map_err(|_| response.outcome.clone());
+            return response.outcome.page().cloned().map_err(|_| response.outcome.clone());
         }
         cluster.run_for(TICK);
     }
@@ -55,7 +57,7 @@ fn wait_for(cluster: &mut TestCluster, call: u64) -> Result<ScanPage, Outcome> {
 }
 
 fn page(cluster: &mut TestCluster, on: u32, query: &ScanQuery, level: Consistency) -> Result<ScanPage, Outcome> {
-    let call = cluster.submit(on, query.clone().into_request(level, None));
+    let call = cluster.submit(on, Request::scan(query.clone(), level, None));
     wait_for(cluster, call)
 }
 
@@ -163,12 +165,10 @@ fn rebuilding_replica_does_not_count() {
     let mut cluster = finalized(3);
     write(&mut cluster, &["{p}"], 3);
     // Nothing is copied while the replica waits for its stream.
-    cluster.hold(|to, body| {
-        to == 3 && matches!(body, Body::Chain(ChainMessage::Answer { request, .. }) if request.slot == u32::MAX - 2)
-    });
+    cluster.hold(|to, body| to == 3 && matches!(body, Body::Stream(_)));
     cluster.crash(3);
     cluster.restart_wiped(3, 777);
-    cluster.handle(3, Input::disk_version_raised(ClusterVersion(2)));
+    cluster.handle(3, Input::DiskVersionRaised(ClusterVersion(2)));
     cluster.run_for(SECOND);
     let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
     let member = Member::new(NodeId(3), "z", "r3".to_owned());
@@ -187,7 +187,7 @@ fn rebuilding_replica_does_not_count() {
 fn lost_request_is_resent() {
     let mut cluster = finalized(3);
     write(&mut cluster, &["k"], 1);
-    let call = cluster.submit(1, around(&cluster, "k0").into_request(Consistency::All, None));
+    let call = cluster.submit(1, Request::scan(around(&cluster, "k0"), Consistency::All, None));
     cluster.drop_in_flight();
     assert_eq!(names(&wait_for(&mut cluster, call).unwrap().entries), ["k0"]);
     assert_eq!(cluster.hosts[&1].node.in_flight(), 0);
@@ -200,11 +200,11 @@ fn rows_of_an_earlier_epoch_do_not_count() {
     let replicas = cluster.replicas("k0");
     let on = (1..=5).find(|id| !replicas.contains(id)).unwrap();
     let query = around(&cluster, "k0");
-    let call = cluster.submit(on, query.clone().into_request(Consistency::Keyspace, None));
+    let call = cluster.submit(on, Request::scan(query.clone(), Consistency::Keyspace, None));
     replicas.iter().for_each(|replica| cluster.deliver_between(on, *replica));
     cluster.deliver_between(replicas[0], on);
     let late = [1, 2].map(|at| (replicas[at], cluster.take_in_flight(replicas[at], on)));
-    let mut config = state(&cluster).partition_config(query.cursor().group(), query.cursor().partition());
+    let mut config = state(&cluster).config_of(query.cursor().group(), query.cursor().partition());
     config.epoch = state(&cluster).epoch().next();
     cluster.send_partition_config(on, replicas[0], config);
     for (from, messages) in late {
@@ -295,7 +295,7 @@ fn pages_and_concurrent_scans_are_bounded() {
     let query = around(&cluster, "{p}").with_values(true).with_limit(u32::MAX);
     assert_eq!(page(&mut cluster, 1, &query, Consistency::All).unwrap().entries.len(), 2);
     assert_eq!(list(&mut cluster, &[1], &query).len(), 5);
-    let request = around(&cluster, "other").with_limit(u32::MAX).into_request(Consistency::All, None);
+    let request = Request::scan(around(&cluster, "other").with_limit(u32::MAX), Consistency::All, None);
     let calls: Vec<u64> = (0..65).map(|_| cluster.submit(1, request.clone())).collect();
     assert!(matches!(wait_for(&mut cluster, calls[64]), Err(Outcome::Overloaded { .. })));
     assert!(wait_for(&mut cluster, calls[63]).is_ok());
@@ -321,7 +321,7 @@ fn complete_level_intersects_every_default_write() {
 #[test]
 fn bad_requests_are_refused() {
     let error = |cluster: &mut TestCluster, query: ScanQuery| {
-        ScanPage::from_response(&cluster.execute(1, query.into_request(Consistency::Keyspace, None)).unwrap()).err()
+        cluster.execute(1, Request::scan(query, Consistency::Keyspace, None)).unwrap().outcome.page().err()
     };
     assert_eq!(error(&mut TestCluster::new(3), ALL_KEYS), Some(ScanError::NeedsUpgrade));
     let mut cluster = finalized(3);

@@ -1,15 +1,15 @@
 //! Tests that the messages of a real node prove that it serves, and only then.
 
 use super::harness::TestCluster;
-use quorate_core::IdentityStatus;
-use quorate_core::operator::ServingEvidence;
-use quorate_core::types::time::Duration;
+use quorate_node::IdentityStatus;
+use quorate_node::operator::ServingEvidence;
+use quorate_node::types::time::Duration;
 
 /// Delivers the messages between n2 and n1, and shows those of n2 to `evidence`.
 fn exchange(cluster: &mut TestCluster, evidence: &mut ServingEvidence) {
     for _ in 0..4 {
         for message in cluster.take_in_flight(2, 1) {
-            evidence.on_message(&message);
+            quorate_node::operator::record_message(evidence, &message);
             cluster.receive(1, 2, message);
         }
         cluster.deliver_between(1, 2);

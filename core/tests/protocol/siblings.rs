@@ -1,12 +1,12 @@
 //! Sibling tests: a value is superseded only by a write whose causal context covers it.
 
 use super::harness::{TestCluster, delete, get, put, scripted_config, with_context, with_request_id, with_version};
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_core::io::input::{ClientRequest, Command};
-use quorate_core::types::config::Config;
-use quorate_core::types::keyspace::Consistency;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::CausalContext;
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_node::io::input::{Command, KeyRequest};
+use quorate_node::types::config::Config;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::CausalContext;
 
 const KEY: &str = "sib/k";
 
@@ -60,7 +60,7 @@ fn value_outside_context_survives_write() {
 fn context_of_newest_only_read_supersedes_only_that_value() {
     let mut cluster = TestCluster::new(5);
     ["a", "b", "c"].into_iter().for_each(|text| drop(cluster.put(1, KEY, text)));
-    let read = |context| ClientRequest { command: Command::Get { context, newest_only: true }, ..get(KEY) };
+    let read = |context| KeyRequest { command: Command::Get { context, newest_only: true }, ..get(KEY) };
     let response = cluster.execute(2, read(None)).unwrap();
     let all = values(&response);
     let Outcome::Values(found) = &response.outcome else { panic!("expected three values") };
@@ -114,7 +114,7 @@ fn put_is_not_replicated_before_its_dot_is_durable() {
     // Write once first, so that the next write does not wait for a reservation of sequence numbers.
     cluster.put(replica, KEY, "a");
     cluster.hosts.get_mut(&replica).unwrap().is_storage_stalled = true;
-    let call = cluster.submit(replica, ClientRequest { consistency: Consistency::One, ..put(KEY, "b") });
+    let call = cluster.submit(replica, KeyRequest { consistency: Consistency::One, ..put(KEY, "b") });
     cluster.deliver();
     assert!(!cluster.responses.contains_key(&call));
     assert_eq!(values(&cluster.execute(replica % 5 + 1, get(KEY)).unwrap()), ["a"]);
@@ -169,7 +169,7 @@ fn context_from_retry_covers_superseded_values() {
     assert_eq!(cluster.execute(replicas[0], deletion.clone()).unwrap().outcome, Outcome::Stored);
     let retry = cluster.execute(replicas[0], deletion).unwrap();
     // The replica that missed the deletion assigns the next dot, and cannot send its record to any other node.
-    let next = ClientRequest { consistency: Consistency::One, ..with_context(put(KEY, "b"), retry.context) };
+    let next = KeyRequest { consistency: Consistency::One, ..with_context(put(KEY, "b"), retry.context) };
     assert_eq!(cluster.execute(stale, next).unwrap().outcome, Outcome::Stored);
     cluster.heal();
     cluster.run_for(Duration::from_secs(30));

@@ -2,12 +2,12 @@
 
 use super::harness::{TestCluster, delete, key, put};
 use super::one_partition::BATCH_BYTES;
-use quorate_core::cluster::Step;
-use quorate_core::io::input::ClientRequest;
-use quorate_core::io::storage_op::StoreError;
-use quorate_core::types::keyspace::{Consistency, Mode};
-use quorate_core::types::row::RowKind;
-use quorate_core::types::time::Duration;
+use quorate_node::cluster::Step;
+use quorate_node::io::input::KeyRequest;
+use quorate_node::io::storage_op::StoreError;
+use quorate_node::types::keyspace::{Consistency, Mode};
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::Duration;
 
 const KEYS: usize = 600;
 const VALUE_BYTES: usize = 100;
@@ -130,7 +130,7 @@ fn joiner_that_cannot_read_its_cursor_keeps_the_rows_that_the_cursor_covers() {
         cluster.change_partition(a, Step::Abort);
         cluster.run_for(Duration::from_secs(2));
         // The second join ends before it has stored anything.
-        cluster.hosts.get_mut(&d).unwrap().failing_reads = Some((RowKind::Session, error));
+        cluster.hosts.get_mut(&d).unwrap().failing_reads = Some((RowKind::Progress, error));
         cluster.dropped_kind = Some("Rows");
         cluster.move_to([a, b, d]);
         cluster.run_for(Duration::from_secs(2));
@@ -149,7 +149,7 @@ fn write_that_one_source_alone_holds_reaches_the_target() {
     let [a, b, c, d] = cluster.roles();
     cluster.blocked_replay_key = Some(key(&name(0)));
     cluster.dropped_kind = Some("Store");
-    cluster.execute(c, ClientRequest { consistency: Consistency::One, ..put(&name(0), "v") });
+    cluster.execute(c, KeyRequest { consistency: Consistency::One, ..put(&name(0), "v") });
     cluster.run_for(Duration::from_secs(1));
     cluster.move_to([a, b, d]);
     cluster.run_for(Duration::from_secs(3));

@@ -1,10 +1,10 @@
 //! SWIM failure detection tests.
 
 use super::harness::TestCluster;
-use quorate_core::io::effect::{MembershipNotice, Notice};
-use quorate_core::types::config::Config;
-use quorate_core::types::id::NodeId;
-use quorate_core::types::time::Duration;
+use quorate_node::io::effect::{MembershipNotice, Notice};
+use quorate_node::types::config::Config;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,9 +1,9 @@
 //! Tests of value expiry (TTL).
 
 use super::harness::{TestCluster, expire, put, with_ttl};
-use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_core::io::input::Lifetime;
-use quorate_core::types::time::Duration;
+use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_node::io::input::Lifetime;
+use quorate_node::types::time::Duration;
 
 const TEN_SECONDS: Duration = Duration::from_secs(10);
 
@@ -27,7 +27,7 @@ fn value_is_readable_until_expiry_and_removed_later() {
         cluster.run_for(Duration::from_secs(9));
         let read = cluster.get(4, k);
         assert_eq!(text(&read).as_deref(), Some("a"));
-        assert!(read.lasts.is_some_and(|ttl| ttl <= Duration::from_secs(1)), "{read:?}");
+        assert!(read.ttl.is_some_and(|ttl| ttl <= Duration::from_secs(1)), "{read:?}");
         cluster.run_for(Duration::from_millis(1_010));
         for on in 1..=5 {
             assert_eq!(cluster.get(on, k).outcome, Outcome::Missing);

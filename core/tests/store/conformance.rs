@@ -7,12 +7,12 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_core::cluster::{Change, Entry};
-use quorate_core::io::storage_op::{Fact, Step, StepOutcome, StoreOp, StoreOutcome};
-use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use quorate_core::types::non_empty::NonEmpty;
-use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
+use quorate_node::cluster::{Change, Entry};
+use quorate_node::io::storage_op::{Fact, Step, StepOutcome, StoreOp, StoreOutcome};
+use quorate_node::types::id::{Boot, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use quorate_node::types::non_empty::NonEmpty;
+use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_node::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A store under test.
@@ -53,6 +53,7 @@ impl Model {
     fn step(&mut self, step: &Step) -> StepOutcome {
         let row_key = |row: &Row| (row.range, row.key.to_vec());
         match step {
+            Step::Purge { .. } | Step::Backfill(_) => unreachable!("the tests of the index cover these steps"),
             Step::Merge { row, record } => {
                 let stored =
                     self.0.get(&row_key(row)).map(|value| value.record().expect("the row holds a record").clone());
@@ -63,7 +64,7 @@ impl Model {
                 self.0.insert(row_key(row), RowValue::Record(winner));
                 StepOutcome::Merged { old, new }
             }
-            Step::Mint { row, put } => {
+            Step::AssignDot { row, put } => {
                 let stored =
                     self.0.get(&row_key(row)).map(|value| value.record().expect("the row holds a record").clone());
                 let stored = stored.map(|stored| match stored {
@@ -184,7 +185,7 @@ impl<S: StoreUnderTest> Harness<S> {
     pub(crate) fn change(&mut self, mut steps: NonEmpty<Step>) {
         self.last_operation += 1;
         for (at, step) in std::iter::once(&mut steps.first).chain(&mut steps.more).enumerate() {
-            if let Step::Mint { put, .. } = step {
+            if let Step::AssignDot { put, .. } = step {
                 // A replica assigns sequence numbers in submission order.
                 put.version = version(self.last_operation * 8 + at as u64);
             }
@@ -316,7 +317,7 @@ fn range_of(kind: RowKind, group: u8, partition: u16) -> RowRange {
 
 fn ranges() -> Vec<RowRange> {
     let mut ranges = vec![RowRange::own(RowKind::Fact), RowRange::own(RowKind::Config)];
-    for kind in [RowKind::Data, RowKind::Expiry, RowKind::Hint, RowKind::Session] {
+    for kind in [RowKind::Data, RowKind::Expiry, RowKind::Hint, RowKind::Progress] {
         ranges.extend([(0, 0), (0, 1), (0, 2), (1, 0)].map(|(group, partition)| range_of(kind, group, partition)));
     }
     ranges
@@ -362,7 +363,7 @@ fn value() -> impl Strategy<Value = Bytes> {
 /// Generates steps on the rows of one partition.
 fn step(group: u8, partition: u16) -> impl Strategy<Value = Step> {
     let records = prop_oneof![4 => Just(RowKind::Data), 1 => Just(RowKind::Hint)];
-    let any = prop_oneof![4 => Just(RowKind::Data), 1 => Just(RowKind::Session), 1 => Just(RowKind::Hint)];
+    let any = prop_oneof![4 => Just(RowKind::Data), 1 => Just(RowKind::Progress), 1 => Just(RowKind::Hint)];
     let row = move |kind| range_of(kind, group, partition);
     prop_oneof![
         6 => (records, key(), 1u64..9).prop_map(move |(kind, key, ticks)| {
@@ -378,9 +379,9 @@ fn step(group: u8, partition: u16) -> impl Strategy<Value = Step> {
             let put = Put { version: Version::ABSENT, content, ends, seen, values_max: 2, bytes_max: 200, is_alone: false };
             // Use keys that never receive a record of another kind.
             let key = Bytes::from_static([&b"siblings"[..], b"sibs"][key]);
-            Step::Mint { row: row(RowKind::Data).row(key), put: Box::new(put) }
+            Step::AssignDot { row: row(RowKind::Data).row(key), put: Box::new(put) }
         }),
-        2 => (key(), value()).prop_map(move |(key, value)| Step::Put { row: row(RowKind::Session).row(key), value }),
+        2 => (key(), value()).prop_map(move |(key, value)| Step::Put { row: row(RowKind::Progress).row(key), value }),
         2 => (any.clone(), key()).prop_map(move |(kind, key)| Step::Delete { row: row(kind).row(key) }),
         1 => (any, proptest::option::of(key()), 1u32..200).prop_map(move |(kind, after, bytes_max)| {
             Step::DeleteRange { range: row(kind), after, bytes_max }

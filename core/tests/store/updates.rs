@@ -1,12 +1,12 @@
 //! Tests how committed chain updates are applied to the data rows.
 
-use quorate_core::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
-use quorate_core::storage::store::MapTree;
-use quorate_core::types::chain_update::{STUBS, Update, row_at, update_range};
-use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
-use quorate_core::types::non_empty::NonEmpty;
-use quorate_core::types::row::{Row, RowRange, RowValue};
-use quorate_core::types::version::{Actor, Content};
+use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use quorate_node::storage::store::MapTree;
+use quorate_node::types::chain_update::{STUBS, Update, row_at, update_range};
+use quorate_node::types::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
+use quorate_node::types::non_empty::NonEmpty;
+use quorate_node::types::row::{Row, RowRange, RowValue};
+use quorate_node::types::version::{Actor, Content};
 
 const PARTITION: (GroupId, PartitionId) = (GroupId(1), PartitionId(3));
 
@@ -17,8 +17,9 @@ fn range() -> RowRange {
 fn update(at: u64, key: &'static str, value: Option<&'static str>) -> Update {
     let actor = Actor { node: NodeId(2), incarnation: Incarnation(7) };
     Update {
+        expiry: None,
         version: Update::version_at(at, actor, Epoch(4)),
-        once: RequestId { incarnation: Incarnation(9), boot: Boot(1), counter: at, slot: 0 },
+        request_id: RequestId { incarnation: Incarnation(9), boot: Boot(1), counter: at, slot: 0 },
         named: None,
         key: Key::new(key.as_bytes().into()).unwrap(),
         content: value.map(|value| Content::Value(value.as_bytes().into())),

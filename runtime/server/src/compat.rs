@@ -1,10 +1,11 @@
-//! Deprecated methods that keep programs written for release 0.1.0 compiling.
+//! Methods that only programs written for an earlier release call.
 #![allow(missing_docs)]
 
 use crate::admin::Status;
 use crate::client::{Answer, KeyResponse, Reply};
 use crate::driver::{Host, LoopProgress, NodeFigures};
 use crate::observe::health::Health;
+use crate::observe::metrics::Direction;
 use crate::observe::metrics::{Metrics, ReplicaOp, ReplicaResult, ReplicaStats, StallCause};
 use crate::peer::{PeerLinkStats, PeerState, Peers};
 use crate::recorder::Recorder;
@@ -12,14 +13,17 @@ use crate::resp::SessionLimits;
 use crate::service::token::{NotThisWrite, Tokens};
 use crate::stream::Stream;
 use crate::view::{Cluster, ClusterView, NodeStats};
-use quorate_node::cluster::Change;
-use quorate_node::io::effect::Outcome;
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{Incarnation, NodeId};
-use quorate_node::types::keyspace::Keyspace;
-use quorate_node::types::time::Now;
-use quorate_node::types::version::Version;
-use quorate_node::{Effects, Input};
+use prometheus_client::metrics::counter::Counter;
+use quorate_core::cluster::Change;
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::message::MembershipKind;
+use quorate_core::operator::{Instruction, Refusal};
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Incarnation, NodeId};
+use quorate_core::types::keyspace::Keyspace;
+use quorate_core::types::time::Now;
+use quorate_core::types::version::Version;
+use quorate_core::{Effects, Input};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -284,5 +288,45 @@ impl ClusterView {
     #[deprecated(note = "renamed to `replicas`")]
     pub fn homes(&self) -> Vec<Vec<&str>> {
         self.replicas()
+    }
+}
+
+impl Cluster {
+    /// Returns the configuration change that admits the node called `name`: a new member, or a member that lost its
+    /// data and asks to rejoin. Returns `None` if no such node has a pending request.
+    pub fn admit_change(&self, name: &str) -> Option<Change> {
+        self.released_change(&Instruction::Admit(name.to_owned())).ok()
+    }
+
+    /// Returns the configuration change for disaster recovery, or `None` if none is needed.
+    ///
+    /// With `accept_data_loss`, the change marks replicas as in sync even though they can never be proven complete.
+    /// Otherwise it makes this node the only voter.
+    pub fn recovery_change(&self, accept_data_loss: bool) -> Option<Change> {
+        self.released_change(if accept_data_loss { &Instruction::AcceptDataLoss } else { &Instruction::VoteAlone }).ok()
+    }
+
+    /// Returns the configuration change that removes the member called `name`, or the reason why it cannot be removed.
+    /// `is_lost` means that the member will never return, so the cluster does not wait for it.
+    pub fn remove_change(&self, name: &str, is_lost: bool) -> Result<Change, String> {
+        let instruction = if is_lost { Instruction::RemoveLost } else { Instruction::Remove };
+        self.released_change(&instruction(name.to_owned())).map_err(|refusal| refusal.to_string())
+    }
+
+    fn released_change(&self, instruction: &Instruction) -> Result<Change, Refusal> {
+        self.change_for(instruction).map(Change::from)
+    }
+}
+
+impl Metrics {
+    /// Counts a request that used a sloppy quorum, if it succeeded.
+    pub fn record_sloppy_request(&self, outcome: &Outcome) {
+        self.count_sloppy(&outcome.clone().into());
+    }
+
+    /// Returns the counter of failure detector (SWIM) messages of one kind and direction.
+    pub fn gossip_messages(&self, kind: MembershipKind, direction: Direction) -> Counter {
+        let kind = quorate_node::io::message::MembershipKind::from_number(kind.number());
+        self.swim_messages(kind.expect("a message kind keeps its number"), direction)
     }
 }

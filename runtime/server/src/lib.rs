@@ -54,5 +54,14 @@ pub mod view;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::cluster_identity::ClusterIdentity;
+    pub use crate::config::compat::tls_section;
     pub use crate::sibling_limits::SiblingLimits;
+
+    /// The document of `/v1/status`.
+    pub mod status {
+        pub use crate::admin::document::{
+            GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, LogEntry, MemberStatus, NewcomerStatus,
+            NodeDetails, PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats, StatusDocument,
+        };
+    }
 }

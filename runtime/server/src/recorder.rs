@@ -18,9 +18,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use quorate_console::{info, warn};
-use quorate_node::io::input::Input;
+use quorate_core::{Effects, Input, Node};
 use quorate_node::types::time::Now;
-use quorate_node::{Effects, Node};
 use quorate_traces::{NodeTrace, Step};
 
 /// Maximum size of the queue. The limit is in bytes, not steps, because startup alone produces a burst of one small
@@ -70,8 +69,17 @@ impl Recorder {
 
     /// Queues one step for writing. Does not block.
     pub fn record_step(&mut self, now: Now, input: Input, effects: &Effects) {
+        self.queue(&Step { now, input, effects: effects.as_slice().to_vec() });
+    }
+
+    /// Like [`Self::record_step`], for this crate's driver.
+    pub(crate) fn record(&mut self, now: Now, input: quorate_node::Input, effects: &[quorate_node::Effect]) {
+        self.queue(&Step { now, input: input.into(), effects: effects.iter().cloned().map(Into::into).collect() });
+    }
+
+    fn queue(&mut self, step: &Step) {
         let Some(lines) = &self.lines else { return };
-        let line = Step { now, input, effects: effects.as_slice().to_vec() }.line();
+        let line = step.line();
         if self.queued_bytes.fetch_add(line.len(), Ordering::Relaxed) > QUEUED_BYTES_MAX {
             let name = self.path.display();
             warn!(

@@ -4,6 +4,7 @@ use std::io;
 
 use anyhow::anyhow;
 
+use crate::cli::escape::escape;
 use crate::cli::exit::{Exit, Failure};
 
 /// The next step after a refusal, by a part of its message. The first match applies.
@@ -53,7 +54,7 @@ pub(crate) fn advice(message: &str) -> Option<&'static str> {
 
 /// Escapes the control characters in text from a server, which a terminal would otherwise interpret.
 pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    text.chars().map(|c| if c.is_control() { escape(&c.to_string()) } else { c.to_string() }).collect()
 }
 
 fn failure(exit: Exit, message: &str) -> Failure {

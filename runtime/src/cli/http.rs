@@ -1,14 +1,16 @@
-//! A minimal HTTP client for the admin endpoint: one request per connection.
+//! A minimal HTTP client for the admin port.
+//!
+//! [`get`] makes one request per connection. The demo's clients keep a connection, with [`handshake`] and [`send`].
 
 use std::error::Error;
 use std::io;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::{Request, header};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::{Request, Response, header};
 use hyper_util::rt::TokioIo;
 use quorate_server::client::explain_error;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -18,6 +20,9 @@ use super::error_reply::{is_tls_refusal, printable};
 
 /// Maximum size of a response body. The admin endpoint never sends more.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) type Sender = SendRequest<Full<Bytes>>;
+type Connection<S> = http1::Connection<TokioIo<S>, Full<Bytes>>;
 
 /// The status code and body of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +36,27 @@ impl HttpResponse {
     pub(crate) fn message(&self) -> String {
         printable(String::from_utf8_lossy(&self.body).trim_end())
     }
+}
+
+/// Why a request has no response.
+#[derive(Debug)]
+pub(crate) enum SendError {
+    /// No valid head arrived.
+    Head(hyper::Error),
+    /// The body is incomplete or too long.
+    Body(Box<dyn Error + Send + Sync>),
+}
+
+/// Starts HTTP/1.1 on `stream`. The caller must poll the connection, which does the I/O until the sender is dropped.
+pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> hyper::Result<(Sender, Connection<S>)> {
+    http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await
+}
+
+/// Sends one request and reads the whole response.
+pub(crate) async fn send(sender: &mut Sender, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, SendError> {
+    let (head, body) = sender.send_request(request).await.map_err(SendError::Head)?.into_parts();
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(SendError::Body)?;
+    Ok(Response::from_parts(head, body.to_bytes()))
 }
 
 /// Sends a GET request. Fails after `timeout`.
@@ -60,12 +86,12 @@ fn authorization(access: &Access, token: Option<&str>) -> Option<String> {
     Some(format!("Basic {}", BASE64_STANDARD.encode([user.as_bytes(), b":", password.bytes()].concat())))
 }
 
-fn request(address: &str, path: &str, authorization: Option<String>) -> io::Result<Request<Empty<Bytes>>> {
+fn request(address: &str, path: &str, authorization: Option<String>) -> io::Result<Request<Full<Bytes>>> {
     let mut request = Request::get(path).header(header::HOST, address);
     if let Some(authorization) = authorization {
         request = request.header(header::AUTHORIZATION, authorization);
     }
-    request.header(header::CONNECTION, "close").body(Empty::new()).map_err(|_| {
+    request.header(header::CONNECTION, "close").body(Full::default()).map_err(|_| {
         io::Error::new(
             io::ErrorKind::InvalidInput,
             "the admin token contains a line break or another control character",
@@ -73,21 +99,19 @@ fn request(address: &str, path: &str, authorization: Option<String>) -> io::Resu
     })
 }
 
-/// Sends one request over `stream` and reads the whole response.
+/// Uses `stream` for a single request.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Empty<Bytes>>,
+    request: Request<Full<Bytes>>,
 ) -> io::Result<HttpResponse> {
-    let handshake = http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(to_io_error)?;
+    let (mut sender, connection) = handshake(stream).await.map_err(to_io_error)?;
     let response = async move {
-        let response = sender.send_request(request).await.map_err(to_io_error)?;
-        let code = response.status().as_u16();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| io::Error::other(format!("cannot read the response: {error}")))?;
-        Ok(HttpResponse { code, body: body.to_bytes().into() })
+        match send(&mut sender, request).await {
+            Ok(response) => Ok(HttpResponse { code: response.status().as_u16(), body: response.into_body().into() }),
+            Err(SendError::Head(error)) => Err(to_io_error(error)),
+            Err(SendError::Body(error)) => Err(io::Error::other(format!("cannot read the response: {error}"))),
+        }
     };
-    // The connection does the I/O, and ends when `sender` is dropped.
     let (response, ended) = tokio::join!(response, connection);
     // If the connection fails before the request is sent, as after a refused certificate, only it has the cause.
     response.map_err(|error| ended.err().map(to_io_error).filter(is_tls_refusal).unwrap_or(error))

@@ -7,7 +7,13 @@ use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::anyhow;
+use quorate_node::cluster::ClusterVersion;
+use quorate_node::io::input::Request;
+use quorate_node::io::message::Body;
+use quorate_node::io::storage_op::{Step, StoreOp};
+use quorate_node::{Effect, Input};
 use quorate_traces::{LoggedStep, NodeLog, NodeTrace};
+use serde_json::{Value, json};
 
 use super::console::Format;
 use super::escape::{escape, escape_lines};
@@ -50,12 +56,46 @@ pub(crate) fn show(file: &Path, content: &str, format: Format) -> Result<String,
 fn text(log: &NodeLog) -> String {
     let mut text = format!("node recording  {} steps  core {}\n", log.steps.len(), writer_fingerprint(log));
     for (index, LoggedStep { now, input, effects, .. }) in log.steps.iter().enumerate() {
+        let input = opened_input(input).unwrap_or_else(|| input.clone());
         writeln!(text, "step {index} at {}us  {input}", now["monotonic"]).expect("writing to a string cannot fail");
         for effect in effects {
+            let effect = opened_effect(effect).unwrap_or_else(|| effect.clone());
             writeln!(text, "  -> {effect}").expect("writing to a string cannot fail");
         }
     }
     text
+}
+
+/// Returns an input of cluster version 2 under its own name. A recording holds it in the released form.
+fn opened_input(recorded: &Value) -> Option<Value> {
+    let input = Input::from(serde_json::from_value::<quorate_core::Input>(recorded.clone()).ok()?);
+    match &input {
+        Input::Message { message, .. } if is_carried(&message.body) => serde_json::to_value(&input).ok(),
+        Input::Client { request: Request::Scan(_), .. } | Input::DiskVersionRaised(_) => {
+            serde_json::to_value(&input).ok()
+        }
+        Input::Propose { change } if change.min_version() > ClusterVersion::INITIAL => {
+            Some(json!({"Propose": format!("{change:?}")}))
+        }
+        _ => None,
+    }
+}
+
+/// Like [`opened_input`], for an effect.
+fn opened_effect(recorded: &Value) -> Option<Value> {
+    let effect = Effect::from(serde_json::from_value::<quorate_core::Effect>(recorded.clone()).ok()?);
+    let is_opened = match &effect {
+        Effect::Send { message, .. } => is_carried(&message.body),
+        Effect::Store { op: StoreOp::Apply { steps }, .. } => {
+            matches!(steps.first, Step::Purge { .. } | Step::Backfill(_))
+        }
+        Effect::Store { .. } | Effect::Reply { .. } | Effect::Notice(_) => false,
+    };
+    serde_json::to_value(is_opened.then_some(effect)?).ok()
+}
+
+fn is_carried(body: &Body) -> bool {
+    body.kind().in_frames() != body.kind()
 }
 
 /// Returns the fingerprint of the build that wrote the recording, or `unknown`: `quorate serve` does not record one.

@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::Context;
 use clap::Args;
 use quorate_server::config::{Config, Problems, Sections};
+use quorate_server::internal::tls_section;
 use quorate_server::process::{ServeError, ShutdownSignal as Signal, Stopped, check_data_dir, locate_data_dir, run};
 
 use crate::cli::console::{Console, ResultFile};
@@ -68,11 +69,12 @@ impl Serve {
         }
         let settings = config.check().map_err(invalid_config)?;
         settings.check_metadata_size().map_err(invalid_config)?;
-        let Sections { auth, cluster, record, listen, .. } = &settings.sections;
+        let Sections { auth, cluster, record, .. } = &settings.sections;
+        let tls = tls_section(&settings.sections);
         Files::default()
             .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])
             .reads([&auth.password_file, &auth.admin_token_file, &cluster.secret_file, &auth.users_file])
-            .reads([&listen.tls.cert_file, &listen.tls.key_file, &listen.tls.ca_file, &listen.tls.deny_file])
+            .reads([&tls.cert_file, &tls.key_file, &tls.ca_file, &tls.deny_file])
             .writes("record.node", [&record.node])
             .check()?;
         if self.check_config {

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use quorate_checker::Anomaly;
 use quorate_sim::Property;
+use quorate_sim::internal::Guarantee;
 
 /// General terms. Properties and anomalies are added from the simulator and the checker.
 const TERMS: &[(&str, &str)] = &[
@@ -208,7 +209,13 @@ pub(super) fn explain(name: &str) -> Option<String> {
 
 fn find(name: &str) -> Option<(&'static str, &'static str)> {
     let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, term)| term);
-    groups().into_iter().flat_map(|(_, terms)| terms).find(|(term, _)| *term == name)
+    definitions().find(|(term, _)| *term == name)
+}
+
+/// Yields the terms of the glossary, and the guarantees that failure reports name.
+fn definitions() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let guarantees = Guarantee::ALL.iter().map(|guarantee| (guarantee.name(), guarantee.meaning()));
+    groups().into_iter().flat_map(|(_, terms)| terms).chain(guarantees)
 }
 
 /// Returns the whole glossary.
@@ -233,7 +240,7 @@ mod tests {
     #[test]
     fn every_term_is_defined_once() {
         let mut known = std::collections::BTreeSet::new();
-        for (term, meaning) in groups().into_iter().flat_map(|(_, terms)| terms) {
+        for (term, meaning) in definitions() {
             assert!(known.insert(term), "{term} is defined twice");
             assert!(meaning.ends_with('.') && !meaning.starts_with(' '), "{term}: the definition must be a sentence");
         }
@@ -294,10 +301,29 @@ mod tests {
                 .unwrap_or_else(|| panic!("no mutant targets the property {name}"));
             writeln!(text, "| {name} | {} | {id} |", property.meaning()).unwrap();
         }
+        text.push_str(
+            "\n## Guarantees\n\n\
+             These guarantees have no property of their own. Traces, JSON output and `Oracle:` headers use the \
+             property in the second\n\
+             column. The description of a violation starts with the guarantee's name, as in `scan-complete: a scan \
+             omitted a key`.\n\n\
+             | guarantee | property | meaning | mutants |\n\
+             |---|---|---|---|\n",
+        );
+        for &guarantee in Guarantee::ALL {
+            let (name, property) = (guarantee.name(), guarantee.property().name());
+            for example in guarantee.mutants() {
+                let is_expected =
+                    mutants.iter().any(|(id, oracles)| id == example && oracles.iter().any(|it| it == property));
+                assert!(is_expected, "{name}: no mutant {example} has {property} in its `Oracle:` header");
+            }
+            writeln!(text, "| {name} | {property} | {} | {} |", guarantee.meaning(), guarantee.mutants().join(", "))
+                .unwrap();
+        }
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/properties.md");
-        // The sections after the table are not generated.
+        // The sections after the tables are not generated.
         let current = std::fs::read_to_string(&page).expect("the page exists");
-        text.push_str(current.find("\n## ").map_or("", |at| &current[at..]));
+        text.push_str(current.find("\n## Protocol steps").map_or("", |at| &current[at..]));
         if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
             std::fs::write(&page, &text).expect("the page is writable");
         }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use futures::future::try_join_all;
 use quorate_node::cluster::ClusterVersion;
+use quorate_server::internal::status::StatusDocument;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
@@ -198,7 +199,7 @@ impl Cluster {
         self.wait_until_ready(timeout).await?;
         let (deadline, latest) = (Instant::now() + timeout, ClusterVersion::LATEST);
         for node in &self.nodes {
-            while cluster_version(&node.endpoint).await != Some(latest.0.into()) {
+            while cluster_version(&node.endpoint).await != Some(latest) {
                 let (name, in_time) = (&node.name, Instant::now() < deadline);
                 anyhow::ensure!(in_time, "{name} did not reach cluster version {latest} in time:\n{}", node.log_tail());
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -394,9 +395,9 @@ pub(super) async fn is_ready(Endpoint { access, admin, .. }: &Endpoint) -> bool 
 }
 
 /// Returns the cluster version that a node has applied, if it answers.
-async fn cluster_version(Endpoint { access, admin, .. }: &Endpoint) -> Option<u64> {
+async fn cluster_version(Endpoint { access, admin, .. }: &Endpoint) -> Option<ClusterVersion> {
     let response = http::get(access, admin, "/v1/status", None, Duration::from_secs(5)).await.ok()?;
-    serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["cluster_version"].as_u64()
+    serde_json::from_slice::<StatusDocument>(&response.body).ok()?.cluster_version
 }
 
 /// Finds unused ports by binding them all at once. Also returns the listeners, which reserve the ports until they are

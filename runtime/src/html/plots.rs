@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_checker::internal::{Rank, percentile};
 use quorate_checker::{Clock, History, Outcome, Time};
 use serde_json::{Value, json};
 
@@ -69,8 +70,8 @@ impl Series {
 
 /// Returns the 50th, 95th and 99th percentiles and the maximum.
 fn quantiles(sorted: &[Time]) -> Option<[Time; 4]> {
-    let last = sorted.len().checked_sub(1)?;
-    Some([50, 95, 99, 100].map(|percent| sorted[last * percent / 100]))
+    let at = |percent| percentile(sorted, percent, Rank::Below);
+    Some([at(50)?, at(95)?, at(99)?, at(100)?])
 }
 
 #[cfg(test)]

@@ -8,8 +8,10 @@ use crate::alarms::Alarms;
 use crate::disk::{DirectoryGuard, FileDisk};
 use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_concurrent_writes};
 use proptest::prelude::*;
+use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_node::storage::wal;
 use quorate_node::types::id::Owner;
+use quorate_node::types::id::StoreToken;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +19,7 @@ use tempfile::TempDir;
 
 impl StoreUnderTest for MemoryStore {
     fn submit(&mut self, _: u64, op: StoreOp) -> Option<StoreOutcome> {
-        Some(MemoryStore::submit(self, op))
+        Some(MemoryStore::issue(self, op))
     }
     fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
         Vec::new()
@@ -56,7 +58,7 @@ fn open(engine: DiskEngine, folder: &TempDir, read_threads: usize) -> DiskStore<
     let disk = FileDisk::open(&folder.path().join("log")).unwrap();
     let second = disk.clone_handle();
     let wake: Wake = Arc::new(|| {});
-    let (mut store, opened) = DiskStore::open_with_engine(
+    let (mut store, opened) = DiskStore::recover(
         engine,
         [disk, second],
         &folder.path().join("tree"),
@@ -87,7 +89,7 @@ impl FileBackedStore {
 
 impl StoreUnderTest for FileBackedStore {
     fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome> {
-        let completions = self.store().submit(StoreToken { owner: Owner::Replica, number }, op);
+        let completions = self.store().issue(StoreToken { owner: Owner::Replica, number }, op);
         self.in_flight += usize::from(completions.is_none());
         completions
     }
@@ -95,8 +97,8 @@ impl StoreUnderTest for FileBackedStore {
     fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
         let (mut completions, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
         while completions.len() < self.in_flight {
-            self.store().commit(false, &mut completions).unwrap();
-            self.store().collect(&mut completions).unwrap();
+            self.store().commit_writes(false, &mut completions).unwrap();
+            self.store().collect_completions(&mut completions).unwrap();
             assert!(Instant::now() < deadline, "only {} of {} operations completed", completions.len(), self.in_flight);
             std::thread::sleep(Duration::from_micros(50));
         }
@@ -107,7 +109,7 @@ impl StoreUnderTest for FileBackedStore {
     /// Simulates a process crash, with or without a batch in flight. The files are left as they are.
     fn crash(&mut self, random: u64) -> bool {
         if random.is_multiple_of(2) {
-            self.store().commit(false, &mut Vec::new()).unwrap();
+            self.store().commit_writes(false, &mut Vec::new()).unwrap();
         }
         self.flushes += self.store().stats().flushes;
         drop(self.store.take());

@@ -2,8 +2,8 @@
 
 use crate::alarms::AlarmKind;
 use crate::tests::{TestStore, merge, row};
-use crate::{StoreOp, StoreOutcome};
 use quorate_node::io::storage_op::StoreError;
+use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_node::types::version::{Content, Hlc, Record, Version};
 use std::fs;
 use std::path::Path;
@@ -39,8 +39,8 @@ fn put(rig: &mut TestStore, name: u64, ticks: u64, content: Content) -> StoreOut
     }
     let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
     while completed.is_empty() {
-        rig.store.commit(true, &mut completed).unwrap();
-        rig.store.collect(&mut completed).unwrap();
+        rig.store.commit_writes(true, &mut completed).unwrap();
+        rig.store.collect_completions(&mut completed).unwrap();
         assert!(Instant::now() < deadline, "the store must keep responding on a full disk");
     }
     completed.remove(0).1
@@ -89,7 +89,7 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
         // The space reserve is created in the background.
         let deadline = Instant::now() + Duration::from_secs(60);
         while !folder.join("tree.reserve").exists() {
-            rig.store.collect(&mut Vec::new()).unwrap();
+            rig.store.collect_completions(&mut Vec::new()).unwrap();
             assert!(Instant::now() < deadline, "{options}: the space reserve was not created");
         }
         fill(folder, by_files);
@@ -121,7 +121,7 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
         clear(folder);
         let deadline = Instant::now() + Duration::from_secs(60);
         while rig.alarms.has(AlarmKind::DiskFull) {
-            rig.store.collect(&mut Vec::new()).unwrap();
+            rig.store.collect_completions(&mut Vec::new()).unwrap();
             assert!(Instant::now() < deadline, "{options}: the store did not recover: {:?}", rig.alarms.active());
         }
         assert!(matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }), "{options}");

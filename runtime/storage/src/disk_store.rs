@@ -165,32 +165,8 @@ struct ScanJob {
 type ScanEnd = (StoreToken, StoreOutcome);
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Recovers from `disk` and the tree in `tree_folder`.
-    ///
-    /// `second` is another handle to the same disk, used to create and delete segments concurrently with syncs. `wake`
-    /// is called whenever [`Self::collect`] has something to collect. `claim` covers the directories that must not be
-    /// replaced while the node runs. Faults are reported to `alarms`.
-    ///
-    /// # Errors
-    /// Returns a [`StartError`] if the node must not serve.
-    pub fn open(
-        disk: D,
-        second: D,
-        tree_folder: &Path,
-        options: DiskOptions,
-        wake: &Wake,
-        claim: DirectoryGuard,
-        alarms: &Alarms,
-    ) -> Result<(Self, Opened), StartError> {
-        Self::open_with_engine(DiskEngine::Lsm, [disk, second], tree_folder, options, wake, claim, alarms)
-    }
-
-    /// Like [`Self::open`], with a choice of engine. Call [`DiskEngine::record`] first, so that releases without that
-    /// engine refuse the data directory.
-    ///
-    /// # Errors
-    /// As for [`Self::open`].
-    pub fn open_with_engine(
+    /// Recovers the store; see [`Self::open`].
+    pub(crate) fn recover(
         engine: DiskEngine,
         [mut disk, second]: [D; 2],
         tree_folder: &Path,
@@ -270,7 +246,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 
     /// Submits an operation; see [`Store::submit`]. A scan completes in [`Self::collect`].
-    pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
+    pub(crate) fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let (range, after, bytes_max) = match op {
             StoreOp::Scan { range, after, bytes_max } => (range, after, bytes_max),
             // Reads write back what they found. A write of data that is already stored succeeds even after a disk
@@ -307,7 +283,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub fn commit(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+    pub(crate) fn commit_writes(
+        &mut self,
+        inline: bool,
+        completions: &mut Vec<(StoreToken, StoreOutcome)>,
+    ) -> Result<(), Failure> {
         if self.is_stopped || self.must_wait() || !self.commit_delay().is_zero() {
             return Ok(());
         }
@@ -360,7 +340,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+    pub(crate) fn collect_completions(
+        &mut self,
+        completions: &mut Vec<(StoreToken, StoreOutcome)>,
+    ) -> Result<(), Failure> {
         if let Some(synced) = self.syncer.take() {
             self.synced = Some(synced);
         }

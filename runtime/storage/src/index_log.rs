@@ -32,7 +32,7 @@ pub(crate) type Write<'a> = (&'a [u8], Option<&'a [u8]>, LogPosition);
 
 impl IndexLogs {
     pub(crate) fn is_index_row(key: &[u8]) -> bool {
-        key.first() == Some(&(RowKind::Floor as u8))
+        key.first() == Some(&(RowKind::Index as u8))
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -73,11 +73,13 @@ mod merge_control;
 mod metadata_backup;
 pub mod migration;
 mod mirrored_file;
+mod operations;
 mod pacing;
 mod packed;
 mod read_only;
 mod read_pool;
 mod recovery;
+mod released;
 mod reserve;
 #[cfg(feature = "rocksdb")]
 mod rocks;
@@ -107,12 +109,12 @@ pub use worker::Wake;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::mirrored_file::MirroredFile;
+    pub use crate::operations::{Operations, open_store};
     pub use crate::small_files::describe_damage;
 }
 
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_node::storage::wal::Disk;
-use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_node::types::id::LogPosition;
 use std::time::Duration;
 
 /// A node's storage engine.
@@ -124,14 +126,6 @@ pub enum Engine<D> {
 }
 
 impl<D: Disk + Send + 'static> Engine<D> {
-    /// Submits an operation. Returns its outcome if it completed immediately.
-    pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
-        match self {
-            Self::Disk(store) => store.submit(token, op),
-            Self::Memory(store) => Some(store.submit(op)),
-        }
-    }
-
     /// Returns the durable position of the WAL. The memory engine has no WAL and always returns zero.
     pub fn synced(&self) -> LogPosition {
         match self {
@@ -140,33 +134,11 @@ impl<D: Disk + Send + 'static> Engine<D> {
         }
     }
 
-    /// See [`DiskStore::commit`].
-    ///
-    /// # Errors
-    /// Returns a [`Failure`] if the node must stop.
-    pub fn commit(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
-        match self {
-            Self::Disk(store) => store.commit(inline, completions),
-            Self::Memory(_) => Ok(()),
-        }
-    }
-
     /// See [`DiskStore::commit_delay`].
     pub fn commit_delay(&self) -> Duration {
         match self {
             Self::Disk(store) => store.commit_delay(),
             Self::Memory(_) => Duration::ZERO,
-        }
-    }
-
-    /// See [`DiskStore::collect`].
-    ///
-    /// # Errors
-    /// Returns a [`Failure`] if the node must stop.
-    pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
-        match self {
-            Self::Disk(store) => store.collect(completions),
-            Self::Memory(_) => Ok(()),
         }
     }
 

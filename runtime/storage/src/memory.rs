@@ -48,10 +48,12 @@ struct Rows {
 
 impl MemoryStore {
     /// Executes an operation.
-    pub fn submit(&mut self, op: StoreOp) -> StoreOutcome {
+    pub(crate) fn issue(&mut self, op: StoreOp) -> StoreOutcome {
         let mut needs_order = matches!(op, StoreOp::Scan { .. });
         if let StoreOp::Apply { steps } = &op {
-            needs_order = steps.iter().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Expire { .. }));
+            needs_order = steps
+                .iter()
+                .any(|step| matches!(step, Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. }));
         }
         // Also sort when `unsorted` grows large, so that rows that are inserted and deleted cannot fill the memory.
         if needs_order || self.rows.unsorted.len() > 2 * self.rows.by_key.len() + UNSORTED_MIN {

@@ -78,10 +78,14 @@ impl ReadPool {
         for step in steps {
             match step {
                 Step::Delete { row } | Step::Put { row, .. } if row.range.kind != RowKind::Data => {}
-                Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Delete { row } | Step::Put { row, .. } => {
+                Step::Merge { row, .. }
+                | Step::AssignDot { row, .. }
+                | Step::Delete { row }
+                | Step::Put { row, .. }
+                | Step::Purge { row, .. } => {
                     rows.extend((!tree.is_cached(row)).then(|| row.clone()));
                 }
-                Step::DeleteRange { .. } | Step::Expire { .. } | Step::Settle { .. } => {
+                Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. } | Step::Settle { .. } => {
                     self.send_prefetch(Job::Rehearse(tree.snapshot(), step.clone()));
                 }
                 Step::Fact(_) | Step::WriteOff(_) => {}

@@ -406,6 +406,7 @@ fn check_manifest(folder: &Path) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_node::cluster::Metadata;
     use quorate_node::cluster::{Amendment, ClusterVersion};
     use quorate_node::io::storage_op::{IdentityRecord, IdentityStage};
     use quorate_node::types::config::{BootstrapConfig, Member};
@@ -425,9 +426,10 @@ mod tests {
             (Amendment::SetReplicas { prefix: "".into(), n: 1, regions: [].into() }, false),
         ] {
             let entry = EntryId { term: Term(1), epoch: state.epoch().next() };
-            let (rows, _) = state.rows_of(entry, state.epoch(), &amendment.into_change(state.epoch()));
-            rows.into_iter().for_each(|row| state.learn(row));
-            let facts = state.rows().all().map(Fact::Cluster).chain([Fact::Identity(identity.clone())]);
+            let (rows, _) =
+                state.rows_for(entry, state.epoch(), &quorate_node::cluster::Change::amend(amendment, state.epoch()));
+            rows.into_iter().for_each(|row| state.merge_row(row));
+            let facts = state.snapshot().map(Fact::Cluster).chain([Fact::Identity(identity.clone())]);
             let own = facts.map(|fact| (fact.row().encode(), fact.encode())).collect();
             assert_eq!(is_fully_replicated(&MetadataBackup { cut: LogPosition(1), own }), expected);
         }

@@ -197,7 +197,7 @@ mod tests {
 
     /// Returns keys in ascending order. The first 200 are the rows of two partition indexes.
     fn key(number: u8) -> Bytes {
-        let range: &[u8] = if number < 200 { &[RowKind::Floor as u8, 0, 0, 0, number / 150] } else { &[] };
+        let range: &[u8] = if number < 200 { &[RowKind::Index as u8, 0, 0, 0, number / 150] } else { &[] };
         [range, &vec![number; usize::from(number % 40) + 1]].concat().into()
     }
 

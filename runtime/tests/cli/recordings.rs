@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use quorate_node::Effect;
-use quorate_node::io::effect::Notice;
+use quorate_core::Effect;
+use quorate_core::io::effect::Notice;
 use quorate_sim::{Session, build_fingerprint};
 use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;

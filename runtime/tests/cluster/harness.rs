@@ -8,8 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_node::io::wire::Hello;
 use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::wire::Hello;
 use quorate_server::config::{Config, EngineSettings, Settings};
 use quorate_server::observe::metrics::Metrics;
 use quorate_server::process::{ServeError, serve};

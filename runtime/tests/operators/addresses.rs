@@ -29,7 +29,7 @@ fn unused_addresses() -> Addresses {
 /// Returns the addresses of the member `name` according to the node `at`, once that node serves.
 fn known_addresses(machines: &ProcessCluster, at: usize, name: &str) -> Option<Addresses> {
     TcpStream::connect(&machines.admins[at]).ok()?;
-    machines.request(at, "GET", "/readyz").0.contains(" 200 ").then_some(())?;
+    (machines.request(at, "GET", "/readyz").status == 200).then_some(())?;
     let report: Value = serde_json::from_str(&machines.http_get(at, "/v1/members")).unwrap();
     let member = report["members"].as_array().unwrap().iter().find(|member| member["name"] == name)?;
     (member["state"] == "up").then(|| ["peer", "client", "admin"].map(|key| member[key].as_str().unwrap().to_owned()))

@@ -81,7 +81,7 @@ fn members_that_return_after_recover_are_fenced_and_can_be_replaced() {
     machines.wait_for_status("the status recommends recovery", |_, output| output.contains("cluster recover n1"));
     wait_until("n1 continues alone", || {
         cluster(&machines, &["recover", "n1", "--accept-loss", "--within", "8s"]);
-        machines.request(0, "GET", "/readyz").0.contains("200")
+        machines.request(0, "GET", "/readyz").status == 200
     });
     for (at, name) in [(1, "n2"), (2, "n3")] {
         machines.serve_with(at, name, &[]);

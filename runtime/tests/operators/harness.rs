@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::http::{self, Response};
 use crate::ports::free_address;
 
 /// Timeout for anything that must eventually happen.
@@ -151,18 +152,12 @@ impl ProcessCluster {
 
     /// Sends a GET request to the node's admin port and returns the response body.
     pub(crate) fn http_get(&self, at: usize, path: &str) -> String {
-        self.request(at, "GET", path).1
+        self.request(at, "GET", path).text()
     }
 
-    /// Sends an HTTP request without a body to the node's admin port. Returns the response head and body.
-    pub(crate) fn request(&self, at: usize, method: &str, path: &str) -> (String, String) {
-        let mut stream = TcpStream::connect(&self.admins[at]).unwrap();
-        let request = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        (head.to_owned(), body.to_owned())
+    /// Sends an HTTP request without a body to the node's admin port.
+    pub(crate) fn request(&self, at: usize, method: &str, path: &str) -> Response {
+        http::send(&self.admins[at], &format!("{method} {path}"), &[], b"", TIMEOUT).unwrap()
     }
 
     /// Returns the peer address of one of the initial members.

@@ -7,8 +7,8 @@ use super::harness::{ProcessCluster, quorate, wait_until};
 fn wait_until_it_knows(machines: &ProcessCluster, at: usize) {
     wait_until("the node has learned of its removal", || {
         TcpStream::connect(&machines.admins[at]).is_ok() && {
-            let (head, body) = machines.request(at, "GET", "/readyz");
-            head.contains(" 503 ") && body.contains("it was removed from the cluster")
+            let response = machines.request(at, "GET", "/readyz");
+            response.status == 503 && response.text().contains("it was removed from the cluster")
         }
     });
     assert!(machines.send_command(at, "GET k").starts_with("-CLUSTERDOWN"));
@@ -42,12 +42,12 @@ fn leaving_node_refuses_clients_before_it_is_removed() {
     });
     wait_until("it has handed over", || {
         machines.run_cluster_command(0, "remove n4 --within 1s");
-        machines.request(3, "GET", "/readyz").1.contains("not-draining failed")
+        machines.request(3, "GET", "/readyz").text().contains("not-draining failed")
     });
     for command in ["GET k", "SET k w", "SET lin:k w", "SET sib:k w", "SET cas:k w"] {
         assert!(machines.send_command(3, command).starts_with("-CLUSTERDOWN"), "{command}");
     }
-    assert!(machines.request(3, "GET", "/v1/kv/k").0.contains(" 503 "));
+    assert_eq!(machines.request(3, "GET", "/v1/kv/k").status, 503);
 }
 
 #[test]

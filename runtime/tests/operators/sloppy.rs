@@ -26,7 +26,7 @@ fn sloppy_reply_is_never_reported_as_quorum() {
     let output = machines.send_command(0, &format!("Q.PUT {key} v LEVEL all META"));
     assert!(output.contains("level $3 all") && !output.contains("hints"), "{output}");
     assert_eq!(sloppy_and_hints(&["put", &key, "v", "--level", "all"]), (false, 0));
-    assert!(!machines.request(0, "PUT", &format!("{path}?level=all")).0.contains("sloppy"));
+    assert!(!machines.request(0, "PUT", &format!("{path}?level=all")).headers.contains_key("x-quorate-sloppy"));
 
     machines.kill(2);
     machines.wait_for_status("n3 is reported down", |_, output| output.contains("n3 down"));
@@ -46,8 +46,9 @@ fn sloppy_reply_is_never_reported_as_quorum() {
         assert_eq!(sloppy_and_hints(args), (true, 1));
     }
     for method in ["PUT", "GET"] {
-        let (head, _) = machines.request(0, method, &path);
-        assert!(head.starts_with("HTTP/1.1 20") && head.contains("x-quorate-sloppy: hints=1"), "{head}");
+        let response = machines.request(0, method, &path);
+        assert!((200..300).contains(&response.status), "{response:?}");
+        assert!(response.headers["x-quorate-sloppy"].starts_with("hints=1"), "{response:?}");
     }
     assert_eq!(machines.send_command(0, &format!("MSET {key} v")), "+OK");
     let counted = ["writes", "reads"].map(|kind| machines.metric(0, &format!("quorate_sloppy_{kind}_total")));

@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 
-use quorate_node::io::wire::{Hello, Names};
 use quorate_node::types::id::ClusterId;
+use quorate_node::wire::{Hello, Names};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::harness::{ProcessCluster, TIMEOUT, wait_until};

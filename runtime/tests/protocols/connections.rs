@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::nodes::{Ports, Setup, sockets_of};
 use super::request::{Op, Outcome, Protocol, Request};
-use super::wire::{self, HttpResponse, Reply, RespClient, http};
+use super::wire::{self, Reply, RespClient, http};
 use super::{eventually, in_parallel, wait_until};
 
 /// With this limit, the admin port has 16 connections.
@@ -23,7 +23,7 @@ fn every_put_of_48_concurrent_clients_is_answered() {
             for number in 0..10 {
                 let line = format!("PUT /v1/kv/{client}-{number}");
                 let mut stream = send_promptly(port, &format!("{}v", wire::http_head(&line, &[], 1)));
-                assert_eq!(HttpResponse::read(&mut stream, &line).expect(&line).status, 204, "{line}");
+                assert_eq!(wire::read_response(&mut stream, &line).expect(&line).status, 204, "{line}");
             }
         });
     }
@@ -76,7 +76,7 @@ fn slow_upload_survives_a_flood_of_new_connections() {
         wire::read_until_closed(&mut flood[victim]);
     }
     upload.write_all(b"c").unwrap();
-    assert_eq!(HttpResponse::read(&mut upload, line).unwrap().status, 204);
+    assert_eq!(wire::read_response(&mut upload, line).unwrap().status, 204);
     drop(flood);
     assert_eq!(http(port, "GET /v1/kv/slow", &[], b"").text(), "abc");
 }
@@ -92,7 +92,7 @@ fn idle_clients_cannot_take_the_descriptors_of_storage_and_health_checks() {
         floods.into_iter().flat_map(|(port, count)| (0..count).map(move |_| wire::connect(port))).collect();
     let line = "GET /livez";
     let mut stream = send_promptly(node.admin, &wire::http_head(line, &[], 0));
-    assert_eq!(HttpResponse::read(&mut stream, line).unwrap().status, 200);
+    assert_eq!(wire::read_response(&mut stream, line).unwrap().status, 200);
 
     // These writes fill several memtables, and each flush opens files.
     let value = "v".repeat(64 << 10);

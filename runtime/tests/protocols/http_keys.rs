@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use super::nodes::Setup;
-use super::wire::{self, HttpResponse, RespClient, http};
+use super::wire::{self, RespClient, http};
 use super::{eventually, in_parallel};
 
 /// The tag of the key's current value replaces this word in a header.
@@ -87,7 +87,7 @@ fn partial_values_are_not_stored() {
     stream.write_all(format!("{}XX", wire::http_head(line, &[], 10)).as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     // The node may also close the connection without a response.
-    assert!(HttpResponse::read(&mut stream, line).ok().is_none_or(|response| response.status == 400));
+    assert!(wire::read_response(&mut stream, line).ok().is_none_or(|response| response.status == 400));
     assert_eq!(http(port, "GET /v1/kv/k", &[], b"").text(), "0123456789");
 }
 

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::wire::HttpResponse;
+use crate::http::Response;
 
 pub(crate) const KEY_PATH: &str = "/v1/kv/{key}";
 
@@ -12,7 +12,7 @@ pub(crate) static DOCUMENT: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../server/src/admin/openapi.json")).unwrap());
 
 /// Panics unless the document allows `response` for the request `line`, which is a method and a target.
-pub(crate) fn check(line: &str, response: &HttpResponse) {
+pub(crate) fn check(line: &str, response: &Response) {
     let (method, target) = line.split_once(' ').unwrap();
     let path = target.split('?').next().unwrap();
     let path = if path.strip_prefix("/v1/kv/").is_some_and(|key| !key.is_empty()) { KEY_PATH } else { path };

@@ -1,7 +1,6 @@
-//! Minimal blocking clients for RESP, HTTP/1.1 and gRPC.
+//! Minimal blocking clients for RESP and gRPC, and HTTP requests whose responses are checked.
 
-use std::collections::BTreeMap;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use quorate_server::client::{Connector, GrpcChannel};
@@ -9,27 +8,11 @@ use quorate_server::grpc::proto::kv_client::KvClient;
 use tonic::Status;
 
 use super::{TIMEOUT, openapi};
+use crate::http::{self, Response};
+pub(crate) use crate::http::{head as http_head, read_until_closed};
 
 pub(crate) fn connect(port: u16) -> TcpStream {
-    try_connect(port).unwrap()
-}
-
-fn try_connect(port: u16) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-/// Reads until the node closes or resets the connection, and returns what it sent.
-#[track_caller]
-pub(crate) fn read_until_closed(stream: &mut TcpStream) -> Vec<u8> {
-    let mut received = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut received) {
-        assert_eq!(error.kind(), ErrorKind::ConnectionReset, "the node must close the connection");
-    }
-    received
+    http::connect(("127.0.0.1", port), TIMEOUT).unwrap()
 }
 
 /// A RESP2 reply.
@@ -119,52 +102,19 @@ impl RespClient {
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct HttpResponse {
-    pub(crate) status: u16,
-    /// The headers, by lower-case name.
-    pub(crate) headers: BTreeMap<String, String>,
-    pub(crate) body: Vec<u8>,
+/// Reads the response to `line`, which is a method and a target, and checks it against the OpenAPI document.
+pub(crate) fn read_response(stream: &mut TcpStream, line: &str) -> io::Result<Response> {
+    Response::parse(&read_until_closed(stream)).inspect(|response| openapi::check(line, response))
 }
 
-impl HttpResponse {
-    /// Reads the response to `line`, which is a method and a target, and checks it against the OpenAPI document.
-    pub(crate) fn read(stream: &mut TcpStream, line: &str) -> io::Result<Self> {
-        let received = read_until_closed(stream);
-        let end = received.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or(ErrorKind::UnexpectedEof)?;
-        let head = std::str::from_utf8(&received[..end]).unwrap();
-        let headers = head.lines().filter_map(|line| line.split_once(": "));
-        let response = Self {
-            status: head[9..12].parse().unwrap(),
-            headers: headers.map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned())).collect(),
-            body: received[end + 4..].to_vec(),
-        };
-        openapi::check(line, &response);
-        Ok(response)
-    }
-
-    pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
-    }
-}
-
-/// Sends one request on a new connection. `line` is its method and target.
+/// Sends one request on a new connection, and checks the response against the OpenAPI document.
 #[track_caller]
-pub(crate) fn http(port: u16, line: &str, headers: &[(&str, &str)], body: &[u8]) -> HttpResponse {
+pub(crate) fn http(port: u16, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
     try_http(port, line, headers, body).unwrap()
 }
 
-pub(crate) fn try_http(port: u16, line: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<HttpResponse> {
-    let mut stream = try_connect(port)?;
-    // The node may answer and close the connection before it has read the whole body.
-    let _ = stream.write_all(&[http_head(line, headers, body.len()).as_bytes(), body].concat());
-    HttpResponse::read(&mut stream, line)
-}
-
-pub(crate) fn http_head(line: &str, headers: &[(&str, &str)], length: usize) -> String {
-    let host = headers.iter().all(|(name, _)| *name != "Host").then_some(&("Host", "127.0.0.1"));
-    let headers: String = headers.iter().chain(host).map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    format!("{line} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n")
+pub(crate) fn try_http(port: u16, line: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<Response> {
+    http::send(("127.0.0.1", port), line, headers, body, TIMEOUT).inspect(|response| openapi::check(line, response))
 }
 
 /// Makes a gRPC call on a new connection. The channel does not enforce deadlines, so only the node does.

@@ -1,17 +1,17 @@
 //! Minimal RESP and HTTP clients that report a reply as facts.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, Write};
 
 use super::TIMEOUT;
 use super::facts::{self, Facts};
+use crate::http;
 
 /// Sends commands, separated by `;`, on one connection. Returns the last reply and its facts: its words, and `+WORD`
 /// for a status, `-PREFIX` for an error, or `reply=KIND`.
 ///
 /// The argument `$` stands for the last string of the previous reply, and `$name` for the string after `name` in it.
 pub(crate) fn resp(address: &str, commands: &[&str]) -> io::Result<(String, Facts)> {
-    let mut stream = BufReader::new(connect(address)?);
+    let mut stream = BufReader::new(http::connect(address, TIMEOUT)?);
     let (mut kind, mut strings) = (String::new(), Vec::<String>::new());
     for command in commands.split(|word| *word == ";") {
         let mut request = format!("*{}\r\n", command.len());
@@ -38,28 +38,14 @@ pub(crate) fn resp(address: &str, commands: &[&str]) -> io::Result<(String, Fact
 /// `header:name` and `content-type=TYPE`.
 pub(crate) fn http(address: &str, request: &[&str]) -> io::Result<(String, Facts)> {
     let [method, path, headers @ ..] = request else { panic!("expected a method and a path: {request:?}") };
-    let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
+    let headers: Vec<_> = headers.iter().copied().map(http::split_header).collect();
     let body = if *method == "PUT" { "value" } else { "" };
-    let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
-    let mut stream = connect(address)?;
-    stream.write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let (head, body) = response.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
-    let mut facts: Facts = head.split(' ').nth(1).map(|status| format!("status={status}")).into_iter().collect();
-    for (name, value) in head.lines().filter_map(|line| line.split_once(": ")) {
-        facts.insert(format!("header:{}", name.to_lowercase()));
-        if name.eq_ignore_ascii_case("content-type") {
-            facts.extend(value.split(';').next().map(|kind| format!("content-type={kind}")));
-        }
-    }
-    Ok((body.to_owned(), facts))
-}
-
-fn connect(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    Ok(stream)
+    let response = http::send(address, &format!("{method} {path}"), &headers, body.as_bytes(), TIMEOUT)?;
+    let mut facts: Facts = response.headers.keys().map(|name| format!("header:{name}")).collect();
+    facts.insert(format!("status={}", response.status));
+    let content_type = response.headers.get("content-type").and_then(|value| value.split(';').next());
+    facts.extend(content_type.map(|kind| format!("content-type={kind}")));
+    Ok((response.text(), facts))
 }
 
 /// Reads one RESP2 or RESP3 reply, appends its strings, and returns the fact that names its kind.

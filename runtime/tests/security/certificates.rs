@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
-use quorate_node::io::wire::{Hello, Names};
 use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::wire::{Hello, Names};
 use quorate_server::tls::{Issued, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

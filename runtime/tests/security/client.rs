@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
 
 use super::harness::{Addresses, TIMEOUT};
+use crate::http;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -77,25 +78,24 @@ impl Client {
         headers: &[&str],
         body: &str,
     ) -> Result<String, String> {
-        let mut lines = vec![format!("{method} {path} HTTP/1.1"), format!("Content-Length: {}", body.len())];
-        lines.extend(headers.iter().chain(&["Connection: close"]).map(|&header| header.to_owned()));
-        if !headers.iter().any(|header| header.starts_with("Host:")) {
-            lines.push(format!("Host: {}", node.admin));
+        let login = self.login.as_ref().map(|(user, password)| basic_login(user, password));
+        let mut headers: Vec<_> = headers.iter().copied().map(http::split_header).collect();
+        if headers.iter().all(|(name, _)| *name != "Host") {
+            headers.push(("Host", &node.admin));
         }
-        if let Some((user, password)) = &self.login {
-            lines.push(format!("Authorization: Basic {}", base64(format!("{user}:{password}").as_bytes())));
-        }
+        headers.extend(login.as_deref().map(|login| ("Authorization", login)));
+        let request = http::head(&format!("{method} {path}"), &headers, body.len()) + body;
         let response = run_io(async {
-            let (mut socket, mut response) = (self.connect(&node.admin).await?, String::new());
-            socket.write_all(format!("{}\r\n\r\n{body}", lines.join("\r\n")).as_bytes()).await?;
+            let (mut socket, mut received) = (self.connect(&node.admin).await?, Vec::new());
+            socket.write_all(request.as_bytes()).await?;
             socket.flush().await?;
-            socket.read_to_string(&mut response).await?;
-            Ok(response)
+            socket.read_to_end(&mut received).await?;
+            http::Response::parse(&received)
         })?;
-        let (head, body) =
-            response.split_once("\r\n\r\n").ok_or_else(|| format!("incomplete response {response:?}"))?;
-        let code = head.split(' ').nth(1).unwrap();
-        if code.starts_with('2') { Ok(body.to_owned()) } else { Err(format!("{code} {body}")) }
+        match response.status {
+            200..300 => Ok(response.text()),
+            status => Err(format!("{status} {}", response.text())),
+        }
     }
 
     pub(crate) fn open(&self, protocol: Protocol, node: &Addresses) -> Result<Session, String> {
@@ -200,6 +200,11 @@ fn flatten(reply: Reply) -> Result<String, String> {
         Reply::Null => "nil".to_owned(),
         Reply::Array(elements) => elements.into_iter().map(flatten).collect::<Result<Vec<_>, _>>()?.join(" "),
     })
+}
+
+/// Returns the value of the `Authorization` header for a user and password.
+pub(crate) fn basic_login(user: &str, password: &str) -> String {
+    format!("Basic {}", base64(format!("{user}:{password}").as_bytes()))
 }
 
 pub(crate) fn base64(bytes: &[u8]) -> String {

@@ -6,11 +6,12 @@ use std::time::Duration;
 use quorate_server::tls::Role;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::client::{Client, PROTOCOLS, Protocol, base64, run_io};
+use super::client::{Client, PROTOCOLS, Protocol, basic_login, run_io};
 use super::harness::{
     ALL_KEYS, CLUSTER, PASSWORD, assert_refused, certificate_user, members, password_user, wait_until,
 };
 use super::pki::{Ca, install};
+use crate::http;
 
 #[test]
 fn emptied_users_file_gives_default_no_rights() {
@@ -133,12 +134,13 @@ fn put_is_refused_if_access_ends_before_its_body_has_arrived() {
     node.set_file("auth.users_file", &format!("{owner}{others}"));
     node.start();
     let begin = |client: Client, user: Option<&str>| {
-        let login = user.map(|user| base64(format!("{user}:{PASSWORD}").as_bytes()));
-        let login = login.map_or(String::new(), |login| format!("Authorization: Basic {login}\r\n"));
-        let head = format!("PUT /v1/kv/k HTTP/1.1\r\nHost: n1\r\n{login}Connection: close\r\nContent-Length: 1\r\n");
+        let login = user.map(|user| basic_login(user, PASSWORD));
+        let mut headers = vec![("Host", "n1"), ("Expect", "100-continue")];
+        headers.extend(login.as_deref().map(|login| ("Authorization", login)));
+        let head = http::head("PUT /v1/kv/k", &headers, 1);
         let exchange = async {
             let (mut socket, mut interim) = (client.connect(&node.addresses.admin).await?, [0; 25]);
-            socket.write_all(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes()).await?;
+            socket.write_all(head.as_bytes()).await?;
             socket.flush().await?;
             // The node asks for the body only after the login.
             socket.read_exact(&mut interim).await?;

@@ -5,12 +5,13 @@
 //! event that satisfies all its terms. Examples: `event=deliver & node=n2 & kind=Store`, `op=7`, `fault=crash`,
 //! `mark=read repair`.
 
-use crate::action::{describe_fields, request_of};
+use crate::action::request_of;
+use crate::message_text;
 use crate::world::network::KINDS;
 use crate::world::{Event, ScanStep, World};
 use quorate_checker::escape;
-use quorate_node::io::wire;
 use quorate_node::types::id::NodeId;
+use quorate_node::wire;
 use quorate_traces::{FaultKind, MessageName};
 use std::fmt;
 use std::str::FromStr;
@@ -76,9 +77,13 @@ impl EventInfo {
                 let corrupt_label = if *flipped { ", corrupted" } else { "" };
                 let repeat_label = if *repeated { ", duplicate" } else { "" };
                 let decoded = wire::decode_whole(world.hosts.bootstrap.cluster(), bytes.clone()).ok();
-                let description = decoded.as_ref().map(|message| describe_fields(&message.body)).unwrap_or_default();
                 let description =
-                    format!("{} arrives{corrupt_label}{repeat_label}  {description}", name.to_trace_name());
+                    decoded.as_ref().map(|message| message_text::describe(&message.body)).unwrap_or_default();
+                let address = name.to_trace_name();
+                let label = decoded
+                    .as_ref()
+                    .map_or_else(|| address.to_string(), |message| message_text::label(&address, &message.body));
+                let description = format!("{label} arrives{corrupt_label}{repeat_label}  {description}");
                 set("deliver", node_of(name.to), description.trim_end().to_owned());
                 info.message = Some(name.to_trace_name());
                 info.request = decoded.and_then(|message| request_of(&message.body));
@@ -186,7 +191,7 @@ impl Condition {
         self.event.is_none_or(|event| event == info.event)
             && (self.node.is_none() || self.node == info.node)
             && (self.message.is_none() || self.message == info.message)
-            && (self.kind.is_none() || self.kind == kind)
+            && self.kind.is_none_or(|wanted| Some(wanted) == kind || message_text::has_label(&info.words, wanted))
             && (self.op.is_none() || self.op == info.op)
             && (self.fault.is_none() || self.fault == info.fault)
     }

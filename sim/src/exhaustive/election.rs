@@ -198,7 +198,7 @@ fn is_pre_vote_request(output: &VoterOutput) -> bool {
     let VoterOutput::Message { message: Message { body: Body::ConfigLog(message), .. }, .. } = output else {
         return false;
     };
-    matches!(message, ConfigLogMessage::RequestVote { is_trial: true, .. })
+    matches!(message, ConfigLogMessage::RequestVote { pre_vote: true, .. })
 }
 
 impl StateSpace for Elections {
@@ -298,8 +298,8 @@ fn vote(output: &VoterOutput) -> Option<(NodeId, u64, NodeId)> {
     };
     match message {
         // A candidate has voted for itself.
-        ConfigLogMessage::RequestVote { term, is_trial: false, .. } => Some((*from, term.0, *from)),
-        ConfigLogMessage::Vote { asked, is_trial: false, is_given: true, .. } => Some((*from, asked.0, *to)),
+        ConfigLogMessage::RequestVote { term, pre_vote: false, .. } => Some((*from, term.0, *from)),
+        ConfigLogMessage::Vote { asked, pre_vote: false, is_given: true, .. } => Some((*from, asked.0, *to)),
         _ => None,
     }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quorate_checker::{self as checker, Kind, Operation, Verdict};
 use quorate_node::cluster::{Change, PartitionChange, Step as ClusterStep};
 use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::{ClientRequest, Command, Lifetime};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::io::message::Message;
 use quorate_node::io::storage_op::StoreOp;
 use quorate_node::storage::store::MapTree;
@@ -144,13 +144,13 @@ impl State {
         let pairs = (1..=count).flat_map(|node| (1..=count).map(move |peer| (node, peer)));
         for (node, peer) in pairs.filter(|(node, peer)| node != peer) {
             let (peer, within) = (NodeId(peer), Duration::ZERO);
-            state.handle_input(node as usize - 1, Input::PeerWall { peer, within, wall: NOW.wall });
+            state.handle_input(node as usize - 1, Input::PeerWallClock { peer, within, wall: NOW.wall });
         }
         // Write another key through each node, so that the node acquires its timestamp lease.
         for node in 0..count as usize {
             let call = CallId { connection: u64::MAX, sequence: node as u64 };
             let request = request(key("warm"), OpKind::Put, Bytes::from_static(b"w"));
-            state.handle_input(node, Input::Client { call, request });
+            state.handle_input(node, Input::Client { call, request: request.into() });
             state.settle();
         }
         let all_are_members = state.nodes.iter().flatten().all(|node| node.standing() == IdentityStatus::Member);
@@ -202,7 +202,7 @@ impl State {
                 let (via, what) = scope.ops[op];
                 let call = CallId { connection: op as u64, sequence: 0 };
                 let request = request(key("k"), what, value(op));
-                self.handle_input(via.0 as usize - 1, Input::Client { call, request });
+                self.handle_input(via.0 as usize - 1, Input::Client { call, request: request.into() });
             }
             Step::Deliver(at) => {
                 let (from, to, message) = self.in_flight.swap_remove(at);
@@ -332,6 +332,9 @@ impl State {
             history.push(match call.response.as_ref().map(|answer| &answer.outcome) {
                 Some(Outcome::Values(seen)) => operation(checker::Value::bytes(&seen.first)),
                 Some(Outcome::Missing) => operation(checker::Value::Absent),
+                Some(Outcome::Page(_) | Outcome::Evaluated { .. }) => {
+                    unreachable!("the search sends no scans or transactions")
+                }
                 Some(Outcome::Stored | Outcome::Changed { .. }) => operation(wrote),
                 Some(
                     Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) | Outcome::Unmet { .. },
@@ -354,14 +357,14 @@ fn value(op: usize) -> Bytes {
     Bytes::from(vec![b'a' + op as u8])
 }
 
-fn request(key: Key, what: OpKind, value: Bytes) -> ClientRequest {
+fn request(key: Key, what: OpKind, value: Bytes) -> KeyRequest {
     let command = match what {
         OpKind::Get => Command::Get { context: None, newest_only: false },
-        OpKind::Put => Command::Put { value, lasts: Lifetime::Forever, context: None, presented: None },
+        OpKind::Put => Command::Put { value, ttl: Lifetime::Forever, context: None, presented: None },
         OpKind::Delete => Command::Delete { context: None, presented: None },
         OpKind::Expire => Command::Expire { after: None },
         // Set the value only if the key is absent.
         OpKind::Swap => Command::Attempt(Attempt { when: Condition::Absent, then: Edit::Put(value), tells: true }),
     };
-    ClientRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command }
+    KeyRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command }
 }

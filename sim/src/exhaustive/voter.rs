@@ -150,7 +150,7 @@ impl Voter {
         let outcome = self.disk.execute(op);
         let durable = store::facts(&self.disk).expect("the model's disk is never corrupt");
         self.entries = durable.entries.iter().map(|(epoch, entry)| (*epoch, entry.term)).collect();
-        if let Some(ClusterRow::Read(applied)) = durable.cluster.all().last() {
+        if let Some(ClusterRow::Applied(applied)) = durable.cluster.all().last().map(ClusterRow::from) {
             self.applied_epoch = applied.epoch;
         }
         self.handle_input(Input::Stored { token, outcome, synced: SYNCED })
@@ -165,7 +165,7 @@ impl Voter {
         let (me, mut outputs) = (self.id, Vec::new());
         for &(from, sender) in others.iter().filter(|(node, _)| *node != me) {
             let (term, _) = self.running().leader();
-            let vote = ConfigLogMessage::Vote { term, asked: Term(term.0 + 1), is_trial: true, is_given: true };
+            let vote = ConfigLogMessage::Vote { term, asked: Term(term.0 + 1), pre_vote: true, is_given: true };
             let message = Message { sender, clock: Hlc::ZERO, epoch: Epoch(1), body: Body::ConfigLog(vote) };
             outputs.extend(self.deliver(from, message));
         }
@@ -223,7 +223,7 @@ fn applied_entry(op: &StoreOp) -> Option<EntryId> {
     let StoreOp::Apply { steps } = op else { return None };
     steps.iter().find_map(|step| match step {
         Step::Fact(fact) => match &**fact {
-            Fact::Cluster(ClusterRow::Read(change)) => Some(*change),
+            Fact::Cluster(ClusterRow::Applied(change)) => Some(*change),
             _ => None,
         },
         _ => None,

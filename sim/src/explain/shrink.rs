@@ -14,8 +14,9 @@ use crate::Stopwatch;
 use crate::oracle::Property;
 use crate::report::Report;
 use crate::run::{record_directives, run};
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
-use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler, WorkloadStep};
+use quorate_traces::{ClockPlan, FaultKind, Latency, Level, Plan, Scheduler};
 use std::collections::BTreeMap;
 
 /// Values of up to this many bytes are not shortened.
@@ -312,10 +313,10 @@ fn keeps_operator(before: &Plan, after: &Plan) -> bool {
 
 fn has_valid_scans(plan: &Plan) -> bool {
     let cluster = &plan.shape.cluster;
-    plan.workload_steps().all(|step| match step {
-        WorkloadStep::Scan(scan) => scan.check(cluster.machines(), cluster.partitions).is_ok(),
-        _ => true,
-    })
+    PlanSteps::decode(&plan.directives)
+        .scans
+        .iter()
+        .all(|scan| scan.check(cluster.machines(), cluster.partitions).is_ok())
 }
 
 /// Returns a short key in the same keyspace, if the key of operation `at` is long.

@@ -252,7 +252,7 @@ fn fault(
             let (a, b) = targets.sides(rng)?;
             Fault::Flap { a, b, period: rng.log_uniform(targets.trip, 100 * targets.trip), until }
         }
-        FaultKind::Filter => Fault::Filter { kind: rng.pick(&Kind::NAMES).to_owned(), until },
+        FaultKind::Filter => Fault::Filter { kind: rng.pick(&frame_kind_names()).to_owned(), until },
         FaultKind::Loss => Fault::Loss { per_million, until },
         FaultKind::Duplicate => Fault::Duplicate { per_million, until },
         FaultKind::Replay => {
@@ -380,4 +380,12 @@ fn crash_point(rng: &mut Stream) -> CrashPoint {
 
 fn disk_fate(rng: &mut Stream) -> DiskFate {
     rng.pick(&[DiskFate::LoseUnsynced, DiskFate::KeepUnsynced, DiskFate::AnySubset, DiskFate::AnySubset])
+}
+
+/// Returns the names by which a filter can address messages, in table order.
+fn frame_kind_names() -> Vec<&'static str> {
+    let mut kinds: Vec<Kind> = (0..=u8::MAX).filter_map(Kind::from_number).collect();
+    kinds.retain(|kind| kind.in_frames() == *kind);
+    kinds.sort_by_key(|kind| kind.index());
+    kinds.into_iter().map(Kind::name).collect()
 }

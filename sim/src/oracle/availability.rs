@@ -10,7 +10,8 @@ use crate::keys::KeyInfo;
 use quorate_node::io::effect::{Effect, Notice, Outcome, Unavailable};
 use quorate_node::types::keyspace::{Need, Regional};
 use quorate_node::types::version::Hlc;
-use quorate_traces::{Fault, Latency, Plan, Scheduler, WorkloadStep};
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,10 +49,10 @@ struct NetworkSplit {
 }
 
 impl AvailabilityOracle {
-    pub(crate) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
         let cluster = &plan.shape.cluster;
         let split = match &plan.faults[..] {
-            [only] if has_no_other_faults(plan) => {
+            [only] if has_no_other_faults(plan, steps) => {
                 let side = |node: u32| match &only.fault {
                     Fault::Partition { a, .. } => a.iter().any(|id| id.0 == node + 1),
                     Fault::RegionCut { region, .. } => node % cluster.regions.max(1) == *region,
@@ -140,7 +141,7 @@ impl AvailabilityOracle {
     /// Excuses the operations that may have needed a fallback replica, if `effects` show that its quota is used up.
     pub(crate) fn on_step(&mut self, effects: &[Effect], open_sloppy_ops: impl Iterator<Item = u32>) {
         let is_refusal =
-            |effect: &Effect| matches!(effect, Effect::Notice(Notice::Mark(point)) if point == QUOTA_EXCEEDED);
+            |effect: &Effect| matches!(effect, Effect::Notice(Notice::CoveragePoint(point)) if point == QUOTA_EXCEEDED);
         if self.hints_may_fill && self.split.is_some() && effects.iter().any(is_refusal) {
             self.over_hint_quota.extend(open_sloppy_ops);
         }
@@ -161,6 +162,8 @@ impl AvailabilityOracle {
             | Outcome::Stored
             | Outcome::Changed { .. }
             | Outcome::Unmet { .. }
+            | Outcome::Evaluated { .. }
+            | Outcome::Page(_)
             | Outcome::Refused(_) => return Ok(()),
         };
         let message =
@@ -171,11 +174,11 @@ impl AvailabilityOracle {
 
 /// Returns whether the listed faults are the only adversity in `plan`. A node may also rightly refuse a request because
 /// of a wrong clock, a slow reply or overload.
-fn has_no_other_faults(plan: &Plan) -> bool {
+fn has_no_other_faults(plan: &Plan, steps: &PlanSteps) -> bool {
     let shape = &plan.shape;
     shape.service.is_none()
-        && plan.workload_steps().count() == plan.directives.len()
-        && !plan.workload_steps().any(|step| matches!(step, WorkloadStep::ReadErrors { .. }))
+        && steps.is_workload_only()
+        && steps.read_errors_per_million.is_none()
         && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
         && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
         && shape.patience.in_flight_max >= 1_024
@@ -222,7 +225,7 @@ mod tests {
             !AvailabilityOracle::default().must_serve(150, 4, &info, two, false),
             "nothing is required unless a partition is the only fault"
         );
-        let over_quota = [Effect::Notice(Notice::Mark(QUOTA_EXCEEDED.into()))];
+        let over_quota = [Effect::Notice(Notice::CoveragePoint(QUOTA_EXCEEDED.into()))];
         available.on_step(&over_quota, 1..2);
         available.hints_may_fill = true;
         available.on_step(&[], 2..3);

@@ -16,7 +16,7 @@
 //! The oracle runs only in plans with TTLs on chains or with workload steps, and only until a disk has lied.
 
 use super::chain_model::{ChainRequest, Head, KeyModel};
-use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
+use super::property::{CheckResult, Guarantee, Invariant, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
 use bytes::Bytes;
 use quorate_node::cluster::ClusterState;
@@ -182,7 +182,7 @@ impl ChainLogOracle {
     pub(super) fn on_accepted(&mut self, op: u32, request_id: RequestId, is_version_1: bool) -> CheckResult {
         self.ops_by_request_id.insert(request_id, op);
         match is_version_1 && self.requests[&op].request.sets_deadline() {
-            true => fail_check(Property::SoundFrames, "a TTL on a chain key was accepted at cluster version 1"),
+            true => fail_check(Guarantee::VersionGate, "a TTL on a chain key was accepted at cluster version 1"),
             false => Ok(()),
         }
     }
@@ -201,7 +201,7 @@ impl ChainLogOracle {
         if self.sequenced.get(&id).is_some_and(|known| known.generation == new.generation || !is_current) {
             return;
         }
-        if !self.ops_by_request_id.contains_key(&new.update.once) {
+        if !self.ops_by_request_id.contains_key(&new.update.request_id) {
             self.last_expiry_at = Some(at);
         }
         let claims_trust = self.trusting.contains(&new.head.node);
@@ -222,11 +222,11 @@ impl ChainLogOracle {
             let message = format!("chain update {position} is committed, but the tail holds none that a head wrote");
             return (fail_check(Property::DurableAck, message), None, None);
         };
-        let op = self.ops_by_request_id.get(&sequenced.update.once).copied();
+        let op = self.ops_by_request_id.get(&sequenced.update.request_id).copied();
         let previous = self.keys[sequenced.key].newest().0;
         if previous.hlc >= sequenced.update.version.hlc {
             let message = format!("chain update {position} follows {} of the same key", describe_versions(previous));
-            return (fail_check(Property::Linearizable, message), Some(sequenced.key), op);
+            return (fail_check(Guarantee::ChainModel, message), Some(sequenced.key), op);
         }
         let result = match op {
             Some(op) => self.apply_request(op, &sequenced),
@@ -245,13 +245,13 @@ impl ChainLogOracle {
             return fail_check(Property::OneEffect, format!("{name} ordered an update that no client requested"));
         }
         let Some(deadline) = state.deadline else {
-            return fail_check(Property::EndsOnTime, format!("{name} expired {version}, which has no TTL"));
+            return fail_check(Guarantee::ChainExpiry, format!("{name} expired {version}, which has no TTL"));
         };
         let due = if deadline.setter == head.node { deadline.at } else { deadline.at.later_by(self.drift_max) };
         if head.wall_clock < due {
             let (early, setter) = (due.since(head.wall_clock).as_micros(), node_id_at(deadline.setter));
             let message = format!("{name} expired {version} {early} µs too early for a deadline that {setter} set");
-            return fail_check(Property::EndsOnTime, message);
+            return fail_check(Guarantee::ChainExpiry, message);
         }
         self.keys[*key].states.push((update.version, KeyModel::default()));
         check_trust(*may_be_trusted, "expired a value", head)
@@ -265,17 +265,17 @@ impl ChainLogOracle {
         let (name, seen_version) = (node_id_at(head.node), describe_versions(version));
         if is_late && !state.request.is_blind() {
             let message = format!("{name} evaluated a request on {seen_version}, long after its deadline");
-            return fail_check(Property::EndsOnTime, message);
+            return fail_check(Guarantee::ChainDeadlines, message);
         }
         let evaluate = |version| state.request.evaluate(version, &before, *head, self.value_bytes_max);
         let mut expected = evaluate(version);
         if self.keys[*key].is_collected(seen) && expected.is_some() != update.record().is_some() {
-            expected = match (state.request.missing_at, update.is_applied()) {
+            expected = match (state.request.missing_at, update.is_met) {
                 (None, _) => evaluate(Version::ABSENT),
                 (Some(states), true) if states == seen + 1 => state.request.watched.and_then(evaluate),
                 (Some(_), true) => {
                     let message = format!("{name} applied a transaction although {seen_version} followed its watch");
-                    return fail_check(Property::Linearizable, message);
+                    return fail_check(Guarantee::ChainModel, message);
                 }
                 // The purge of another key may fail the watch.
                 (Some(_), false) => None,
@@ -284,9 +284,9 @@ impl ChainLogOracle {
         let (written, wanted) = (update.record().as_ref().map(content_of), expected.as_ref().map(KeyModel::content));
         if written != wanted {
             let has_same_value = written.as_ref().map(|(value, _)| value) == wanted.as_ref().map(|(value, _)| value);
-            let property = if has_same_value { Property::EndsOnTime } else { Property::Linearizable };
+            let guarantee = if has_same_value { Guarantee::ChainDeadlines } else { Guarantee::ChainModel };
             let [written, wanted] = [written, wanted].map(|content| content.map_or("nothing".into(), describe_content));
-            return fail_check(property, format!("{name} wrote {written} after {seen_version}, instead of {wanted}"));
+            return fail_check(guarantee, format!("{name} wrote {written} after {seen_version}, instead of {wanted}"));
         }
         let has_written = state.evaluations.iter().any(|(_, has_written)| *has_written);
         state.evaluations.push((seen, expected.is_some()));
@@ -313,21 +313,22 @@ impl ChainLogOracle {
         let (key, log) = (state.key, &self.keys[state.key]);
         let evaluation = |has_written: bool| state.evaluations.iter().filter(move |(_, wrote)| *wrote == has_written);
         let seen = match &response.outcome {
+            Outcome::Page(_) => unreachable!("scans have their own calls"),
             Outcome::Values(values) => self.check_read(state, response, values.iter().next())?,
             Outcome::Missing if state.request.steps.is_empty() => self.check_read(state, response, None)?,
-            Outcome::Stored | Outcome::Changed { .. } => {
+            Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. } => {
                 let own = evaluation(true).map(|(seen, _)| seen + 1).find(|at| log.states[*at].0 == response.version);
                 let Some(written) = own else {
                     let version = describe_versions(response.version);
                     let message = format!("a write was acknowledged with {version}, which it has not committed");
-                    return fail_check(Property::Linearizable, message);
+                    return fail_check(Guarantee::ChainModel, message);
                 };
                 written
             }
-            Outcome::Missing | Outcome::Unmet { .. } => {
+            Outcome::Missing | Outcome::Unmet { .. } | Outcome::Evaluated { is_applied: false, .. } => {
                 let Some((seen, _)) = evaluation(false).next() else {
                     let message = "a condition was reported as unmet, but no such evaluation has committed";
-                    return fail_check(Property::Linearizable, message);
+                    return fail_check(Guarantee::ChainModel, message);
                 };
                 *seen
             }
@@ -350,27 +351,27 @@ impl ChainLogOracle {
         let is_collected = |index: &usize| response.version.is_absent() && self.keys[state.key].is_collected(*index);
         let by_version = || states.iter().rposition(|(version, _)| *version == response.version);
         let index = (state.floor..states.len()).find(is_collected).or_else(by_version);
-        let (property, problem) = match index.map(|index| (index, &states[index].1)) {
-            None => (Property::Linearizable, "which is not committed".to_owned()),
+        let (guarantee, problem) = match index.map(|index| (index, &states[index].1)) {
+            None => (Guarantee::ChainModel, "which is not committed".to_owned()),
             Some((index, _)) if index < state.floor => {
                 let newer = describe_versions(states[state.floor].0);
-                (Property::Linearizable, format!("although {newer} was acknowledged or read before it began"))
+                (Guarantee::ChainModel, format!("although {newer} was acknowledged or read before it began"))
             }
             Some((_, held)) if held.value.as_ref() != value => {
-                (Property::Linearizable, format!("but not its content, {}", describe_content(held.content())))
+                (Guarantee::ChainModel, format!("but not its content, {}", describe_content(held.content())))
             }
-            Some((_, held)) if held.deadline.is_some() != response.lasts.is_some() => {
-                let (ttl, content) = (response.lasts, describe_content(held.content()));
-                (Property::EndsOnTime, format!("with the TTL {ttl:?}, but it is {content}"))
+            Some((_, held)) if held.deadline.is_some() != response.ttl.is_some() => {
+                let (ttl, content) = (response.ttl, describe_content(held.content()));
+                (Guarantee::ChainDeadlines, format!("with the TTL {ttl:?}, but it is {content}"))
             }
             // A read that went to the head was checked there.
             Some((_, held)) if state.evaluations.is_empty() && self.is_long_overdue(held, state.started_at) => {
-                (Property::EndsOnTime, "although it began long after the deadline".to_owned())
+                (Guarantee::ChainDeadlines, "although it began long after the deadline".to_owned())
             }
             Some((index, _)) => return Ok(index),
         };
         let message = format!("a read returned {}, {problem}", describe_versions(response.version));
-        fail_check(property, message).map(|()| state.floor)
+        fail_check(guarantee, message).map(|()| state.floor)
     }
 
     /// Checks the end of an operation. `before` is the key's earlier value, if the client was shown it.
@@ -384,7 +385,7 @@ impl ChainLogOracle {
         let was_seen = |before: &Option<Bytes>| state.evaluations.iter().any(|(at, _)| states[*at].1.value == *before);
         match before.is_none_or(was_seen) {
             true => Ok(()),
-            false => fail_check(Property::Linearizable, "a write reported a previous value that it did not find"),
+            false => fail_check(Guarantee::ChainModel, "a write reported a previous value that it did not find"),
         }
     }
 
@@ -392,14 +393,14 @@ impl ChainLogOracle {
     pub(super) fn check_copy(&self, node: usize, key: usize, record: &Record) -> CheckResult {
         let (version, copy) = (record.summary().newest(), content_of(record));
         let original = self.keys[key].states.iter().rfind(|(committed, _)| *committed == version);
-        let (property, original) = match original.map(|(_, state)| state.content()) {
+        let (invariant, original): (Invariant, _) = match original.map(|(_, state)| state.content()) {
             Some(original) if original == copy => return Ok(()),
-            Some(original) if original.0 == copy.0 => (Property::EndsOnTime, describe_content(original)),
-            Some(original) => (Property::WholeCopies, describe_content(original)),
-            None => (Property::WholeCopies, "not committed".to_owned()),
+            Some(original) if original.0 == copy.0 => (Guarantee::ChainDeadlines.into(), describe_content(original)),
+            Some(original) => (Property::WholeCopies.into(), describe_content(original)),
+            None => (Property::WholeCopies.into(), "not committed".to_owned()),
         };
         let (name, version, copy) = (node_id_at(node), describe_versions(version), describe_content(copy));
-        fail_check(property, format!("{name} copied {version} as {copy}, but it is {original}"))
+        fail_check(invariant, format!("{name} copied {version} as {copy}, but it is {original}"))
     }
 }
 

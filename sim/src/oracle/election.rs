@@ -4,8 +4,9 @@
 //! A bound exists only if messages and disks are fast. The property is therefore checked only for plans whose last
 //! fault crashes one of three or more nodes, and whose earlier faults affect only the network.
 
-use super::property::{CheckResult, Property, fail_check};
+use super::property::{CheckResult, Guarantee, fail_check};
 use quorate_node::io::message::ConfigLogMessage;
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +21,8 @@ pub(super) struct ElectionOracle {
 }
 
 impl ElectionOracle {
-    pub(super) fn new(plan: &Plan) -> Self {
-        Self { window: election_window(plan).filter(|_| has_low_latency(plan)) }
+    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
+        Self { window: election_window(plan).filter(|_| has_low_latency(plan, steps)) }
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -40,7 +41,7 @@ impl ElectionOracle {
         let Some((from, until)) = self.window.filter(|(_, until)| at > *until) else { return Ok(()) };
         let description =
             format!("all voters but one have been connected for {} µs without electing a leader", until - from);
-        fail_check(Property::Liveness, description)
+        fail_check(Guarantee::ElectionBound, description)
     }
 }
 
@@ -69,7 +70,7 @@ fn bootstrap_deadline(plan: &Plan) -> u64 {
 }
 
 /// Returns whether clocks do not drift, membership is fixed, and a vote takes a small fraction of the election timeout.
-fn has_low_latency(plan: &Plan) -> bool {
+fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let is_short = |time: &Latency| matches!(time, Latency::Uniform { max, .. } if *max < shape.patience.election / 50);
     [&net.latency, &shape.disk.write, &shape.disk.sync].into_iter().all(is_short)
@@ -78,5 +79,5 @@ fn has_low_latency(plan: &Plan) -> bool {
         && shape.cluster.nodes >= 3
         && shape.cluster.joins.is_empty()
         && shape.service.as_ref().is_none_or(|service| service.leaves == 0)
-        && plan.workload_steps().count() == plan.directives.len()
+        && steps.is_workload_only()
 }

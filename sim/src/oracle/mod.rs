@@ -5,8 +5,8 @@
 //! that it touched; the others run at the end. The first violation ends the run.
 //!
 //! All input arrives as an [`Observation`] (observation.rs). routing.rs dispatches it to the oracles, and operations.rs
-//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties, and checked.rs
-//! records which of them a run has tested. rollbacks.rs limits what a lying disk excuses.
+//! and chain_routing.rs do so for the steps of a client operation. property.rs lists the properties and guarantees, and
+//! checked.rs records which properties a run has tested. rollbacks.rs limits what a lying disk excuses.
 //!
 //! | file | property |
 //! |---|---|
@@ -90,8 +90,8 @@ pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
 pub(crate) use linearizable::check_keys as check_linearizable;
 pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
-pub(crate) use property::{PendingViolation, node_id_at};
-pub use property::{Property, UNDETECTED_DISK_LOSS, Violation};
+pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
+pub(crate) use property::{Invariant, PendingViolation, node_id_at};
 pub(crate) use scans::AnsweredPage;
 pub(crate) use traffic::MessageCounts;
 
@@ -115,6 +115,7 @@ use purges::PurgeOracle;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::version::{Hlc, Record, Summary, Version};
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{OpKind, Plan, Shape, Ttl};
 use quorums::QuorumIntersectionOracle;
 use raft_safety::RaftSafetyOracle;
@@ -245,7 +246,7 @@ impl ViolationSink {
 
 impl Oracles {
     /// Creates the oracles for a run of `plan` that uses these keys.
-    pub(crate) fn new(plan: &Plan, keys: &Keys) -> Self {
+    pub(crate) fn new(plan: &Plan, steps: &PlanSteps, keys: &Keys) -> Self {
         let has_chain_logs = keys.iter().any(|info| info.is_chained());
         let keys = keys.len();
         let Shape { cluster, patience: timeout, .. } = &plan.shape;
@@ -263,14 +264,14 @@ impl Oracles {
             durable: DurabilityOracle::new(nodes, keys),
             monotonic: MonotonicReadOracle::new(keys),
             regions: RegionOracle::new(cluster.regions),
-            available: AvailabilityOracle::new(plan),
+            available: AvailabilityOracle::new(plan, steps),
             load: LoadOracle::new(timeout.waiting_bytes_max),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
-            detection: DetectionOracle::new(plan),
+            detection: DetectionOracle::new(plan, steps),
             copies: NewReplicaOracle::new(timeout.election > 0),
             votes: VoteDelayOracle::new(timeout.election),
-            election: ElectionOracle::new(plan),
+            election: ElectionOracle::new(plan, steps),
             answers: ResponseOracle::new(nodes, ops, plan.shape.counters_from),
             values: ValueOracle::new(nodes, keys),
             wal_loss: WalLossOracle::new(bootstrap_nodes, nodes),
@@ -482,9 +483,10 @@ impl Oracles {
 
 /// Returns whether a plan's faults are so simple that detection, election or availability has a deadline.
 pub(crate) fn has_timing_bounds(plan: &Plan) -> bool {
-    DetectionOracle::new(plan).has_deadline()
-        || ElectionOracle::new(plan).has_deadline()
-        || AvailabilityOracle::new(plan).has_deadline()
+    let steps = PlanSteps::decode(&plan.directives);
+    DetectionOracle::new(plan, &steps).has_deadline()
+        || ElectionOracle::new(plan, &steps).has_deadline()
+        || AvailabilityOracle::new(plan, &steps).has_deadline()
 }
 
 fn borrow_records(held: &[(usize, Option<Record>)]) -> Vec<(usize, Option<&Record>)> {

@@ -3,7 +3,7 @@
 use super::chain_routing::ChainEvent;
 use super::garbage::Leftover;
 use super::hints::HintBytes;
-use super::property::Property;
+use super::property::{Guarantee, Invariant, Property};
 use super::scans::AnsweredPage;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
@@ -228,9 +228,9 @@ pub(crate) enum Observation<'a> {
     /// An intact frame was rejected, or a corrupt frame was accepted.
     FrameMishandled { reason: String },
     /// A check of an operator's command or of the layout has failed. No disk loss excuses that.
-    OperationFailed { property: Property, reason: String },
+    OperationFailed { guarantee: Guarantee, reason: String },
     /// All faults had healed, but the run did not finish in time.
-    TimedOut { reason: String },
+    TimedOut { invariant: Invariant, reason: String },
     /// The hint bytes on a node's disk, and the node's limit.
     HintUsage { node: usize, bytes: &'a HintBytes, bytes_max: usize },
     /// The Merkle hash that a node reports for a partition, and the hash computed from its disk.

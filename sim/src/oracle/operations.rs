@@ -3,13 +3,14 @@
 use super::availability::AvailabilityOracle;
 use super::dots::DotOracle;
 use super::monotonic::MonotonicReadOracle;
-use super::property::{CheckResult, PendingViolation, Property, fail_check, node_id_at};
+use super::property::{CheckResult, Guarantee, PendingViolation, Property, fail_check, node_id_at};
 use super::regions::RegionOracle;
 use super::ttl::TtlOracle;
 use super::{OpState, Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
 use quorate_node::types::id::NodeId;
@@ -229,7 +230,7 @@ impl Oracles {
             return Ok(());
         }
         fail_check(
-            Property::QuorumsMeet,
+            Guarantee::JointQuorum,
             format!("a phase ended with the answers of {repliers:?}, which are no quorum in {config:?}"),
         )
     }
@@ -293,7 +294,7 @@ impl Oracles {
             // A phase restarts on every configuration change, so it used the current replicas, unless another node
             // coordinated it.
             let (group, partition) = keys[key].partition;
-            let config = cluster.partition_config(group, partition);
+            let config = cluster.config_of(group, partition);
             for side in [config.old, config.new] {
                 let replicas: Vec<u32> = side.iter().map(|replica| replica.node.0 - 1).collect();
                 violations.record(

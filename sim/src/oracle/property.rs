@@ -1,4 +1,8 @@
 //! The checked properties, and the types that report their violation.
+//!
+//! [`Property`] is a released enum and cannot gain variants, so a further check names a [`Guarantee`]. [`Invariant`]
+//! converts it for reports: the property is the closest released one, and the description starts with the guarantee's
+//! name.
 
 use quorate_node::types::id::NodeId;
 use quorate_node::types::version::Summary;
@@ -125,6 +129,158 @@ properties! {
     NoPanic "no-panic" always,
 }
 
+/// Defines `Guarantee` from a table. Each entry has a description (exactly one line, also shown to users), a variant,
+/// the name used in output, the property under which it is reported, and examples of mutants that break it.
+macro_rules! guarantees {
+    ($(#[doc = $meaning:literal] $guarantee:ident $name:literal $property:ident $mutants:expr,)*) => {
+        /// A guarantee that the simulator checks, and reports under a released [`Property`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Guarantee {
+            $(#[doc = $meaning] $guarantee,)*
+        }
+
+        impl Guarantee {
+            /// Every guarantee.
+            pub const ALL: &'static [Self] = &[$(Self::$guarantee,)*];
+
+            /// Returns the name used in output.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$guarantee => $name,)* }
+            }
+
+            /// Returns a short description.
+            pub fn meaning(self) -> &'static str {
+                match self { $(Self::$guarantee => $meaning.trim_start(),)* }
+            }
+
+            /// Returns the property that stands for it in reports, traces and the headers of mutants.
+            pub fn property(self) -> Property {
+                match self { $(Self::$guarantee => Property::$property,)* }
+            }
+
+            /// Returns the IDs of the mutants that the manual gives as examples.
+            pub fn mutants(self) -> &'static [&'static str] {
+                match self { $(Self::$guarantee => &$mutants,)* }
+            }
+        }
+    };
+}
+
+guarantees! {
+    // Operator commands and upgrades
+    /// A command succeeds only if the cluster has been in the requested state.
+    CommandOutcome "command-outcome" OneOrder ["O10"],
+    /// No two members share a name.
+    UniqueNames "unique-names" OneOrder [],
+    /// After `recover`, a member with changes that were given up neither follows it nor is answered.
+    RecoveryIsolation "recovery-isolation" OneOrder ["O42", "O44"],
+    /// No change costs a partition its quorum, unless a disk was lost or declared lost.
+    QuorumPreserved "quorum-preserved" Available ["O09"],
+    /// Following the advice of `cluster status` ends every command, in a healthy cluster.
+    AdviceCompletes "advice-completes" Liveness ["O11"],
+    /// No node receives a message that its build cannot read, or stores a row that its versions do not allow.
+    VersionGate "version-gate" SoundFrames ["O03"],
+    /// A new keyspace takes no stored key from another.
+    KeyspaceIsolation "keyspace-isolation" NoLostAck ["O05"],
+    /// A phase ends only with a quorum of each replica set. For a register, that is a majority of each.
+    JointQuorum "joint-quorum" QuorumsMeet ["O06"],
+    /// A partition drops a replica only after the others hold its data.
+    SafeShrink "safe-shrink" WholeCopies ["O07"],
+
+    // Chains
+    /// Under any clocks, each chain update is what the model computes, and each response matches a current committed state.
+    ChainModel "chain-model" Linearizable ["E07"],
+    /// A chain deletes a value only once the head's clock has reached its deadline, plus the drift bound if another head set it.
+    ChainExpiry "chain-expiry" EndsOnTime ["E09", "E11"],
+    /// Updates and joining members keep each deadline. With accurate clocks, no request sees a value long after it.
+    ChainDeadlines "chain-deadlines" EndsOnTime ["E10", "E12"],
+    /// With accurate clocks, a healed chain deletes its overdue values without any request.
+    ChainSweep "chain-sweep" Liveness ["E08"],
+
+    // Scans
+    /// A key that is present throughout a scan is listed, with its siblings. That includes acknowledged chain writes.
+    ScanComplete "scan-complete" MonotonicReads ["U01", "U04", "U05"],
+    /// No page lists a version that was replaced or deleted before it was requested.
+    ScanFresh "scan-fresh" MonotonicReads ["U03"],
+    /// A page advances the cursor, keeps its limit, and lists only keys of its own range, each once and in order.
+    ScanPaging "scan-paging" MonotonicReads [],
+    /// Every listed value was written.
+    ScanValues "scan-values" NoInventedValue [],
+    /// A scan completes in a healed cluster that has all its replicas.
+    ScanTerminates "scan-terminates" Liveness [],
+
+    // Tombstone GC and indexes
+    /// A value that a purged tombstone covered never returns to a replica.
+    NoResurrection "no-resurrection" NoLostAck [],
+    /// The GC floor of a partition is never below a purged tombstone.
+    GcFloor "gc-floor" NoLostAck ["X03"],
+    /// A purge stays at or below the GC floor, and deletes a value only on a replica that is being rebuilt.
+    SafePurge "safe-purge" NothingVanishes ["X04"],
+    /// A healed cluster purges its tombstones.
+    GcCompletes "gc-completes" NoLeftovers ["X21"],
+    /// The stored index of a partition matches its data rows.
+    IndexConsistency "index-consistency" HonestSums [],
+
+    // Requests
+    /// A node refuses a request only for a reason that is true.
+    JustifiedRefusal "justified-refusal" Available [],
+    /// A write does not wait for a second renewal of the timestamp bound.
+    TimestampRenewal "timestamp-renewal" Available ["J01"],
+    /// A client ID that no node has issued is refused.
+    ClientIdCheck "client-id-check" Available [],
+    /// A write never gets the result of another write with the same request ID.
+    RequestIdResult "request-id-result" NoLostAck [],
+    /// The version of a write supersedes the context that its client sent.
+    ContextSuperseded "context-superseded" NothingVanishes [],
+
+    // Node identity and elections
+    /// A node with an intact disk never reuses a boot number.
+    UniqueBoots "unique-boots" UniqueDots [],
+    /// A node does not serve from a stale copy of its disk if enough peers remember a later state.
+    RollbackDetection "rollback-detection" NothingVanishes [],
+    /// A member with an intact disk is not fenced, unless it is removed.
+    JustifiedFencing "justified-fencing" Liveness [],
+    /// A connected majority of voters elects a leader within a bounded time.
+    ElectionBound "election-bound" Liveness [],
+}
+
+/// The subject of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Invariant {
+    Property(Property),
+    Guarantee(Guarantee),
+}
+
+impl Invariant {
+    /// Returns the property under which a violation is reported.
+    pub(crate) fn property(self) -> Property {
+        match self {
+            Self::Property(property) => property,
+            Self::Guarantee(guarantee) => guarantee.property(),
+        }
+    }
+
+    /// Returns the description of a violation. It names a guarantee, because the report has no field for one.
+    pub(crate) fn describe(self, message: String) -> String {
+        match self {
+            Self::Property(_) => message,
+            Self::Guarantee(guarantee) => format!("{}: {message}", guarantee.name()),
+        }
+    }
+}
+
+impl From<Property> for Invariant {
+    fn from(property: Property) -> Self {
+        Self::Property(property)
+    }
+}
+
+impl From<Guarantee> for Invariant {
+    fn from(guarantee: Guarantee) -> Self {
+        Self::Guarantee(guarantee)
+    }
+}
+
 /// A set of properties, as a bit mask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PropertySet(u64);
@@ -164,7 +320,7 @@ pub struct Violation {
 
 /// A violation as an oracle reports it, before its time and names are filled in.
 pub(crate) struct PendingViolation {
-    pub(crate) property: Property,
+    pub(crate) invariant: Invariant,
     pub(crate) message: String,
     /// The number of the key involved.
     pub(crate) key: Option<usize>,
@@ -178,9 +334,10 @@ pub(crate) struct PendingViolation {
 
 pub(crate) type CheckResult = Result<(), PendingViolation>;
 
-pub(crate) fn fail_check(property: Property, message: impl Into<String>) -> CheckResult {
-    let relies_on_disks = property.leans_on_disks();
-    Err(PendingViolation { property, message: message.into(), key: None, op: None, other: None, relies_on_disks })
+pub(crate) fn fail_check(invariant: impl Into<Invariant>, message: impl Into<String>) -> CheckResult {
+    let invariant = invariant.into();
+    let relies_on_disks = invariant.property().leans_on_disks();
+    Err(PendingViolation { invariant, message: message.into(), key: None, op: None, other: None, relies_on_disks })
 }
 
 /// Converts a zero-based node index to its ID, e.g. 2 to `n3`.
@@ -191,4 +348,17 @@ pub(crate) fn node_id_at(node: usize) -> NodeId {
 pub(crate) fn describe_versions(summary: impl Into<Summary>) -> String {
     let summary = summary.into();
     if summary.is_absent() { "nothing".to_owned() } else { format!("version {summary}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guarantee_is_reported_by_name_under_its_released_property() {
+        let report = |invariant: Invariant| (invariant.property(), invariant.describe("a key is missing".to_owned()));
+        let property = Property::MonotonicReads;
+        assert_eq!(report(Guarantee::ScanComplete.into()), (property, "scan-complete: a key is missing".to_owned()));
+        assert_eq!(report(property.into()), (property, "a key is missing".to_owned()));
+    }
 }

@@ -3,7 +3,7 @@
 use super::acked_writes::AckedWriteOracle;
 use super::availability::AvailabilityOracle;
 use super::election::ElectionOracle;
-use super::property::PendingViolation;
+use super::property::{Guarantee, PendingViolation};
 use super::property::{Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
@@ -12,6 +12,8 @@ use crate::keys::Keys;
 use quorate_node::io::effect::PhaseKind;
 use quorate_node::types::keyspace::Versions;
 use quorate_traces::OpKind;
+
+const WRONG_TOPIC: &str = "`dispatch` gave an observation to a topic that has no arm for it";
 
 impl Oracles {
     /// Handles observations about chain-replicated keys, and returns whether it did. Chains order their updates instead
@@ -59,7 +61,7 @@ impl Oracles {
         true
     }
 
-    /// Dispatches one observation.
+    /// Dispatches one observation by its topic. The match has no wildcard, so a new observation must be given a topic.
     pub(super) fn dispatch(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
         if self.dispatch_chain(keys, &seen, violations) {
             return;
@@ -67,6 +69,88 @@ impl Oracles {
         match seen {
             Observation::Node { view, event } => self.on_node_event(keys, view, event, violations),
             Observation::Checked(_) => {}
+            Observation::Chain(event) => self.on_chain_event(keys, event, violations),
+            Observation::OpStarted { .. }
+            | Observation::WrongId { .. }
+            | Observation::CallSent { .. }
+            | Observation::CallArrived { .. }
+            | Observation::CallReset { .. }
+            | Observation::CallAbandoned { .. }
+            | Observation::OpEnded { .. }
+            | Observation::PageRequested { .. }
+            | Observation::PageAnswered { .. } => self.dispatch_client(keys, seen, violations),
+            Observation::RequestAccepted { .. }
+            | Observation::Forwarded { .. }
+            | Observation::ForwardedWriteAccepted { .. }
+            | Observation::ForwardedWriteArrived { .. }
+            | Observation::Answered { .. }
+            | Observation::AnsweredOnEpochMismatch { .. }
+            | Observation::VersionAssigned { .. }
+            | Observation::VersionWithdrawn { .. }
+            | Observation::PhaseDone { .. }
+            | Observation::QuorumReached { .. } => self.dispatch_coordinator(keys, seen, violations),
+            Observation::HintUsage { .. }
+            | Observation::WindowGranted { .. }
+            | Observation::RecordSent { .. }
+            | Observation::RecordAcked { .. }
+            | Observation::MerkleHash { .. }
+            | Observation::ReportedEqual { .. }
+            | Observation::DiffWhileIdle { .. } => self.dispatch_repair(seen, violations),
+            Observation::Clock { .. }
+            | Observation::ClockReceived { .. }
+            | Observation::ClockRead { .. }
+            | Observation::ClockReset { .. } => self.dispatch_clock(seen, violations),
+            Observation::Merging { .. }
+            | Observation::Logged { .. }
+            | Observation::DotAssigned { .. }
+            | Observation::Sealed { .. }
+            | Observation::Synced { .. }
+            | Observation::UnsyncedLost { .. }
+            | Observation::Purging { .. }
+            | Observation::RecordHeld { .. }
+            | Observation::VersionsReported { .. }
+            | Observation::StrayRecord { .. } => self.dispatch_storage(seen, violations),
+            Observation::DiskDamaged { .. }
+            | Observation::RecordDamaged { .. }
+            | Observation::DiskReplaced { .. }
+            | Observation::Started { .. }
+            | Observation::WalTruncated { .. }
+            | Observation::Recovered { .. }
+            | Observation::UndetectedDiskLoss { .. }
+            | Observation::DataLossAccepted { .. }
+            | Observation::ServingFromStaleDisk { .. }
+            | Observation::OpenFailed { .. }
+            | Observation::Fenced { .. }
+            | Observation::SentAs { .. } => self.dispatch_recovery(keys, seen, violations),
+            Observation::ReplicasChanged { .. }
+            | Observation::ConfigApplied { .. }
+            | Observation::LocalChainRead { .. }
+            | Observation::ChainUpdateMissing { .. }
+            | Observation::ServingChain { .. }
+            | Observation::Elected { .. }
+            | Observation::RaftLogEnd { .. }
+            | Observation::RaftMessageSent { .. }
+            | Observation::RaftStateNotDurable { .. }
+            | Observation::MemberStateChanged { .. }
+            | Observation::Gossiped { .. } => self.dispatch_cluster(keys, seen, violations),
+            Observation::Time { .. }
+            | Observation::PlanAbandoned
+            | Observation::OperationFailed { .. }
+            | Observation::FrameMishandled { .. }
+            | Observation::TimedOut { .. }
+            | Observation::Quiesced { .. }
+            | Observation::IdleTraffic { .. }
+            | Observation::LeftoverRemains(_)
+            | Observation::ReadTwice { .. }
+            | Observation::FinalUnread { .. }
+            | Observation::Final { .. }
+            | Observation::RunEnded => self.dispatch_run(keys, seen, violations),
+        }
+    }
+
+    /// Handles the operations, calls and scans of clients.
+    fn dispatch_client(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::OpStarted { op, record, need, is_sloppy, context, ttl } => {
                 let info = &keys[record.key as usize];
                 let must_serve = self.available.must_serve(record.invoke, record.via.0 - 1, info, need, is_sloppy);
@@ -94,7 +178,13 @@ impl Oracles {
             }
             Observation::PageRequested { scan, level } => self.on_page_requested(keys, scan, level),
             Observation::PageAnswered { scan, answer } => self.on_page_answered(keys, scan, &answer, violations),
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
 
+    /// Handles the steps of a request at its coordinator.
+    fn dispatch_coordinator(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::RequestAccepted { node, call, counter } => {
                 self.answers.accepted(node, call);
                 self.clocks.on_request_started(node, counter);
@@ -111,6 +201,9 @@ impl Oracles {
                 violations.record(None, None, self.answers.on_forwarded_write_accepted(node, once));
                 self.clocks.on_request_started(node, counter);
                 self.on_request_started(keys, (node, counter));
+            }
+            Observation::ForwardedWriteArrived { from, to, counter } => {
+                self.available.forwarded((from, to), counter, self.answers.op_of(from, counter));
             }
             Observation::Answered { node, call, response, cluster } => {
                 self.on_response(keys, (node, call), response, cluster, violations)
@@ -138,20 +231,48 @@ impl Oracles {
                     violations.record(key, op, self.check_quorums(keys, op, phase, config, repliers));
                 }
             }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles hinted handoff and anti-entropy.
+    fn dispatch_repair(&mut self, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::HintUsage { node, bytes, bytes_max } => {
                 violations.record(None, None, bytes.check_limit(node, bytes_max))
-            }
-            Observation::ForwardedWriteArrived { from, to, counter } => {
-                self.available.forwarded((from, to), counter, self.answers.op_of(from, counter));
             }
             Observation::WindowGranted { node, replica } => self.pace.on_granted(node, replica),
             Observation::RecordSent { node, replica, number, bytes } => {
                 violations.record(None, None, self.pace.on_record_sent(node, replica, number, bytes));
             }
             Observation::RecordAcked { node, replica, number } => self.pace.on_record_acked(node, replica, number),
-            Observation::Fenced { node, reason } => {
-                violations.record(None, None, self.wal_loss.check_fenced(node, reason))
+            Observation::MerkleHash { node, reported: says, actual: holds } if says != holds => {
+                let message = format!(
+                    "{} reports Merkle hash {says:x} for a partition, but its disk hashes to {holds:x}",
+                    node_id_at(node)
+                );
+                violations.record(None, None, fail_check(Property::HonestSums, message));
             }
+            Observation::ReportedEqual { node, asker, is_same: false } => {
+                let (node, asker) = (node_id_at(node), node_id_at(asker));
+                let message = format!("{node} told {asker} that their replicas are equal, but they differ");
+                violations.record(None, None, fail_check(Property::HonestSums, message));
+            }
+            Observation::MerkleHash { .. } | Observation::ReportedEqual { .. } => {}
+            Observation::DiffWhileIdle { node, with, keys } => {
+                let (node, with) = (node_id_at(node), node_id_at(with));
+                let message = format!(
+                    "writes have stopped, but {node} still finds {keys} keys that differ between it and {with}"
+                );
+                violations.record(None, None, fail_check(Property::QuietAtRest, message));
+            }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles the nodes' clocks.
+    fn dispatch_clock(&mut self, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::Clock { node, at, read, clock } => {
                 violations.record(None, None, self.clocks.check_clock(node, at, read, clock))
             }
@@ -160,11 +281,13 @@ impl Oracles {
             Observation::ClockReset { node, read } => {
                 violations.record(None, None, self.clocks.check_reset(node, read))
             }
-            Observation::SentAs { node, generation, incarnation, boot } => {
-                let is_damaged = self.wal_loss.is_damaged(node);
-                violations.record(None, None, self.dots.announced(node, generation, (incarnation, boot), is_damaged));
-            }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
 
+    /// Handles the records that replicas store, report and purge.
+    fn dispatch_storage(&mut self, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::Merging { key, version, content } => {
                 violations.record(key, None, self.dots.check_content(key, version, content));
             }
@@ -194,7 +317,14 @@ impl Oracles {
                 violations.record(key, None, self.durable.check_reported(node, key, held));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
+            Observation::StrayRecord { node, key } => violations.record(key, None, garbage::report_stray_record(node)),
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
 
+    /// Handles disk faults, restarts and node identity.
+    fn dispatch_recovery(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::DiskDamaged { node } => {
                 let Self { acked_writes: ledger, moved, durable, .. } = self;
                 let replicas = keys.iter().enumerate().map(|(key, info)| match moved.get(&key) {
@@ -232,12 +362,25 @@ impl Oracles {
                      remember a later state of it",
                     node_id_at(node)
                 );
-                violations.record(None, None, fail_check(Property::NothingVanishes, message));
+                violations.record(None, None, fail_check(Guarantee::RollbackDetection, message));
             }
             Observation::OpenFailed { node, reason: why } => {
                 violations.record(None, None, self.wal_loss.check_open_failure(node, &why))
             }
+            Observation::Fenced { node, reason } => {
+                violations.record(None, None, self.wal_loss.check_fenced(node, reason))
+            }
+            Observation::SentAs { node, generation, incarnation, boot } => {
+                let is_damaged = self.wal_loss.is_damaged(node);
+                violations.record(None, None, self.dots.announced(node, generation, (incarnation, boot), is_damaged));
+            }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
 
+    /// Handles Raft, the cluster configuration, chain membership and SWIM.
+    fn dispatch_cluster(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::ReplicasChanged { key, old, new } => self.on_replicas_changed(keys, key, old, new),
             Observation::ConfigApplied { node, cluster } => self.on_config_applied(keys, node, cluster, violations),
             Observation::LocalChainRead { node, place: partition } => {
@@ -250,7 +393,6 @@ impl Oracles {
                 let (result, op) = self.chains.check_serving(node, key, held);
                 violations.record(key, op, result);
             }
-            Observation::Chain(event) => self.on_chain_event(keys, event, violations),
             Observation::Elected { node, generation, term } => {
                 violations.record(None, None, self.order.check_leader(node, generation, term))
             }
@@ -267,14 +409,19 @@ impl Oracles {
             Observation::RaftStateNotDurable { node, what } => {
                 violations.record(None, None, raft_safety::report_not_durable(node, &what))
             }
-            Observation::StrayRecord { node, key } => violations.record(key, None, garbage::report_stray_record(node)),
-
             Observation::MemberStateChanged { at, by, node, is_dead: is_gone } => {
                 violations.record(None, None, self.detection.on_state_changed(at, by, node, is_gone))
             }
             Observation::Gossiped { by, updates: rumours } => {
                 violations.record(None, None, self.detection.check_gossip(by, rumours))
             }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles the run as a whole: its deadlines, the findings of probes, and the final checks.
+    fn dispatch_run(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
+        match seen {
             Observation::Time { at } => {
                 violations.record(None, None, self.detection.check_views(at).and(self.election.check_deadline(at)))
             }
@@ -285,35 +432,14 @@ impl Oracles {
                 self.available = AvailabilityOracle::default();
                 self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
-
-            Observation::OperationFailed { property, reason } => {
+            Observation::OperationFailed { guarantee, reason } => {
                 let unexcused = |violation| PendingViolation { relies_on_disks: false, ..violation };
-                violations.record(None, None, fail_check(property, reason).map_err(unexcused));
+                violations.record(None, None, fail_check(guarantee, reason).map_err(unexcused));
             }
             Observation::FrameMishandled { reason: why } => {
                 violations.record(None, None, fail_check(Property::SoundFrames, why))
             }
-            Observation::TimedOut { reason: why } => violations.record(None, None, fail_check(Property::Liveness, why)),
-            Observation::MerkleHash { node, reported: says, actual: holds } if says != holds => {
-                let message = format!(
-                    "{} reports Merkle hash {says:x} for a partition, but its disk hashes to {holds:x}",
-                    node_id_at(node)
-                );
-                violations.record(None, None, fail_check(Property::HonestSums, message));
-            }
-            Observation::ReportedEqual { node, asker, is_same: false } => {
-                let (node, asker) = (node_id_at(node), node_id_at(asker));
-                let message = format!("{node} told {asker} that their replicas are equal, but they differ");
-                violations.record(None, None, fail_check(Property::HonestSums, message));
-            }
-            Observation::MerkleHash { .. } | Observation::ReportedEqual { .. } => {}
-            Observation::DiffWhileIdle { node, with, keys } => {
-                let (node, with) = (node_id_at(node), node_id_at(with));
-                let message = format!(
-                    "writes have stopped, but {node} still finds {keys} keys that differ between it and {with}"
-                );
-                violations.record(None, None, fail_check(Property::QuietAtRest, message));
-            }
+            Observation::TimedOut { invariant, reason } => violations.record(None, None, fail_check(invariant, reason)),
             Observation::Quiesced { span, ops, sent } => {
                 violations.record(None, None, self.traffic.check_convergence(span, ops, sent))
             }
@@ -353,6 +479,7 @@ impl Oracles {
                 }
             }
             Observation::RunEnded => self.check_all_calls_answered(violations),
+            _ => unreachable!("{WRONG_TOPIC}"),
         }
     }
 }

@@ -67,8 +67,8 @@ pub(crate) struct MessageCounts {
     transfers: (u64, u64),
     /// All other messages: those that a request waits for, or that change a node's data.
     others: u64,
-    /// Those of `others` that are chain answers, which also carry streams.
-    answers: u64,
+    /// Those of `others` that belong to streams.
+    streams: u64,
     /// Messages that were slow enough to trigger indirect probes.
     late: u64,
     /// The bytes of all messages except data transfers.
@@ -84,7 +84,7 @@ impl MessageCounts {
             self.transfers = (self.transfers.0 + 1, self.transfers.1 + bytes as u64);
             return;
         }
-        self.answers += u64::from(matches!(kind, Kind::Chain(ChainKind::Answer)));
+        self.streams += u64::from(matches!(kind, Kind::Stream(_)));
         let protocol = match kind {
             Kind::Membership(_) => Some(0),
             Kind::Repair(_) if kind.is_background() => Some(1),
@@ -99,12 +99,12 @@ impl MessageCounts {
 
     /// Returns the traffic since the counts `before`.
     pub(crate) fn since(self, before: Self) -> Self {
-        let Self { periodic, transfers, others, answers, late, bytes } = before;
+        let Self { periodic, transfers, others, streams, late, bytes } = before;
         Self {
             periodic: std::array::from_fn(|at| self.periodic[at] - periodic[at]),
             transfers: (self.transfers.0 - transfers.0, self.transfers.1 - transfers.1),
             others: self.others - others,
-            answers: self.answers - answers,
+            streams: self.streams - streams,
             late: self.late - late,
             bytes: self.bytes - bytes,
         }
@@ -158,7 +158,7 @@ impl TrafficOracle {
         // A newly admitted node requests all its partitions at once, possibly from a peer that does not know it yet.
         let introductions =
             if was_rebuilt { MESSAGES_PER_INTRODUCTION * sent.transfers.0.min(self.rebuild_messages) } else { 0 };
-        let streamed = if was_rebuilt { sent.answers.min(self.rebuild_messages) } else { 0 };
+        let streamed = if was_rebuilt { sent.streams.min(self.rebuild_messages) } else { 0 };
         let limit = slack + introductions + streamed + allowed.iter().sum::<u64>();
         let periodic = PERIODIC_PROTOCOLS.into_iter().zip(sent.periodic.into_iter().zip(allowed));
         // Only a new or rebuilt replica may still receive the end of its data, whose size depends on the values.

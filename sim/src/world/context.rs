@@ -15,6 +15,7 @@ use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::types::id::{CallId, Epoch, Incarnation, NodeId};
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -76,7 +77,7 @@ impl Context {
     /// The calls of scans are numbered from here, above those of operations.
     pub(crate) const FIRST_SCAN_CALL: u64 = 1 << 31;
 
-    pub(crate) fn new(plan: &Arc<Plan>, keys: Keys) -> Self {
+    pub(crate) fn new(plan: &Arc<Plan>, steps: &PlanSteps, keys: Keys) -> Self {
         let shape = &plan.shape;
         let nodes = shape.cluster.machines();
         let mut tie_rng = Stream::new(shape.seed, Purpose::TieBreaks, 0);
@@ -87,7 +88,7 @@ impl Context {
             now: 0,
             queue: Queue::default(),
             tie_breaker: TieBreaker { tie_seed, priorities, changes: 0 },
-            oracles: Oracles::new(plan, &keys),
+            oracles: Oracles::new(plan, steps, &keys),
             keys,
             violations: Vec::new(),
             audit: Audit::of(plan),
@@ -150,10 +151,11 @@ impl Context {
     }
 
     fn record_violations(&mut self, found: Vec<PendingViolation>) {
-        for PendingViolation { property, message, key, op, other, .. } in found {
+        for PendingViolation { invariant, message, key, op, other, .. } in found {
             let key = key.map(|key| self.keys[key].name.clone());
             let ops = op.into_iter().chain(other).map(|op| self.oracles.number_of(op)).collect();
-            self.violations.push(Violation { property, key, words: message, at: self.now, ops });
+            let words = invariant.describe(message);
+            self.violations.push(Violation { property: invariant.property(), key, words, at: self.now, ops });
         }
     }
 

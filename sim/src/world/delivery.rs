@@ -5,6 +5,7 @@ use super::event::Event;
 use super::machine::hosts::Hosts;
 use super::network::{DeliveryOutcome, MessageId, kind_of};
 use crate::action::{Action, describe_fields, request_of};
+use crate::message_text;
 use crate::oracle::Observation;
 use bytes::{Bytes, BytesMut};
 use quorate_node::Input;
@@ -12,8 +13,8 @@ use quorate_node::cluster::ClusterState;
 use quorate_node::io::message::{
     Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route,
 };
-use quorate_node::io::wire;
 use quorate_node::types::id::{ClusterId, Epoch, NodeId};
+use quorate_node::wire;
 use quorate_traces::FaultKind;
 
 /// One in this many messages is decoded as it is sent, and compared with the original.
@@ -72,7 +73,11 @@ impl Hosts {
                 (_, _, Some(_)) => format!("  corrupted: {cause}"),
                 (Some(_), None, None) => String::new(),
             };
-            let description = format!("sends {}  {}{fate_label}", name.to_trace_name(), describe_fields(&message.body));
+            let description = format!(
+                "sends {}  {}{fate_label}",
+                message_text::label(&name.to_trace_name(), &message.body),
+                message_text::describe(&message.body)
+            );
             let request = request_of(&message.body);
             let is_lost = fate.first.is_none() && fate.second.is_none();
             Action {
@@ -157,7 +162,7 @@ impl Hosts {
             Body::Hint(HintMessage::Taken { number }) => {
                 cx.observe(Observation::RecordAcked { node: to, replica: name.from as usize, number });
             }
-            Body::Forward(ForwardMessage::Write { once: request_id, .. }) => {
+            Body::Forward(ForwardMessage::Write { request_id, .. }) => {
                 cx.observe(Observation::ForwardedWriteArrived {
                     from: name.from as usize,
                     to,

@@ -114,8 +114,9 @@ impl CallResult {
                 let kind = match &response.outcome {
                     Outcome::Values(values) => values.iter().fold(0, |sum, value| sum ^ value_hash(value)),
                     Outcome::Missing => 2,
-                    Outcome::Stored | Outcome::Changed { .. } => 3,
-                    Outcome::Unmet { .. } => 10,
+                    Outcome::Page(_) => 11,
+                    Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. } => 3,
+                    Outcome::Unmet { .. } | Outcome::Evaluated { is_applied: false, .. } => 10,
                     Outcome::Unavailable(_) => 4,
                     Outcome::Overloaded { .. } => 5,
                     Outcome::Refused(_) => 6,

@@ -8,18 +8,17 @@ use super::machine::host::HostVersions;
 use super::machine::hosts::Hosts;
 use super::service::ConfigService;
 use quorate_node::Input;
+use quorate_node::cluster::Change;
 use quorate_node::cluster::{Amendment, ClusterVersion};
-use quorate_traces::WorkloadStep;
+use quorate_traces::internal::PlanSteps;
 
 /// The minimum interval between attempts.
 const RETRY_INTERVAL_MIN: u64 = 5_000;
 
 /// Prepares the machines and schedules the first attempt, if the plan has a finalization step.
-pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts) {
-    let time_of = |step| if let WorkloadStep::Finalize { at } = step { Some(at) } else { None };
+pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, steps: &PlanSteps) {
     // An operator decides about builds and upgrades itself.
-    let planned = cx.plan.workload_steps().find_map(time_of).filter(|_| cx.plan.operator_steps().is_empty());
-    let Some(at) = planned else { return };
+    let Some(at) = steps.finalize_at.filter(|_| steps.operator.is_empty()) else { return };
     for host in hosts.all.iter_mut() {
         host.versions = HostVersions { build: ClusterVersion::LATEST, is_raised_at_start: true, ..host.versions };
     }
@@ -36,7 +35,7 @@ pub(super) fn attempt(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigS
     if !hosts.is_bootstrapped() {
         return;
     }
-    let change = Amendment::Finalize { version: ClusterVersion::LATEST }.into_change(service.cluster.epoch());
+    let change = Change::amend(Amendment::Finalize { version: ClusterVersion::LATEST }, service.cluster.epoch());
     if !service.is_committed_by_cluster() {
         service.commit(cx, change);
     } else if let Some(leader) = hosts.leader().filter(|&leader| hosts.all[leader as usize].paused_until.is_none()) {

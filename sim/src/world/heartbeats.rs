@@ -14,6 +14,7 @@ use quorate_node::Input;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::time::Duration;
 use quorate_traces::Plan;
+use quorate_traces::internal::PlanSteps;
 
 /// The interval between reachability checks. It corresponds to the real heartbeat interval, scaled to runs of a few
 /// seconds.
@@ -26,9 +27,9 @@ const OFFSET_CHANGE_MIN: u64 = 1_000;
 const UNREACHABLE_AFTER_CHECKS: u8 = 2;
 
 /// Returns whether heartbeats could reveal anything in this plan.
-pub(crate) fn needs_heartbeats(plan: &Plan) -> bool {
+pub(crate) fn needs_heartbeats(plan: &Plan, steps: &PlanSteps) -> bool {
     !plan.faults.is_empty()
-        || !plan.operator_steps().is_empty()
+        || !steps.operator.is_empty()
         || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
 
@@ -81,7 +82,7 @@ impl Hosts {
         if link.last_wall_clock_report.is_none_or(is_report_due) {
             link.last_wall_clock_report = Some((cx.now, ahead));
             cx.observe(Observation::ClockRead { node: peer, at: cx.now, read });
-            self.feed_input(cx, node, Input::PeerWall { peer: NodeId(peer as u32 + 1), within, wall: read.wall });
+            self.feed_input(cx, node, Input::PeerWallClock { peer: NodeId(peer as u32 + 1), within, wall: read.wall });
         }
     }
 

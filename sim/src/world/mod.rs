@@ -65,6 +65,7 @@ use crate::keys::Keys;
 use bootstrap::{bootstrap_config_of, config_of};
 use context::NodeOutput;
 use faults::Faults;
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Checkpoint, Plan};
 use serde::{Deserialize, Serialize};
 use service::ConfigService;
@@ -109,12 +110,13 @@ impl World {
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
         let bootstrap = bootstrap_config_of(plan)?;
         let config = config_of(&plan.shape)?;
-        let keys = Keys::from_plan(plan, &bootstrap)?;
-        let cx = Context::new(&Arc::new(plan.clone()), keys);
+        let steps = PlanSteps::decode(&plan.directives);
+        let keys = Keys::from_plan(plan, &steps, &bootstrap)?;
+        let cx = Context::new(&Arc::new(plan.clone()), &steps, keys);
         let mut world = Self {
-            clients: Clients::new(&cx),
+            clients: Clients::new(&cx, &steps),
             service: ConfigService::new(&cx, &bootstrap),
-            hosts: Hosts::new(&cx, bootstrap, config),
+            hosts: Hosts::new(&cx, &steps, bootstrap, config),
             faults: Faults::default(),
             phase: Phase::default(),
             digest: Digest::default(),
@@ -124,22 +126,23 @@ impl World {
             checkpoint_buffer: Vec::new(),
             cx,
         };
-        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts)?;
+        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, &steps.operator)?;
         world.clients.scans.check(plan)?;
-        finalization::prepare(&mut world.cx, &mut world.hosts);
-        world.schedule_plan();
+        finalization::prepare(&mut world.cx, &mut world.hosts, &steps);
+        world.schedule_plan(&steps);
         world.hosts.start_all(&mut world.cx);
         world.route_outputs();
         Ok(world)
     }
 
-    fn schedule_plan(&mut self) {
+    fn schedule_plan(&mut self, steps: &PlanSteps) {
         let Self { cx, clients, hosts, faults, service, .. } = self;
         clients.schedule(cx);
         service.schedule(cx);
         (0..cx.plan.faults.len()).for_each(|fault| faults.schedule(cx, fault));
         cx.schedule_at(cx.plan.shape.phases.heal_at, 0, Event::Heal);
-        if heartbeats::needs_heartbeats(&cx.plan) || hosts.triggers.iter().any(|trigger| trigger.fault.is_some()) {
+        if heartbeats::needs_heartbeats(&cx.plan, steps) || hosts.triggers.iter().any(|trigger| trigger.fault.is_some())
+        {
             cx.schedule_at(0, 0, Event::CheckReachability { count: 0 });
         }
     }
@@ -300,10 +303,10 @@ mod tests {
     use super::*;
     use crate::generate::{GenerateOptions, Scenario, generate};
     use quorate_node::io::message::{Body, IdentityMessage, Message};
-    use quorate_node::io::wire;
     use quorate_node::types::id::{Boot, Epoch};
     use quorate_node::types::time::WallTime;
     use quorate_node::types::version::Hlc;
+    use quorate_node::wire;
 
     /// Runs a fault-free plan in which the first node sends the second a message every 5 ms, forever, with a latency of
     /// 30 ms.

@@ -33,7 +33,7 @@ use super::machine::hosts::Hosts;
 use super::probes::{chain_log, garbage};
 use super::service::ConfigService;
 use crate::history::Ending;
-use crate::oracle::{Leftover, MessageCounts, NodeEvent, Observation, Property, node_id_at};
+use crate::oracle::{Guarantee, Invariant, Leftover, MessageCounts, NodeEvent, Observation, Property, node_id_at};
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::types::id::{Epoch, NodeId};
@@ -145,11 +145,19 @@ impl Phase {
                 } else {
                     *self = Self::Healed { deadline };
                 }
-                let what = match awaited_expiry.filter(|_| is_settled) {
-                    Some(key) => &format!("the overdue value of {} was deleted", cx.keys[key].name),
-                    None => "all operations ended and all nodes were serving",
-                };
-                self.check_deadline(cx, (clients, hosts, service), deadline, what);
+                if let Some(key) = awaited_expiry.filter(|_| is_settled) {
+                    let what = format!("the overdue value of {} was deleted", cx.keys[key].name);
+                    self.check_deadline_of(
+                        Guarantee::ChainSweep.into(),
+                        cx,
+                        (clients, hosts, service),
+                        deadline,
+                        &what,
+                    );
+                } else {
+                    let what = "all operations ended and all nodes were serving";
+                    self.check_deadline(cx, (clients, hosts, service), deadline, what);
+                }
             }
             Self::Repairing { deadline } => {
                 if !is_repaired(cx, hosts, service) {
@@ -244,7 +252,8 @@ impl Phase {
             }
             Self::FinalScan { deadline } => {
                 *self = if clients.are_done() { Self::Over { complete: true } } else { Self::FinalScan { deadline } };
-                self.check_deadline(cx, (clients, hosts, service), deadline, "a scan completed");
+                let invariant = Guarantee::ScanTerminates.into();
+                self.check_deadline_of(invariant, cx, (clients, hosts, service), deadline, "a scan completed");
             }
             phase @ (Self::Faults | Self::Idle { .. } | Self::Over { .. }) => *self = phase,
         }
@@ -255,6 +264,17 @@ impl Phase {
 
     fn check_deadline(
         &mut self,
+        cx: &mut Context,
+        world: (&Clients, &Hosts, &ConfigService),
+        deadline: u64,
+        what: &str,
+    ) {
+        self.check_deadline_of(Property::Liveness.into(), cx, world, deadline, what);
+    }
+
+    fn check_deadline_of(
+        &mut self,
+        invariant: Invariant,
         cx: &mut Context,
         (clients, hosts, service): (&Clients, &Hosts, &ConfigService),
         deadline: u64,
@@ -267,6 +287,7 @@ impl Phase {
         if cx.plan.shape.phases.live_within.is_some() {
             let pending = describe_pending(clients, hosts, service);
             cx.observe(Observation::TimedOut {
+                invariant,
                 reason: format!("all faults healed, but the deadline passed before {what}: {pending}"),
             });
         }

@@ -28,6 +28,7 @@ use super::operator::Operator;
 use crate::history::Ending;
 use crate::oracle::Observation;
 use quorate_node::Input;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, PartitionChange, ReplicaSlot, Stage, Step};
 use quorate_node::types::config::{BootstrapConfig, Member};
 use quorate_node::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
@@ -162,7 +163,7 @@ impl ConfigService {
         }
         let change = Change::Leave { node: NodeId(leaves), is_lost: hosts.may_be_lost(leaves as usize - 1) };
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
-        if self.cluster.rows_of(next, self.cluster.epoch(), &change).1.is_none() {
+        if self.cluster.rows_for(next, self.cluster.epoch(), &change).1.is_none() {
             cx.hit_coverage_point("service: a member is asked to leave");
             self.submit_change(cx, change);
         }
@@ -332,7 +333,7 @@ impl ConfigService {
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
         let Self { pending_changes, cluster, .. } = self;
         // Drop the changes that no longer apply: none of them can be applied twice.
-        pending_changes.retain(|change| cluster.rows_of(next, cluster.epoch(), change).1.is_none());
+        pending_changes.retain(|change| cluster.rows_for(next, cluster.epoch(), change).1.is_none());
     }
 
     /// Returns the interval for proposing no-op changes, if they are currently enabled.
@@ -352,9 +353,9 @@ impl ConfigService {
     /// Commits a change. The oracles learn of it immediately, and each node when it is notified.
     pub(super) fn commit(&mut self, cx: &mut Context, change: Change) {
         let epoch = Epoch(self.cluster.epoch().0 + 1);
-        let (rows, rejection) = self.cluster.rows_of(EntryId { term: Term(0), epoch }, self.cluster.epoch(), &change);
+        let (rows, rejection) = self.cluster.rows_for(EntryId { term: Term(0), epoch }, self.cluster.epoch(), &change);
         assert!(rejection.is_none(), "the service must commit only valid changes: {rejection:?}");
-        rows.into_iter().for_each(|row| self.cluster.learn(row));
+        rows.into_iter().for_each(|row| self.cluster.merge_row(row));
         self.changes.push(change);
         self.report_replica_changes(cx, Epoch(epoch.0 - 1));
         (0..self.is_notifying.len()).for_each(|node| self.schedule_notification(cx, node));
@@ -365,7 +366,7 @@ impl ConfigService {
         for key in 0..cx.keys.len() {
             let partition_ref =
                 self.cluster.locate(&cx.keys[key].key).expect("every key of a run belongs to a keyspace");
-            let config = self.cluster.partition_config(partition_ref.group, partition_ref.partition);
+            let config = self.cluster.config_of(partition_ref.group, partition_ref.partition);
             if config.epoch > since && config.epoch > ClusterState::BOOTSTRAP_EPOCH {
                 let numbers =
                     |replicas: Vec<ReplicaSlot>| replicas.into_iter().map(|replica| index(replica) as u32).collect();
@@ -380,12 +381,8 @@ impl ConfigService {
         // Delay only full members: a returning node must learn the membership before it can serve again.
         let is_late = self.plan.as_ref().is_some_and(|plan| plan.late.contains(&NodeId(node as u32 + 1)));
         let is_late = is_late && hosts.is_member(node);
-        // An envelope has the same variant as a move, but names a partition that does not exist.
-        let is_move = |step: &PartitionChange| step.partition.0 < self.cluster.partitions();
-        let moves = self
-            .changes
-            .iter()
-            .position(|change| matches!(change, Change::Partitions(steps) if steps.iter().any(is_move)));
+        let moves =
+            self.changes.iter().position(|change| matches!(change, Change::Partitions(steps) if !steps.is_empty()));
         match moves.filter(|_| is_late && self.stage != ReplacementStage::Done) {
             Some(before) => Epoch(ClusterState::BOOTSTRAP_EPOCH.0 + before as u64),
             None => self.cluster.epoch(),
@@ -492,7 +489,7 @@ impl ConfigService {
         for (group, _) in self.cluster.groups() {
             for partition in (0..self.cluster.partitions()).map(PartitionId) {
                 let replicas = self.cluster.replicas(group, partition);
-                let old = self.cluster.partition_config(group, partition).old;
+                let old = self.cluster.config_of(group, partition).old;
                 let free: Vec<NodeId> = members
                     .iter()
                     .copied()
@@ -508,7 +505,7 @@ impl ConfigService {
                 let at = usize::from(partition.0);
                 let outgoing = at % replicas.len();
                 replicas[outgoing] = free[at / replicas.len() % free.len()];
-                steps.push(PartitionChange { group, partition, step: Step::WriteBoth { homes: replicas } });
+                steps.push(PartitionChange { group, partition, step: Step::WriteBoth { replicas } });
             }
         }
         if steps.is_empty() {
@@ -525,7 +522,7 @@ impl ConfigService {
     /// cannot complete anyway.
     fn have_quorums_applied(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
         let since = self.cluster.partition_epoch(group, partition);
-        let config = self.cluster.partition_config(group, partition);
+        let config = self.cluster.config_of(group, partition);
         let has_applied = |replica: &&ReplicaSlot| self.applied_epochs[index(**replica)] >= since;
         let quorum = |replicas: &[ReplicaSlot]| replicas.iter().filter(has_applied).count() > replicas.len() / 2;
         let both = quorum(&config.old) && quorum(&config.new);

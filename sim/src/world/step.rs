@@ -13,16 +13,18 @@ use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
 use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, is_epoch_mismatch};
+use quorate_core::internal::wrap_node;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::io::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, Outcome,
 };
 use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
-use quorate_node::io::scan::ScanPage;
 use quorate_node::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_node::storage::store::Piece;
 use quorate_node::types::id::{CallId, Key, NodeId, Owner, StoreToken};
+use quorate_node::types::non_empty::NonEmpty;
 
 use quorate_node::types::row::RowKind;
 use quorate_node::types::time::{Instant, Now};
@@ -122,9 +124,10 @@ impl Hosts {
         };
         match &mut self.recording {
             Some((recorded, trace)) if *recorded == node => {
-                let trace = trace.get_or_insert_with(|| NodeTrace::new(&running.node, ""));
+                let trace = trace.get_or_insert_with(|| NodeTrace::new(&wrap_node(running.node.clone()), ""));
                 running.node.handle(read, input.clone(), effects);
-                trace.record(read, input, effects);
+                let effects = effects.as_slice().iter().cloned().map(Into::into).collect();
+                trace.steps.push(quorate_traces::Step { now: read, input: input.into(), effects });
             }
             Some(_) | None => running.node.handle(read, input, effects),
         }
@@ -166,7 +169,7 @@ impl Hosts {
     fn perform_effect(&mut self, cx: &mut Context, node: usize, effect: Effect, completed: &mut CompletedOps) {
         match effect {
             Effect::Send { to, message } => {
-                if let Body::Repair(RepairMessage::Compare { sums: hashes }) = &message.body {
+                if let Body::Repair(RepairMessage::Compare { hashes }) = &message.body {
                     self.record_sent_hashes(node, to, hashes);
                 }
                 if self.check_message_version(cx, node, to, &message) {
@@ -208,11 +211,11 @@ impl Hosts {
         cx.record_action(|keys| {
             let name = |key: usize| keys[key].name.clone();
             let description = match (&op, read) {
-                (StoreOp::Apply { steps }, _) if steps.first.purged_row().is_some() => {
-                    format!(
-                        "purges {}",
-                        name(keys.index_of(&steps.first.purged_row().expect("checked by the guard").key))
-                    )
+                (StoreOp::Apply { steps: NonEmpty { first: Step::Purge { row, .. }, .. } }, _) => {
+                    format!("purges {}", name(keys.index_of(&row.key)))
+                }
+                (StoreOp::Apply { steps: NonEmpty { first: Step::Backfill(backfill), .. } }, _) => {
+                    format!("indexes partition {}", backfill.partition.1)
                 }
                 (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its metadata".to_owned(),
                 (StoreOp::Apply { .. }, _) => {
@@ -266,7 +269,7 @@ impl Hosts {
 
     fn on_notice(&mut self, cx: &mut Context, node: usize, notice: Notice) {
         match notice {
-            Notice::Mark(point) => cx.hit_coverage_point_as(self.all[node].role(), point),
+            Notice::CoveragePoint(point) => cx.hit_coverage_point_as(self.all[node].role(), point),
             Notice::Identity(notice) => {
                 if notice == IdentityNotice::Ready {
                     self.on_became_member(cx, node);
@@ -293,7 +296,7 @@ impl Hosts {
                     is_dead,
                 });
             }
-            Notice::Chain(ChainNotice::Begun { call, once: request_id }) => {
+            Notice::Chain(ChainNotice::Begun { call, request_id }) => {
                 let (call, version) = (call.sequence as usize, version_of(self.all[node].cluster()));
                 cx.observe(Observation::Chain(ChainEvent::Accepted { call, request_id, version }));
             }
@@ -342,11 +345,11 @@ impl Hosts {
                     "notice: a lagging replica is repaired in the background",
                 );
             }
-            CoordinatorNotice::Forwarded { request, once: request_id } => {
+            CoordinatorNotice::Forwarded { request, request_id } => {
                 let generation = self.all[node].generation;
                 cx.observe(Observation::Forwarded { node, generation, counter: request.counter, request_id });
             }
-            CoordinatorNotice::TakenOver { once: request_id, request } => {
+            CoordinatorNotice::TakenOver { request_id, request } => {
                 cx.observe(Observation::ForwardedWriteAccepted { node, counter: request.counter, request_id });
             }
             CoordinatorNotice::Chosen { request, key, version } => {
@@ -356,11 +359,11 @@ impl Hosts {
             CoordinatorNotice::Withdrawn { request, version } => {
                 cx.observe(Observation::VersionWithdrawn { node, counter: request.counter, version });
             }
-            CoordinatorNotice::PhaseDone { request, key, phase, summary, homes: replicas } => {
+            CoordinatorNotice::PhaseDone { request, key, phase, summary, replicas } => {
                 let by = (node, request.counter);
                 let cluster = self.all[node].cluster().expect("a coordinator has a cluster state");
                 if let Some(location) = cluster.locate(&key) {
-                    let config = &cluster.partition_config(location.group, location.partition);
+                    let config = &cluster.config_of(location.group, location.partition);
                     cx.observe(Observation::QuorumReached { by, phase, config, repliers: &replicas });
                 }
                 let key = key_number(cx, &key);
@@ -468,7 +471,7 @@ fn is_real_work(effect: &Effect) -> bool {
 
 /// Returns the key that a step writes and the effect on it, for the oracles.
 fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, KeyWrite)> {
-    let (Step::Merge { row, .. } | Step::Mint { row, .. }) = step else { return None };
+    let (Step::Merge { row, .. } | Step::AssignDot { row, .. }) = step else { return None };
     if row.range.kind != RowKind::Data {
         return None;
     }
@@ -477,7 +480,7 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, KeyWrite)> {
         return None;
     }
     let written = match step {
-        Step::Mint { put, .. } => {
+        Step::AssignDot { put, .. } => {
             cx.observe(Observation::Merging { key, version: put.version, content: content_hash(&put.content) });
             KeyWrite::DotAssigned(put.version)
         }
@@ -503,6 +506,8 @@ fn written_key(cx: &mut Context, step: &Step) -> Option<(u32, KeyWrite)> {
         | Step::Expire { .. }
         | Step::Settle { .. }
         | Step::Fact(_)
+        | Step::Purge { .. }
+        | Step::Backfill(_)
         | Step::WriteOff(_) => return None,
     };
     Some((key as u32, written))
@@ -514,7 +519,7 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
         Step::Merge { row, record } if row.range.kind == RowKind::Hint => {
             vec![(cx.keys.index_of(&row.key) as u32, KeyWrite::HintStored(record.summary()))]
         }
-        Step::Mint { row, put } if row.range.kind == RowKind::Hint => {
+        Step::AssignDot { row, put } if row.range.kind == RowKind::Hint => {
             vec![(cx.keys.index_of(&row.key) as u32, KeyWrite::HintStored(Summary::of_event(put.version)))]
         }
         Step::DeleteRange { range, .. } if range.kind == RowKind::Hint => {
@@ -579,7 +584,7 @@ fn version_of(cluster: Option<&ClusterState>) -> ClusterVersion {
 fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call: CallId, response: ClientResponse) {
     if call.sequence >= Context::FIRST_SCAN_CALL {
         cx.record_action(|_| {
-            let answer = match ScanPage::from_response(&response) {
+            let answer = match response.outcome.page().cloned() {
                 Ok(page) => format!("{:?}", page.entries.iter().map(|entry| &entry.key).collect::<Vec<_>>()),
                 Err(_) => describe_with_variant(&response.outcome),
             };

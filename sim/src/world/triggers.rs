@@ -64,14 +64,16 @@ impl Hosts {
                 Body::Chain(ChainMessage::Fetch { of, after: Some(_), .. } | ChainMessage::Rows { of, .. }) => {
                     (Transition::ChainJoin, Some((of.group, of.partition)))
                 }
-                Body::ConfigLog(ConfigLogMessage::Vote { is_trial: false, is_given: true, .. }) => {
+                Body::ConfigLog(ConfigLogMessage::Vote { pre_vote: false, is_given: true, .. }) => {
                     (Transition::Election, None)
                 }
                 _ => return None,
             },
             Effect::Store { op: StoreOp::Apply { steps }, .. }
-                if matches!(steps.first, Step::DeleteRange { .. } | Step::Expire { .. })
-                    || steps.first.purged_row().is_some() =>
+                if matches!(
+                    steps.first,
+                    Step::DeleteRange { .. } | Step::Expire { .. } | Step::Purge { .. } | Step::Backfill(_)
+                ) =>
             {
                 (Transition::Removal, Some((steps.first.range().group, steps.first.range().partition)))
             }

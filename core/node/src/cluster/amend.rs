@@ -1,7 +1,6 @@
 //! Validation and application of amendments. Like any change, an amendment yields the same rows on every node.
 
 use super::amendment::{Amendment, AmendmentError};
-use super::envelope::Extension;
 use super::layout::{ClusterVersion, GroupShape, Layout, Reservation, has_valid_quorums};
 use super::{ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig};
 use crate::types::codec;
@@ -66,24 +65,13 @@ impl ClusterState {
         (version > self.version()).then_some(Amendment::Finalize { version })
     }
 
-    /// Returns the rows of a version 2 change, or `None` if it is void.
-    pub(super) fn extension_rows(&self, epoch: Epoch, extension: &Extension) -> Option<Vec<ClusterRow>> {
-        match extension {
-            // The proposer has checked the amendment, and learns a new reason by checking it again.
-            Extension::Amend { planned_at, amendment } => self.amendment_rows(epoch, *planned_at, amendment).ok(),
-            Extension::Confirm { node, round, is_empty } => self.confirmation_rows(epoch, *node, *round, *is_empty),
-            Extension::DiskRaised(_) => None,
-            Extension::Fence(fences) => self.fence_rows(epoch, fences),
-        }
-    }
-
     /// Returns the row that voids planned amendments and collected confirmations, for a change of the members.
     pub(super) fn members_changed_row(&self, epoch: Epoch) -> Option<ClusterRow> {
         (self.version() > ClusterVersion::INITIAL).then(|| {
             let mut layout = Layout { changed_at: epoch, ..self.layout().clone() };
             layout.weights.retain(|node, _| self.is_member(*node));
             layout.reservation.iter_mut().for_each(|reservation| reservation.start_round(epoch));
-            layout.to_row(epoch)
+            layout.into_row(epoch)
         })
     }
 
@@ -145,7 +133,7 @@ impl ClusterState {
                 cancelled.ok_or_else(|| AmendmentError::NotReserved(prefix.clone()))?;
             }
         }
-        rows.push(layout.to_row(epoch));
+        rows.push(layout.into_row(epoch));
         Ok(rows)
     }
 

@@ -32,7 +32,7 @@ impl ClusterState {
     /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. A
     /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
     /// cluster. Only members that are up receive replicas.
-    pub fn next_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+    pub(crate) fn plan_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
         self.next_moves_with_grace(moves_max, is_up, |_| false)
     }
 
@@ -114,7 +114,7 @@ impl ClusterState {
     /// marks one replica of each such partition as in sync, up to the size limit of a change. A move that replaces a
     /// lost member is completed with the data that its target has; any other move is aborted first. For an operator who
     /// accepts that acknowledged writes may be lost.
-    pub fn accept_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+    pub(crate) fn plan_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
         let stuck = self.changed_partitions().filter_map(|(group, partition)| {
             let replicas = self.replicas(group, partition);
             if self.can_rebuild(group, replicas) {
@@ -130,7 +130,7 @@ impl ClusterState {
                     let replicas = replicas.old_replicas().filter(|replica| !replica.counted && is_up(replica.node));
                     replicas
                         .max_by_key(|replica| self.in_sync_until(*replica))
-                        .map(|ReplicaSlot { node, life: generation, .. }| Step::Count { node, life: generation })?
+                        .map(|ReplicaSlot { node, life: generation, .. }| Step::Count { node, generation })?
                 }
             };
             Some(PartitionChange { group, partition, step })
@@ -234,9 +234,9 @@ mod tests {
 
     fn apply(state: &mut ClusterState, change: &Change) {
         let next = EntryId { term: Term(0), epoch: state.epoch().next() };
-        let (rows, error) = state.rows_of(next, state.epoch(), change);
+        let (rows, error) = state.rows_for(next, state.epoch(), change);
         assert_eq!(error, None, "{change:?}");
-        rows.into_iter().for_each(|row| state.learn(row));
+        rows.into_iter().for_each(|row| state.merge_row(row));
     }
 
     /// Applies every proposed change and completes each move. Returns the number of replicas moved.
@@ -249,7 +249,7 @@ mod tests {
         while let Some(all) = state.next_voters(5, leader(state), |_| true) {
             apply(state, &Change::Voters(all));
         }
-        while let Some(change) = state.next_moves(16, |_| true) {
+        while let Some(change) = state.plan_moves(16, |_| true) {
             apply(state, &change);
             let Change::Partitions(steps) = change else { continue };
             if steps[0].step == Step::Abort {
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn new_member_gets_its_share_with_minimal_movement() {
         let mut state = bootstrapped(3, 9, &[3, 2]);
-        assert_eq!(state.next_moves(16, |_| true), None, "an unchanged cluster moves nothing");
+        assert_eq!(state.plan_moves(16, |_| true), None, "an unchanged cluster moves nothing");
         for id in 4..=6 {
             admit(&mut state, id, 9);
             let moved = rebalance(&mut state);
@@ -301,7 +301,7 @@ mod tests {
         let mut state = bootstrapped(5, 9, &[3]);
         apply(&mut state, &Change::Leave { node: NodeId(2), is_lost: false });
         assert!(state.is_member(NodeId(2)) && state.is_leaving(NodeId(2)));
-        while let Some(change) = state.next_moves(64, |_| true) {
+        while let Some(change) = state.plan_moves(64, |_| true) {
             apply(&mut state, &change);
             let Change::Partitions(steps) = change else { continue };
             let done = steps.into_iter().map(|change| PartitionChange { step: Step::UseNew, ..change });
@@ -322,7 +322,7 @@ mod tests {
         rebalance(&mut state);
         let last = Change::Leave { node: NodeId(3), is_lost: false };
         let next = EntryId { term: Term(0), epoch: state.epoch().next() };
-        assert_eq!(state.rows_of(next, state.epoch(), &last).1, Some(super::super::ChangeError::TooFewMembers));
+        assert_eq!(state.rows_for(next, state.epoch(), &last).1, Some(super::super::ChangeError::TooFewMembers));
     }
 
     #[test]
@@ -355,10 +355,10 @@ mod tests {
     fn member_that_is_down_receives_no_replicas() {
         let mut state = bootstrapped(3, 9, &[3]);
         admit(&mut state, 4, 9);
-        assert_eq!(state.next_moves(16, |node| node != NodeId(4)), None);
-        let change = state.next_moves(16, |_| true).unwrap();
+        assert_eq!(state.plan_moves(16, |node| node != NodeId(4)), None);
+        let change = state.plan_moves(16, |_| true).unwrap();
         apply(&mut state, &change);
-        assert_eq!(state.next_moves(16, |_| true), None, "the limit on concurrent moves is reached");
+        assert_eq!(state.plan_moves(16, |_| true), None, "the limit on concurrent moves is reached");
         // The target is lost before any move completes, so the partitions stay with their replicas.
         apply(&mut state, &Change::Leave { node: NodeId(4), is_lost: true });
         rebalance(&mut state);

@@ -75,7 +75,7 @@ impl ClusterState {
             {
                 let before = self.applied_replicas(config.group, config.partition);
                 let is_forced = before.chain().head().is_none() && config.replicas().chain().head().is_some();
-                config.set_recovered_at(if is_forced { config.epoch } else { before.recovered_at() });
+                config.recovered_at = if is_forced { Some(config.epoch) } else { before.recovered_at() };
             }
         }
     }
@@ -99,7 +99,7 @@ impl ClusterState {
                         let stays = |node: &NodeId| replicas.new_replicas().any(|replica| replica.node == *node);
                         replicas.chain().serving.into_iter().filter(|node| !stays(node)).collect()
                     }
-                    Step::WriteBoth { homes: kept } => {
+                    Step::WriteBoth { replicas: kept } => {
                         let replicas = self.replicas(*group, *partition);
                         let is_dropped =
                             |node: &NodeId| kept.len() < usize::from(replicas.size()) && !kept.contains(node);
@@ -110,9 +110,14 @@ impl ClusterState {
                 .collect(),
             Change::Admit { member, .. } => serves(member.id),
             Change::Leave { node, is_lost: true } => serves(*node),
-            Change::Leave { .. } | Change::Nothing | Change::Remove { .. } | Change::Voters(_) | Change::Alone(_) => {
-                BTreeSet::new()
-            }
+            Change::Leave { .. }
+            | Change::Amend { .. }
+            | Change::ConfirmPrefix { .. }
+            | Change::RaiseFloors(_)
+            | Change::Nothing
+            | Change::Remove { .. }
+            | Change::Voters(_)
+            | Change::Alone(_) => BTreeSet::new(),
         }
     }
 }
@@ -128,7 +133,7 @@ pub(super) fn apply_step(
         |config: &PartitionConfig, node| config.old.iter().any(|replica| replica.node == node && replica.counted);
     config.epoch = epoch;
     match (step, stage) {
-        (Step::WriteBoth { homes: replicas }, Stage::Settled) => {
+        (Step::WriteBoth { replicas }, Stage::Settled) => {
             // The joiner is the new replica if there is one, and otherwise the last in the list, which must be
             // excluded.
             let is_new = |node: &NodeId| config.old.iter().all(|replica| replica.node != *node);
@@ -162,9 +167,7 @@ pub(super) fn apply_step(
             config.new.clear();
         }
         // An operator accepts data loss: no replica is serving.
-        (Step::Count { node, life: generation }, Stage::Settled)
-            if config.old.iter().all(|replica| !replica.counted) =>
-        {
+        (Step::Count { node, generation }, Stage::Settled) if config.old.iter().all(|replica| !replica.counted) => {
             let slot = config.old.iter_mut().find(|replica| replica.node == *node && replica.life == *generation);
             slot.ok_or(ChangeError::NoSuchCopy { node: *node, life: *generation })?.counted = true;
         }
@@ -184,7 +187,15 @@ mod tests {
     fn bootstrapped() -> PartitionConfig {
         let replica = |node| ReplicaSlot { node, life: Epoch(1), counted: true };
         let old = nodes(&[1, 2, 3]).into_iter().map(replica).collect();
-        PartitionConfig { group: GroupId(0), partition: PartitionId(0), epoch: Epoch(1), old, new: Vec::new() }
+        PartitionConfig {
+            group: GroupId(0),
+            partition: PartitionId(0),
+            epoch: Epoch(1),
+            old,
+            new: Vec::new(),
+            gc_floor: Default::default(),
+            recovered_at: None,
+        }
     }
     fn chain(config: &PartitionConfig) -> (Vec<u32>, Option<u32>) {
         let chain = config.replicas().chain();
@@ -196,16 +207,16 @@ mod tests {
         let mut config = bootstrapped();
         let steps = [
             (Step::Out { node: NodeId(1) }, (vec_of(&[2, 3]), None)),
-            (Step::WriteBoth { homes: nodes(&[2, 3, 1]) }, (vec_of(&[2, 3]), Some(1))),
+            (Step::WriteBoth { replicas: nodes(&[2, 3, 1]) }, (vec_of(&[2, 3]), Some(1))),
             (Step::Abort, (vec_of(&[2, 3]), None)),
-            (Step::WriteBoth { homes: nodes(&[3, 2, 1]) }, (vec_of(&[2, 3]), Some(1))),
+            (Step::WriteBoth { replicas: nodes(&[3, 2, 1]) }, (vec_of(&[2, 3]), Some(1))),
             (Step::UseNew, (vec_of(&[2, 3, 1]), None)),
             // A move: node 4 replaces the second member.
-            (Step::WriteBoth { homes: nodes(&[2, 4, 1]) }, (vec_of(&[2, 3, 1]), Some(4))),
+            (Step::WriteBoth { replicas: nodes(&[2, 4, 1]) }, (vec_of(&[2, 3, 1]), Some(4))),
             (Step::UseNew, (vec_of(&[2, 1, 4]), None)),
             // Excluding a member aborts a join in progress.
             (Step::Out { node: NodeId(2) }, (vec_of(&[1, 4]), None)),
-            (Step::WriteBoth { homes: nodes(&[1, 4, 2]) }, (vec_of(&[1, 4]), Some(2))),
+            (Step::WriteBoth { replicas: nodes(&[1, 4, 2]) }, (vec_of(&[1, 4]), Some(2))),
             (Step::Out { node: NodeId(1) }, (vec_of(&[4]), None)),
         ];
         for (at, (step, expected)) in steps.into_iter().enumerate() {
@@ -214,7 +225,7 @@ mod tests {
         }
         let last = apply_step(config.clone(), Epoch(90), &Step::Out { node: NodeId(4) });
         assert_eq!(last, Err(ChangeError::LastCopy { partition: PartitionId(0) }));
-        let serves = Step::WriteBoth { homes: nodes(&[1, 2, 4]) };
+        let serves = Step::WriteBoth { replicas: nodes(&[1, 2, 4]) };
         assert_eq!(apply_step(config, Epoch(90), &serves), Err(ChangeError::Homes { partition: PartitionId(0) }));
     }
 

@@ -3,7 +3,9 @@
 //! Applying a change is deterministic: the same state and the same change yield the same rows on every node. An invalid
 //! change still occupies its log entry, and advances only the epoch.
 
+use super::amendment::Amendment;
 use super::chain;
+use super::floor::Fence;
 use super::layout::ClusterVersion;
 use super::{
     AdmittedIncarnation, ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig, ReplicaSlot, Stage, Voter,
@@ -17,7 +19,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// The command in a Raft log entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A no-op entry.
     Nothing,
@@ -36,7 +38,7 @@ pub enum Change {
         /// The node.
         node: NodeId,
     },
-    /// Applies steps to partitions, all or nothing. Also carries an amendment; see [`super::Amendment::into_change`].
+    /// Applies steps to partitions, all or nothing.
     Partitions(Vec<PartitionChange>),
     /// Sets the Raft voters, sorted by id. Exactly one voter must be added or removed.
     Voters(Vec<Voter>),
@@ -51,6 +53,45 @@ pub enum Change {
     /// Makes this node the only voter, until it adds others, after a majority of the voters has been lost permanently.
     /// This bypasses consensus: the node issues it on an operator's command, at an epoch far above all earlier ones.
     Alone(Voter),
+    /// Applies an operator's amendment.
+    Amend {
+        /// The amendment is void if the members or the layout have changed after this epoch.
+        planned_at: Epoch,
+        /// The amendment.
+        amendment: Amendment,
+    },
+    /// Reports that a member has searched its rows for keys of the keyspace that is being added.
+    ConfirmPrefix {
+        /// The member.
+        node: NodeId,
+        /// The round of confirmations.
+        round: Epoch,
+        /// Whether it found no key.
+        is_empty: bool,
+    },
+    /// Raises the GC floors of partitions.
+    RaiseFloors(Vec<Fence>),
+}
+
+impl Change {
+    /// Returns the change for an amendment that was planned at an epoch.
+    pub const fn amend(amendment: Amendment, planned_at: Epoch) -> Self {
+        Self::Amend { planned_at, amendment }
+    }
+
+    /// Returns the lowest cluster version that understands this change.
+    pub const fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Nothing
+            | Self::Admit { .. }
+            | Self::Remove { .. }
+            | Self::Partitions(_)
+            | Self::Voters(_)
+            | Self::Leave { .. }
+            | Self::Alone(_) => ClusterVersion::INITIAL,
+            Self::Amend { .. } | Self::ConfirmPrefix { .. } | Self::RaiseFloors(_) => ClusterVersion(2),
+        }
+    }
 }
 
 /// A step for one partition.
@@ -71,7 +112,7 @@ pub enum Step {
     WriteBoth {
         /// The new replica set in order of preference: distinct members, as many as in the old set. From cluster
         /// version 2 on, it can also be the old set with one member more or less.
-        homes: Vec<NodeId>,
+        replicas: Vec<NodeId>,
     },
     /// Completes the move: the new replica set replaces the old one.
     UseNew,
@@ -82,7 +123,7 @@ pub enum Step {
         /// The replica's node.
         node: NodeId,
         /// The replica's generation. A copy that was lost in the meantime has a different one.
-        life: Epoch,
+        generation: Epoch,
     },
     /// Marks a replica as out of sync, so that the others continue without it. Used for an unresponsive chain member,
     /// and for a replica that has lost data.
@@ -160,7 +201,12 @@ impl ClusterState {
     ///
     /// # Panics
     /// If `entry` is not at the next epoch. Changes must be applied in order.
-    pub fn rows_of(&self, entry: EntryId, known: Epoch, change: &Change) -> (Vec<ClusterRow>, Option<ChangeError>) {
+    pub(crate) fn rows_for(
+        &self,
+        entry: EntryId,
+        known: Epoch,
+        change: &Change,
+    ) -> (Vec<ClusterRow>, Option<ChangeError>) {
         assert!(entry.epoch == self.epoch().next(), "changes must be applied in order, without gaps");
         let result =
             if self.is_stale(known, change) { Err(ChangeError::Stale) } else { self.change_rows(entry.epoch, change) };
@@ -171,9 +217,8 @@ impl ClusterState {
         if error.is_none() && matches!(change, Change::Admit { .. } | Change::Leave { .. } | Change::Remove { .. }) {
             rows.extend(self.members_changed_row(entry.epoch));
         }
-        self.keep_floors(&mut rows);
         self.record_chain_recoveries(&mut rows);
-        rows.push(ClusterRow::Read(entry));
+        rows.push(ClusterRow::Applied(entry));
         (rows, error)
     }
 
@@ -188,6 +233,8 @@ impl ClusterState {
             |node| self.admitted_incarnation(node).is_some_and(|admitted| admitted.admitted > known);
         match change {
             Change::Nothing | Change::Alone(_) => false,
+            // These name the epochs that they depend on.
+            Change::Amend { .. } | Change::ConfirmPrefix { .. } | Change::RaiseFloors(_) => false,
             // The proposer has checked the node's build against the cluster version that it knew.
             Change::Admit { member, .. } => was_admitted_since(member.id) || self.layout().finalized_at > known,
             Change::Remove { node } | Change::Leave { node, .. } => was_admitted_since(*node),
@@ -200,10 +247,15 @@ impl ClusterState {
     }
 
     fn change_rows(&self, epoch: Epoch, change: &Change) -> Result<Vec<ClusterRow>, ChangeError> {
-        if let Some(extension) = change.extension() {
-            return self.extension_rows(epoch, &extension).ok_or(ChangeError::Stale);
-        }
         match change {
+            // The proposer has checked the amendment, and learns a new reason by checking it again.
+            Change::Amend { planned_at, amendment } => {
+                self.amendment_rows(epoch, *planned_at, amendment).map_err(|_| ChangeError::Stale)
+            }
+            Change::ConfirmPrefix { node, round, is_empty } => {
+                self.confirmation_rows(epoch, *node, *round, *is_empty).ok_or(ChangeError::Stale)
+            }
+            Change::RaiseFloors(fences) => self.fence_rows(epoch, fences).ok_or(ChangeError::Stale),
             Change::Nothing => Ok(Vec::new()),
             Change::Admit { member, address, incarnation } => self.admit_rows(epoch, member, address, *incarnation),
             Change::Remove { node } => self.remove_rows(*node),
@@ -317,12 +369,12 @@ impl ClusterState {
     fn apply_step(&self, epoch: Epoch, change: &PartitionChange) -> Result<PartitionConfig, ChangeError> {
         let PartitionChange { group, partition, ref step } = *change;
         let mut config = self.applied_replicas(group, partition).config(group, partition);
-        if let Step::WriteBoth { homes: replicas } = step
+        if let Step::WriteBoth { replicas } = step
             && let Some(&node) = replicas.iter().find(|node| !self.is_member(**node))
         {
             return Err(ChangeError::NotAMember { node });
         }
-        if let (Step::WriteBoth { homes: nodes }, Stage::Settled) = (step, config.stage())
+        if let (Step::WriteBoth { replicas: nodes }, Stage::Settled) = (step, config.stage())
             && nodes.len() != config.old.len()
             && self.layout().was_resized
         {
@@ -334,7 +386,7 @@ impl ClusterState {
         let stage = config.stage();
         config.epoch = epoch;
         match (step, stage) {
-            (Step::WriteBoth { homes: replicas }, Stage::Settled) => {
+            (Step::WriteBoth { replicas }, Stage::Settled) => {
                 let slot_for = |&node: &NodeId| {
                     let existing = config.old.iter().find(|replica| replica.node == node).copied();
                     existing.unwrap_or(ReplicaSlot { node, life: epoch, counted: true })
@@ -347,12 +399,14 @@ impl ClusterState {
                 }
             }
             (Step::UseNew, _) if config.replicas().is_shrinking() => config.finish_shrinking(),
-            (Step::Count { node, life: since }, _) if config.replicas().reconciling_since(*node) == Some(*since) => {
+            (Step::Count { node, generation: since }, _)
+                if config.replicas().reconciling_since(*node) == Some(*since) =>
+            {
                 config.mark_reconciled(*node)
             }
             (Step::UseNew, Stage::WriteBoth) => config.old = core::mem::take(&mut config.new),
             (Step::Abort, Stage::WriteBoth) => config.new.clear(),
-            (Step::Count { node, life: generation }, _) => {
+            (Step::Count { node, generation }, _) => {
                 let mut found = false;
                 for replica in config.old.iter_mut().chain(&mut config.new) {
                     if replica.node == *node && replica.life == *generation {

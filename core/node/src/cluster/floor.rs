@@ -1,9 +1,7 @@
 //! The GC floor of a partition, and the fence that raises it. `protocol/gc` describes their use.
 //!
 //! A node must never know a partition's epoch without its floor, so the floor is stored and sent inside the
-//! [`PartitionConfig`]. That type is released and cannot gain a field. A floor above zero is therefore an envelope: a
-//! last slot of the old replica set, for node 0, whose generation is the floor with the highest bit set. The
-//! [`Replicas`] view hides that slot. A chain's recovery epoch travels in the same way, in a `counted` slot before it.
+//! [`PartitionConfig`].
 
 use super::{ClusterRow, ClusterState, ClusterVersion, PartitionConfig, Replicas, Stage};
 use crate::types::id::{Epoch, GroupId, PartitionId};
@@ -13,10 +11,13 @@ use serde::{Deserialize, Serialize};
 
 /// Starts a new epoch of a partition and raises its floor. It is void unless the partition is still at `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Fence {
-    pub(crate) partition: (GroupId, PartitionId),
-    pub(crate) epoch: Epoch,
-    pub(crate) floor: Hlc,
+pub struct Fence {
+    /// The partition.
+    pub partition: (GroupId, PartitionId),
+    /// The epoch at which the tombstones were confirmed.
+    pub epoch: Epoch,
+    /// The new floor.
+    pub floor: Hlc,
 }
 
 impl Replicas<'_> {
@@ -31,7 +32,7 @@ impl ClusterState {
     /// Returns a partition's GC floor: tombstones up to this timestamp may have been purged. In a chain it is a
     /// sequence number.
     pub fn gc_floor(&self, group: GroupId, partition: PartitionId) -> Hlc {
-        self.rows.newest(group, partition).map_or(Hlc::ZERO, |config| config.replicas().floor())
+        self.rows.newest(group, partition).map_or(Hlc::ZERO, |config| config.gc_floor)
     }
 
     /// Returns the sequence number after which the chains of a group start. It is above zero if the group was added
@@ -43,15 +44,7 @@ impl ClusterState {
     /// Returns the highest applied floor of all chains, or of all other partitions.
     pub(super) fn highest_floor(&self, of_chains: bool) -> Hlc {
         let configs = self.rows.partitions.values().filter(|config| self.is_chain(config.group) == of_chains);
-        configs.map(|config| config.replicas().floor()).max().unwrap_or(Hlc::ZERO)
-    }
-
-    /// Returns a partition's configuration with its floor and recovery epoch, for a peer.
-    pub(crate) fn config_for_peer(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
-        let mut config = self.partition_config(group, partition);
-        config.raise_floor(self.gc_floor(group, partition));
-        config.set_recovered_at(self.replicas(group, partition).recovered_at());
-        config
+        configs.map(|config| config.gc_floor).max().unwrap_or(Hlc::ZERO)
     }
 
     /// Returns the rows of the fences that are not void, or `None` if all are.
@@ -59,20 +52,11 @@ impl ClusterState {
         let row = |fence: &Fence| {
             let (group, partition) = fence.partition;
             let replicas = self.has_partition(group, partition).then(|| self.applied_replicas(group, partition))?;
-            let mut config = PartitionConfig { epoch, ..replicas.config(group, partition) };
-            config.raise_floor(fence.floor);
+            let gc_floor = replicas.floor().max(fence.floor);
+            let config = PartitionConfig { epoch, gc_floor, ..replicas.config(group, partition) };
             (replicas.epoch == fence.epoch && replicas.is_collectable()).then_some(ClusterRow::Partition(config))
         };
         let rows: Vec<ClusterRow> = fences.iter().filter_map(row).collect();
         (self.version() > ClusterVersion::INITIAL && !rows.is_empty()).then_some(rows)
-    }
-
-    /// Carries each partition's floor over to its new row.
-    pub(super) fn keep_floors(&self, rows: &mut [ClusterRow]) {
-        for row in rows {
-            if let ClusterRow::Partition(config) = row {
-                config.raise_floor(self.applied_replicas(config.group, config.partition).floor());
-            }
-        }
     }
 }

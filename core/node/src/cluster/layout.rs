@@ -4,12 +4,13 @@
 //! metadata, which each amendment replaces. Its encoding is frozen, and starts with the version, so that a later
 //! version can append fields.
 
-use super::{ClusterState, StaticMetadata};
+use super::{ClusterRow, ClusterState, StaticMetadata};
 use crate::types::codec;
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Levels, Regional, Versions};
 use crate::types::version::Hlc;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,6 +27,11 @@ impl ClusterVersion {
     pub const INITIAL: Self = Self(1);
     /// The highest version that this build supports. Version 2 adds [`super::Amendment`].
     pub const LATEST: Self = Self(2);
+
+    /// Returns version 2 if a value uses one of its features, and otherwise version 1.
+    pub(crate) const fn needed_if(uses_version_2: bool) -> Self {
+        if uses_version_2 { Self(2) } else { Self::INITIAL }
+    }
 }
 
 impl Default for ClusterVersion {
@@ -41,7 +47,7 @@ impl fmt::Display for ClusterVersion {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     pub(super) version: ClusterVersion,
     /// The epoch that committed `version`.
     pub(super) finalized_at: Epoch,
@@ -63,6 +69,20 @@ pub(super) struct Layout {
     /// The GC floor with which each added chain group started.
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(super) initial_floors: BTreeMap<GroupId, Hlc>,
+}
+
+/// A layout, and the epoch of the change that produced it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LayoutRow {
+    pub(crate) epoch: Epoch,
+    pub(crate) layout: Box<Layout>,
+}
+
+impl LayoutRow {
+    /// Returns the row of a decoded layout, if that is safe to use.
+    pub(crate) fn validated(epoch: Epoch, layout: Layout) -> Option<Self> {
+        layout.is_well_formed().then(|| Self { epoch, layout: Box::new(layout) })
+    }
 }
 
 /// The replicas that each partition of a group should have.
@@ -139,6 +159,11 @@ impl Layout {
             occupied_prefix: None,
             initial_floors: BTreeMap::new(),
         }
+    }
+
+    /// Returns the row of this layout. It supersedes those of earlier epochs.
+    pub(super) fn into_row(self, epoch: Epoch) -> ClusterRow {
+        ClusterRow::Layout(LayoutRow { epoch, layout: Box::new(self) })
     }
 
     /// Returns whether a decoded layout is safe to use.
@@ -232,3 +257,6 @@ impl ClusterState {
         sizes.min().unwrap_or(1)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,6 @@
 
 use super::tests::{admit, apply, bootstrapped, keyspace};
 use super::*;
-use crate::cluster::envelope::Extension;
 use alloc::vec;
 use bytes::Bytes;
 
@@ -10,7 +9,7 @@ const FINALIZE: Amendment = Amendment::Finalize { version: ClusterVersion(2) };
 
 fn amend(state: &mut ClusterState, amendment: Amendment) {
     assert_eq!(state.check_amendment(&amendment, state.epoch()), Ok(()));
-    apply(state, &amendment.into_change(state.epoch())).unwrap();
+    apply(state, &Change::amend(amendment, state.epoch())).unwrap();
 }
 
 fn finalized(members: u32) -> ClusterState {
@@ -29,7 +28,7 @@ fn replicas(n: u8) -> Amendment {
 
 /// Completes every move that the rebalancer plans, and returns the number of replicas on each member.
 fn rebalance(state: &mut ClusterState) -> Vec<usize> {
-    while let Some(Change::Partitions(mut steps)) = state.next_moves(64, |_| true) {
+    while let Some(Change::Partitions(mut steps)) = state.plan_moves(64, |_| true) {
         apply(state, &Change::Partitions(steps.clone())).unwrap();
         steps.iter_mut().for_each(|change| change.step = Step::UseNew);
         apply(state, &Change::Partitions(steps)).unwrap();
@@ -41,7 +40,7 @@ fn rebalance(state: &mut ClusterState) -> Vec<usize> {
 fn confirm(state: &mut ClusterState, nodes: &[u32]) {
     let round = state.reservation().unwrap().round;
     for &node in nodes {
-        apply(state, &Extension::Confirm { node: NodeId(node), round, is_empty: true }.into_change()).unwrap();
+        apply(state, &Change::ConfirmPrefix { node: NodeId(node), round, is_empty: true }).unwrap();
     }
 }
 
@@ -62,14 +61,14 @@ fn stored_encodings_of_version_2_are_frozen() {
         Amendment::AddKeyspace(keyspace("a", 3)),
         Amendment::CancelKeyspace { prefix },
     ] {
-        let extension = amendment.into_change(Epoch(9)).extension().unwrap();
-        encodings.push(alloc::format!("{:x}", crate::types::codec::encode(&extension)));
+        // The variant of the stored payload, the epoch and the amendment.
+        encodings.push(alloc::format!("{:x}", crate::types::codec::encode(&(0_u8, Epoch(9), amendment))));
     }
     [weight(2, 7), replicas(2), Amendment::AddKeyspace(keyspace("a", 3))]
         .into_iter()
         .for_each(|one| amend(&mut state, one));
     confirm(&mut state, &[4]);
-    encodings.push(state.rows().layout_row().unwrap().address.clone());
+    encodings.push(alloc::format!("{:x}", crate::types::codec::encode(state.layout())));
     assert_eq!(
         encodings.join(" "),
         "00090002 000901010168 0009020207 000903 000904 000905 0009060161010200 000907000200 000908016101030101000000 \
@@ -92,11 +91,12 @@ fn amendment_is_void_before_finalization_and_after_another_change() {
     let initial = bootstrapped(4, vec![keyspace("", 3)]);
     assert_eq!(initial.check_amendment(&weight(1, 5), initial.epoch()), Err(AmendmentError::NeedsUpgrade));
     let planned_at = finalized(4).epoch();
-    for other in [weight(2, 0).into_change(planned_at), admit(5, 1), Change::Leave { node: NodeId(4), is_lost: false }]
+    for other in
+        [Change::amend(weight(2, 0), planned_at), admit(5, 1), Change::Leave { node: NodeId(4), is_lost: false }]
     {
         let mut state = finalized(4);
         apply(&mut state, &other).unwrap();
-        assert_eq!(apply(&mut state, &weight(1, 5).into_change(planned_at)), Err(ChangeError::Stale), "{other:?}");
+        assert_eq!(apply(&mut state, &Change::amend(weight(1, 5), planned_at)), Err(ChangeError::Stale), "{other:?}");
         assert_eq!(state.weight(NodeId(1)), ClusterState::DEFAULT_WEIGHT);
     }
 }
@@ -128,7 +128,7 @@ fn abort_restores_the_replicas_and_holds_until_resumed() {
     for (amendment, expected) in [(weight(4, 0), [16, 16, 16, 0]), (replicas(2), [8; 4]), (replicas(4), [16; 4])] {
         let mut state = finalized(4);
         amend(&mut state, amendment);
-        let moves = state.next_moves(5, |_| true).unwrap();
+        let moves = state.plan_moves(5, |_| true).unwrap();
         apply(&mut state, &moves).unwrap();
         assert_eq!(state.preview(&Amendment::Abort).unwrap().aborted, 5);
         amend(&mut state, Amendment::Abort);

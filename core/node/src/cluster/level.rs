@@ -10,10 +10,32 @@ use crate::types::id::Key;
 use crate::types::keyspace::{Consistency, Keyspace, Levels, Need, Regional};
 use serde::{Deserialize, Serialize};
 
-/// The levels that a forwarded write names by a replica count above any real one, from cluster version 2 on.
-const FORWARDED_DEFAULT: u8 = 16;
-const FORWARDED_MAJORITY: u8 = 17;
-const FORWARDED_ALL: u8 = 18;
+/// The level of a forwarded write. From cluster version 2 on it can be symbolic, so that the delegate resolves it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ForwardedLevel {
+    /// A number of replicas, or a regional level.
+    Fixed(Need),
+    /// The keyspace's write quorum.
+    Default,
+    /// A majority of the replicas.
+    Majority,
+    /// All replicas.
+    All,
+}
+
+impl ForwardedLevel {
+    /// Returns the level at which the delegate coordinates the write.
+    pub(crate) fn consistency(self, is_sloppy: bool) -> Consistency {
+        match self {
+            Self::Default => Consistency::Keyspace,
+            Self::Majority => Consistency::Quorum,
+            Self::All => Consistency::All,
+            Self::Fixed(Need::Homes(replicas)) if is_sloppy => Consistency::Nodes(replicas),
+            Self::Fixed(Need::Homes(replicas)) => Consistency::Homes(replicas),
+            Self::Fixed(Need::Regional(level)) => Consistency::Regional(level),
+        }
+    }
+}
 
 /// A keyspace's R and W, and the N that they were declared for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,26 +100,14 @@ impl Scaling {
     }
 
     /// Returns the need to send with a forwarded write.
-    pub(crate) fn to_forwarded(self, need: Need, version: ClusterVersion) -> Need {
+    pub(crate) fn to_forwarded(self, need: Need, version: ClusterVersion) -> ForwardedLevel {
         match self {
-            _ if version == ClusterVersion::INITIAL => need,
+            _ if version == ClusterVersion::INITIAL => ForwardedLevel::Fixed(need),
             // A write uses the read quorum only if that is the larger one, and then the write quorum never grows.
-            Self::Fixed | Self::DefaultRead(_) => need,
-            Self::DefaultWrite(_) => Need::Homes(FORWARDED_DEFAULT),
-            Self::Majority => Need::Homes(FORWARDED_MAJORITY),
-            Self::All => Need::Homes(FORWARDED_ALL),
-        }
-    }
-
-    /// Returns the level at which the delegate coordinates a forwarded write.
-    pub(crate) fn level_of_forwarded(need: Need, is_sloppy: bool) -> Consistency {
-        match need {
-            Need::Homes(FORWARDED_DEFAULT) => Consistency::Keyspace,
-            Need::Homes(FORWARDED_MAJORITY) => Consistency::Quorum,
-            Need::Homes(FORWARDED_ALL) => Consistency::All,
-            Need::Homes(replicas) if is_sloppy => Consistency::Nodes(replicas),
-            Need::Homes(replicas) => Consistency::Homes(replicas),
-            Need::Regional(level) => Consistency::Regional(level),
+            Self::Fixed | Self::DefaultRead(_) => ForwardedLevel::Fixed(need),
+            Self::DefaultWrite(_) => ForwardedLevel::Default,
+            Self::Majority => ForwardedLevel::Majority,
+            Self::All => ForwardedLevel::All,
         }
     }
 }

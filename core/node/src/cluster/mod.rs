@@ -4,7 +4,7 @@
 //! [`ClusterState::epoch`]. Each change is numbered by its [`Epoch`], so nodes that have applied the same changes have
 //! the same metadata. It is a node's only source of membership and placement.
 //!
-//! Applying a change yields *rows* ([`ClusterState::rows_of`]): one per changed partition, one per changed member, and
+//! Applying a change yields *rows* ([`ClusterState::rows_for`]): one per changed partition, one per changed member, and
 //! one for the applied index. Only rows are stored, sent and learned. A partition's row is self-contained and the
 //! highest epoch wins ([`ClusterState::replicas`]). A node may therefore know one partition at epoch 900 and another at
 //! 850, and may learn a partition's row from a peer long before it applies the change itself. A change is always
@@ -22,10 +22,10 @@ mod balance;
 mod census;
 mod chain;
 mod change;
-mod envelope;
 mod floor;
 mod layout;
 mod level;
+mod metadata;
 mod move_slots;
 mod partition;
 pub mod placement;
@@ -37,16 +37,15 @@ mod reservation;
 mod resize;
 mod voters;
 
-#[doc(hidden)]
-pub use crate::compat::cluster_aliases::*;
 pub use amendment::{Amendment, AmendmentError};
 pub(crate) use balance::{PARTITIONS_PER_CHANGE_MAX, sources_needed};
 pub use chain::ChainMembers;
 pub use change::{Change, ChangeError, PartitionChange, Step};
-pub(crate) use envelope::Extension;
-pub(crate) use floor::Fence;
-pub use layout::{ClusterVersion, Reservation};
+pub use floor::Fence;
+pub use layout::{ClusterVersion, LayoutRow, Reservation};
+pub use level::ForwardedLevel;
 pub(crate) use level::Scaling;
+pub use metadata::Metadata;
 pub use partition::{PartitionConfig, ReplicaSlot, Replicas, Stage};
 pub use preview::Preview;
 pub use voters::{Voter, Voters};
@@ -59,7 +58,6 @@ use crate::types::shared::Shared;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use census::Census;
 use core::cmp::Reverse;
 use layout::{Layout, ResolvedLayout};
@@ -89,7 +87,9 @@ impl TryFrom<StoredState> for ClusterState {
 
     fn try_from(StoredState { base, rows }: StoredState) -> Result<Self, Self::Error> {
         let initial = || Some(Layout::bootstrapped(&base)).filter(Layout::is_well_formed);
-        let layout = rows.layout_row().map_or_else(initial, MemberRow::layout).ok_or("the layout is malformed")?;
+        let layout = rows.layout.as_ref().map_or_else(initial, |row| Some((*row.layout).clone()));
+        let is_valid = rows.members.values().all(MemberRow::is_valid);
+        let layout = layout.filter(|_| is_valid).ok_or("the layout is malformed")?;
         let state = Self { base, rows, resolved: Shared::new(layout.resolve()), census: Census::default() };
         Ok(Self { census: Census::of(&state), ..state })
     }
@@ -121,21 +121,22 @@ struct Group {
 }
 
 /// The metadata that has changed since bootstrap. A node persists it row by row.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRows {
     /// The last applied change. Epoch 0 stands for the bootstrap state, which is epoch 1.
-    #[serde(rename = "read")]
-    last_applied: EntryId,
+    pub(crate) last_applied: EntryId,
     /// The Raft voters; `None` while they are still the bootstrap voters.
-    voters: Option<Voters>,
-    members: BTreeMap<NodeId, MemberRow>,
+    pub(crate) voters: Option<Voters>,
+    /// The layout, from cluster version 2 on.
+    pub(crate) layout: Option<LayoutRow>,
+    pub(crate) members: BTreeMap<NodeId, MemberRow>,
     /// Incarnations that were admitted and later replaced: one entry per replacement by an operator.
-    replaced: BTreeSet<(NodeId, Incarnation)>,
+    pub(crate) replaced: BTreeSet<(NodeId, Incarnation)>,
     /// Partition configurations as of the applied changes. They are the input to the next change, and identical on
     /// every node at this epoch.
-    partitions: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
+    pub(crate) partitions: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
     /// Partition configurations learned from peers, ahead of the applied changes.
-    learned: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
+    pub(crate) learned: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
 }
 
 /// A member whose state has changed since bootstrap.
@@ -174,6 +175,12 @@ impl MemberRow {
             MemberStage::Left => 3,
         };
         (self.life, stage)
+    }
+
+    /// Returns whether a change can have produced this row. None admits the reserved id with incarnation 0.
+    pub(crate) fn is_valid(&self) -> bool {
+        (self.member.id, self.life.incarnation) != (ClusterState::RESERVED_NODE, Incarnation(0))
+            || self.life.admitted <= ClusterState::BOOTSTRAP_EPOCH
     }
 
     /// Returns whether the node is a member, even a leaving one.
@@ -221,7 +228,7 @@ pub struct KeyLocation<'a> {
 }
 
 /// One row of [`ClusterRows`]: the unit in which metadata is persisted and transferred.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterRow {
     /// A partition's replicas, and the epoch from which they apply.
     Partition(PartitionConfig),
@@ -230,34 +237,23 @@ pub enum ClusterRow {
     /// A member that joined, rejoined or left.
     Member(MemberRow),
     /// The last applied change.
-    Read(EntryId),
+    Applied(EntryId),
     /// The Raft voter set.
     Voters(Voters),
     /// An incarnation that was admitted and later replaced. A copy of its disk may still request admission, and is
     /// always rejected. A node that a forced recovery has left behind also records its own incarnation here.
     Replaced(NodeId, Incarnation),
-}
-
-fn partition_number(config: &PartitionConfig) -> u32 {
-    u32::from(config.group.0) << 16 | u32::from(config.partition.0)
+    /// The cluster version, the keyspaces and the weights.
+    Layout(LayoutRow),
 }
 
 impl ClusterRow {
-    /// Returns the row's key on disk. A later row about the same subject overwrites it.
-    pub(crate) fn row_key(&self) -> Bytes {
-        let (kind, number) = match self {
-            Self::Partition(config) => (&b"partition"[..], partition_number(config)),
-            Self::Learned(config) => (&b"learned"[..], partition_number(config)),
-            Self::Member(row) => (&b"member"[..], row.member.id.0),
-            Self::Read(_) => (&b"epoch"[..], 0),
-            Self::Voters(_) => (&b"voters"[..], 0),
-            Self::Replaced(node, _) => (&b"replaced"[..], node.0),
-        };
+    /// Returns the lowest cluster version that understands this row.
+    pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::Replaced(_, incarnation) => {
-                [kind, &number.to_be_bytes(), &incarnation.0.to_be_bytes()].concat().into()
-            }
-            _ => [kind, &number.to_be_bytes()].concat().into(),
+            Self::Layout(_) => ClusterVersion(2),
+            Self::Partition(config) | Self::Learned(config) => config.min_version(),
+            Self::Member(_) | Self::Applied(_) | Self::Voters(_) | Self::Replaced(..) => ClusterVersion::INITIAL,
         }
     }
 
@@ -268,7 +264,8 @@ impl ClusterRow {
                 stored.epoch > incoming.epoch
             }
             (Self::Member(stored), Self::Member(incoming)) => stored.sort_key() > incoming.sort_key(),
-            (Self::Read(stored), Self::Read(incoming)) => stored.epoch > incoming.epoch,
+            (Self::Layout(stored), Self::Layout(incoming)) => stored.epoch > incoming.epoch,
+            (Self::Applied(stored), Self::Applied(incoming)) => stored.epoch > incoming.epoch,
             (Self::Voters(stored), Self::Voters(incoming)) => stored.epoch > incoming.epoch,
             _ => false,
         }
@@ -277,9 +274,9 @@ impl ClusterRow {
 
 impl ClusterRows {
     /// Merges a row. A row older than the current one is ignored.
-    pub fn learn(&mut self, row: ClusterRow) {
+    pub(crate) fn merge_row(&mut self, row: ClusterRow) {
         match row {
-            ClusterRow::Read(applied) => {
+            ClusterRow::Applied(applied) => {
                 if self.last_applied.epoch < applied.epoch {
                     self.last_applied = applied;
                 }
@@ -289,6 +286,11 @@ impl ClusterRows {
             ClusterRow::Voters(voters) => {
                 if self.voters.as_ref().is_none_or(|known| known.epoch < voters.epoch) {
                     self.voters = Some(voters);
+                }
+            }
+            ClusterRow::Layout(row) => {
+                if self.layout.as_ref().is_none_or(|known| known.epoch <= row.epoch) {
+                    self.layout = Some(row);
                 }
             }
             ClusterRow::Replaced(node, incarnation) => drop(self.replaced.insert((node, incarnation))),
@@ -319,12 +321,19 @@ impl ClusterRows {
 
     /// Returns a snapshot: all rows except those learned from peers. Merging them reproduces the metadata without
     /// replaying the changes. The applied index comes last.
-    pub fn all(&self) -> impl Iterator<Item = ClusterRow> + '_ {
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = ClusterRow> + '_ {
         let members = self.members.values().cloned().map(ClusterRow::Member);
         let partitions = self.partitions.values().cloned().map(ClusterRow::Partition);
         let voters = self.voters.iter().cloned().map(ClusterRow::Voters);
         let replaced = self.replaced.iter().map(|&(node, incarnation)| ClusterRow::Replaced(node, incarnation));
-        members.chain(replaced).chain(partitions).chain(voters).chain([ClusterRow::Read(self.last_applied)])
+        // The layout precedes the partitions, whose groups it defines.
+        let layout = self.layout.iter().cloned().map(ClusterRow::Layout);
+        layout
+            .chain(members)
+            .chain(replaced)
+            .chain(partitions)
+            .chain(voters)
+            .chain([ClusterRow::Applied(self.last_applied)])
     }
 
     /// Returns the newest known configuration of a partition, if it has changed since bootstrap.
@@ -338,6 +347,9 @@ impl ClusterRows {
 impl ClusterState {
     /// The epoch of the bootstrap configuration.
     pub const BOOTSTRAP_EPOCH: Epoch = Epoch(1);
+
+    /// The id that no member of a cluster of version 2 can have.
+    pub(crate) const RESERVED_NODE: NodeId = NodeId(0);
 
     /// Returns the metadata of a newly bootstrapped cluster.
     pub fn bootstrapped(bootstrap: BootstrapConfig) -> Self {
@@ -372,7 +384,7 @@ impl ClusterState {
     pub(crate) fn offset_epochs(&mut self, terms: u64) {
         let applied = EntryId { term: Term(terms), epoch: Epoch(Self::BOOTSTRAP_EPOCH.0 + terms) };
         if self.epoch() < applied.epoch {
-            self.learn(ClusterRow::Read(applied));
+            self.merge_row(ClusterRow::Applied(applied));
         }
     }
 
@@ -410,16 +422,21 @@ impl ClusterState {
         &self.rows
     }
 
-    /// Merges a row; see [`ClusterRows::learn`].
-    pub fn learn(&mut self, row: ClusterRow) {
-        let is_layout = matches!(&row, ClusterRow::Member(row) if row.is_envelope());
+    /// See [`ClusterRows::snapshot`].
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = ClusterRow> + '_ {
+        self.rows.snapshot()
+    }
+
+    /// Merges a row; see [`ClusterRows::merge_row`].
+    pub(crate) fn merge_row(&mut self, row: ClusterRow) {
+        let is_layout = matches!(row, ClusterRow::Layout(_));
         let is_member = matches!(row, ClusterRow::Member(_));
-        self.rows.make_mut().learn(row);
+        self.rows.make_mut().merge_row(row);
         if is_member {
             self.census = Census::of(self);
         }
-        if is_layout && let Some(row) = self.rows.layout_row() {
-            self.resolved = Shared::new(row.layout().expect("a layout is validated before it is learned").resolve());
+        if is_layout && let Some(row) = &self.rows.layout {
+            self.resolved = Shared::new((*row.layout).clone().resolve());
         }
     }
 
@@ -446,12 +463,12 @@ impl ClusterState {
 
     /// Returns a member's row, or `None` for a bootstrap member that no change has affected.
     pub fn member_row(&self, node: NodeId) -> Option<&MemberRow> {
-        self.rows.members.get(&node).filter(|row| !row.is_envelope())
+        self.rows.members.get(&node)
     }
 
     /// Returns the rows of all current and former members that a change has affected, sorted by id.
     pub fn member_rows(&self) -> impl Iterator<Item = &MemberRow> {
-        self.rows.members.values().filter(|row| !row.is_envelope())
+        self.rows.members.values()
     }
 
     /// Returns the incarnation of a member that a change last admitted, or `None` if it still has its bootstrap
@@ -597,8 +614,8 @@ impl ClusterState {
         Replicas::bootstrapped(group.map_or(&[], |group| group.placement.replicas(partition)))
     }
 
-    /// Returns a partition's configuration as an owned value, without its GC floor.
-    pub fn partition_config(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
+    /// Returns a partition's configuration as an owned value.
+    pub(crate) fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         self.replicas(group, partition).config(group, partition)
     }
 
@@ -617,7 +634,7 @@ impl ClusterState {
     }
 
     /// Returns whether a partition configuration from a peer is valid for this cluster.
-    pub fn is_valid_config(&self, config: &PartitionConfig) -> bool {
+    pub(crate) fn accepts_config(&self, config: &PartitionConfig) -> bool {
         let Some(group) = self.layout().groups.get(usize::from(config.group.0)) else { return false };
         // A peer may know of a resized partition before this node knows the new replica count.
         let is_resizable = self.version() > ClusterVersion::INITIAL;
@@ -625,7 +642,7 @@ impl ClusterState {
             && if is_resizable {
                 config.is_well_formed()
             } else {
-                config.is_valid(group.n) && config.old.len() == usize::from(group.n)
+                config.is_valid(group.n) && config.min_version() == ClusterVersion::INITIAL
             }
     }
 
@@ -634,15 +651,17 @@ impl ClusterState {
         let mut state = self.clone();
         let is_valid = |row: &ClusterRow| match row {
             // The layout precedes the partitions, whose groups it defines.
-            ClusterRow::Member(member) if member.is_envelope() => {
-                member.layout().map(|_| state.learn(row.clone())).is_some()
+            ClusterRow::Layout(_) => {
+                state.merge_row(row.clone());
+                true
             }
-            ClusterRow::Partition(config) => state.is_valid_config(config),
+            ClusterRow::Member(member) => member.is_valid(),
+            ClusterRow::Partition(config) => state.accepts_config(config),
             ClusterRow::Learned(_) => false,
-            ClusterRow::Member(_) | ClusterRow::Replaced(..) | ClusterRow::Voters(_) => true,
-            ClusterRow::Read(last) => *last == applied,
+            ClusterRow::Replaced(..) | ClusterRow::Voters(_) => true,
+            ClusterRow::Applied(last) => *last == applied,
         };
-        rows.last() == Some(&ClusterRow::Read(applied)) && rows.iter().all(is_valid)
+        rows.last() == Some(&ClusterRow::Applied(applied)) && rows.iter().all(is_valid)
     }
 }
 

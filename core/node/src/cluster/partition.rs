@@ -1,15 +1,12 @@
 //! The replica set of one partition: the replicas on both sides of a move, and which of them are in sync.
 
-use super::ClusterState;
+use super::{ClusterState, ClusterVersion};
 use crate::cluster::quorum::{Requirement, Tally, Target};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Marks the generation of an envelope slot (see `floor.rs`). No epoch or timestamp has this bit.
-const ENVELOPE_BIT: u64 = 1 << 63;
 
 /// One node's replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,7 +31,7 @@ pub enum Stage {
 }
 
 /// The self-contained replica configuration of a partition, as one node sends it to another.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionConfig {
     /// The partition's placement group.
     pub group: GroupId,
@@ -42,11 +39,14 @@ pub struct PartitionConfig {
     pub partition: PartitionId,
     /// The epoch of the change that produced this configuration. The partition's data messages carry it.
     pub epoch: Epoch,
-    /// The replicas in order of preference; during a move, the old set. In rows and messages, the recovery epoch and
-    /// the GC floor may follow them; [`Self::replicas`] leaves those out.
+    /// The replicas in order of preference; during a move, the old set.
     pub old: Vec<ReplicaSlot>,
     /// The new replica set during a move; empty otherwise.
     pub new: Vec<ReplicaSlot>,
+    /// Tombstones up to this timestamp may have been purged. In a chain it is a sequence number.
+    pub gc_floor: Hlc,
+    /// The last epoch at which a chain without serving members was forced back into service.
+    pub recovered_at: Option<Epoch>,
 }
 
 impl PartitionConfig {
@@ -57,37 +57,12 @@ impl PartitionConfig {
 
     /// Returns a borrowed view of the replicas.
     pub fn replicas(&self) -> Replicas<'_> {
-        let (old, floor) = split_envelope(&self.old, false);
-        let (old, recovered_at) = split_envelope(old, true);
-        Replicas {
-            epoch: self.epoch,
-            floor: Hlc::from_ticks(floor).unwrap_or(Hlc::ZERO),
-            recovered_at: Epoch(recovered_at),
-            old: ReplicaList::Rows(old),
-            new: ReplicaList::Rows(&self.new),
-        }
+        Replicas::of_slots(self.epoch, [&self.old, &self.new], self.gc_floor, self.recovered_at)
     }
 
-    /// Returns the old replica set without the envelope slots.
-    pub(crate) fn old_replica_slots(&self) -> &[ReplicaSlot] {
-        &self.old[..self.replicas().old.len()]
-    }
-
-    pub(super) fn raise_floor(&mut self, floor: Hlc) {
-        let current = self.replicas();
-        self.set_envelopes(current.recovered_at, current.floor.max(floor));
-    }
-
-    pub(super) fn set_recovered_at(&mut self, epoch: Epoch) {
-        self.set_envelopes(epoch, self.replicas().floor);
-    }
-
-    fn set_envelopes(&mut self, recovered_at: Epoch, floor: Hlc) {
-        self.old.truncate(self.old_replica_slots().len());
-        for (value, counted) in [(recovered_at.0, true), (floor.as_ticks(), false)] {
-            let slot = ReplicaSlot { node: ClusterState::RESERVED_NODE, life: Epoch(value | ENVELOPE_BIT), counted };
-            self.old.extend((value > 0).then_some(slot));
-        }
+    /// Returns the lowest cluster version that understands this configuration.
+    pub fn min_version(&self) -> ClusterVersion {
+        ClusterVersion::needed_if(self.gc_floor > Hlc::ZERO || self.recovered_at.is_some())
     }
 
     /// Replaces a node's lost or unusable replica with a new generation that is out of sync.
@@ -116,18 +91,8 @@ impl PartitionConfig {
                 && distinct
                 && replicas.iter().all(|replica| replica.life <= self.epoch)
         };
-        self.epoch > ClusterState::BOOTSTRAP_EPOCH
-            && side(self.old_replica_slots())
-            && (self.new.is_empty() || side(&self.new))
+        self.epoch > ClusterState::BOOTSTRAP_EPOCH && side(&self.old) && (self.new.is_empty() || side(&self.new))
     }
-}
-
-/// Splits off the last slot if it is an envelope with this `counted` flag. Returns the others, and its value or zero.
-fn split_envelope(slots: &[ReplicaSlot], counted: bool) -> (&[ReplicaSlot], u64) {
-    let split = slots.split_last().filter(|(last, _)| {
-        last.node == ClusterState::RESERVED_NODE && last.life.0 >= ENVELOPE_BIT && last.counted == counted
-    });
-    split.map_or((slots, 0), |(last, others)| (others, last.life.0 ^ ENVELOPE_BIT))
 }
 
 /// The replicas of a partition, borrowed from the cluster metadata.
@@ -136,7 +101,7 @@ pub struct Replicas<'a> {
     /// The partition's epoch, which its data messages carry.
     pub epoch: Epoch,
     floor: Hlc,
-    recovered_at: Epoch,
+    recovered_at: Option<Epoch>,
     old: ReplicaList<'a>,
     new: ReplicaList<'a>,
 }
@@ -175,15 +140,32 @@ impl<'a> Replicas<'a> {
         Self {
             epoch: ClusterState::BOOTSTRAP_EPOCH,
             floor: Hlc::ZERO,
-            recovered_at: Epoch(0),
+            recovered_at: None,
             old: ReplicaList::Bootstrap(nodes),
             new: ReplicaList::Bootstrap(&[]),
         }
     }
 
+    pub(crate) fn of_slots(
+        epoch: Epoch,
+        [old, new]: [&'a [ReplicaSlot]; 2],
+        floor: Hlc,
+        recovered_at: Option<Epoch>,
+    ) -> Self {
+        Self { epoch, floor, recovered_at, old: ReplicaList::Rows(old), new: ReplicaList::Rows(new) }
+    }
+
     pub(super) fn config(self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         let (old, new) = (self.old.iter().collect(), self.new.iter().collect());
-        PartitionConfig { group, partition, epoch: self.epoch, old, new }
+        PartitionConfig {
+            group,
+            partition,
+            epoch: self.epoch,
+            old,
+            new,
+            gc_floor: self.floor,
+            recovered_at: self.recovered_at,
+        }
     }
 
     /// Returns the move stage.
@@ -196,9 +178,9 @@ impl<'a> Replicas<'a> {
         self.floor
     }
 
-    /// Returns the last epoch at which a chain without serving members was forced back into service, or zero. It
+    /// Returns the last epoch at which a chain without serving members was forced back into service. It
     /// continued from an incomplete replica, so its sequence numbers may have named other updates before.
-    pub(crate) fn recovered_at(self) -> Epoch {
+    pub(crate) fn recovered_at(self) -> Option<Epoch> {
         self.recovered_at
     }
 

@@ -182,7 +182,7 @@ impl<'a> Planner<'a> {
             self.candidates.entry(*node).and_modify(|candidate| candidate.load += 1);
         }
         self.update_totals();
-        Some(PartitionChange { group: self.group, partition, step: Step::WriteBoth { homes: nodes } })
+        Some(PartitionChange { group: self.group, partition, step: Step::WriteBoth { replicas: nodes } })
     }
 
     fn replicas(&self, partition: PartitionId) -> Replicas<'a> {

@@ -34,7 +34,7 @@ impl ClusterState {
         if let Amendment::AddKeyspace(keyspace) = amendment {
             rows = self.activation_rows(epoch, keyspace);
         }
-        rows.into_iter().for_each(|row| amended.learn(row));
+        rows.into_iter().for_each(|row| amended.merge_row(row));
         let aborted = self.moves().count() - amended.moves().count();
         let starts_moves = !matches!(amendment, Amendment::Pause | Amendment::Abort);
         Ok(Preview { aborted, ..self.difference_to(&amended.settled_state(starts_moves)) })
@@ -56,8 +56,8 @@ impl ClusterState {
                 return self;
             }
             for PartitionChange { group, partition, step } in steps {
-                let Step::WriteBoth { homes } = step else { unreachable!("the rebalancer plans only moves") };
-                let mut config = self.partition_config(group, partition);
+                let Step::WriteBoth { replicas: homes } = step else { unreachable!("the rebalancer plans only moves") };
+                let mut config = self.config_of(group, partition);
                 let slot = |node| ReplicaSlot { node, life: config.epoch, counted: !self.is_lost(node) };
                 config.old = homes.into_iter().map(slot).collect();
                 self.rows.make_mut().partitions.insert((group, partition), config);

@@ -92,7 +92,7 @@ impl ClusterState {
             open.is_fenced = true;
             open.start_round(epoch);
         }
-        Some([layout.to_row(epoch)].into())
+        Some([layout.into_row(epoch)].into())
     }
 
     /// A chain member cannot refuse its predecessor's updates, so only the head's confirmation is final, and only if
@@ -119,10 +119,16 @@ impl ClusterState {
         let partitions = self.partitions_in(group).map(|(_, partition)| {
             let slot = |&node: &NodeId| ReplicaSlot { node, life: epoch, counted: true };
             let old = placement.replicas(partition).iter().map(slot).collect();
-            let mut config = PartitionConfig { group, partition, epoch, old, new: Vec::new() };
-            config.raise_floor(floor);
-            ClusterRow::Partition(config)
+            ClusterRow::Partition(PartitionConfig {
+                group,
+                partition,
+                epoch,
+                old,
+                new: Vec::new(),
+                gc_floor: floor,
+                recovered_at: None,
+            })
         });
-        [layout.to_row(epoch)].into_iter().chain(partitions).collect()
+        [layout.into_row(epoch)].into_iter().chain(partitions).collect()
     }
 }

@@ -5,6 +5,7 @@ use super::*;
 use crate::types::id::ClusterId;
 use crate::types::keyspace::Mode;
 use alloc::{format, vec};
+use bytes::Bytes;
 
 fn initial(members: u32, partitions: u16, keyspaces: Vec<Keyspace>) -> ClusterState {
     let members = (1..=members).map(|id| Member::new(NodeId(id), "z", format!("r{}", id % 10))).collect();
@@ -17,14 +18,14 @@ fn forty_members(mode: Mode, quorums: [u8; 3]) -> ClusterState {
 }
 
 fn finalized(mut state: ClusterState) -> ClusterState {
-    let change = Amendment::Finalize { version: ClusterVersion(2) }.into_change(state.epoch());
+    let change = Change::amend(Amendment::Finalize { version: ClusterVersion(2) }, state.epoch());
     apply(&mut state, &change).unwrap();
     state
 }
 
 /// Starts moves until the limit of 4 allows no more, and returns their number.
 fn start_moves(state: &mut ClusterState) -> usize {
-    while let Some(change) = state.next_moves(4, |_| true) {
+    while let Some(change) = state.plan_moves(4, |_| true) {
         apply(state, &change).unwrap();
     }
     state.moves().count()

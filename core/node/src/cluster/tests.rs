@@ -31,12 +31,12 @@ pub(super) fn admit(id: u32, incarnation: u64) -> Change {
     Change::Admit { member: member(id), address: String::new(), incarnation: Incarnation(incarnation) }
 }
 fn write_both(replicas: [u32; 3]) -> Change {
-    step(Step::WriteBoth { homes: replicas.map(NodeId).into() })
+    step(Step::WriteBoth { replicas: replicas.map(NodeId).into() })
 }
 /// Applies the next change and returns its error, if it is invalid.
 pub(super) fn apply(state: &mut ClusterState, change: &Change) -> Result<(), ChangeError> {
-    let (rows, error) = state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
-    rows.into_iter().for_each(|row| state.learn(row));
+    let (rows, error) = state.rows_for(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
+    rows.into_iter().for_each(|row| state.merge_row(row));
     error.map_or(Ok(()), Err)
 }
 fn nodes(replicas: impl Iterator<Item = ReplicaSlot>) -> Vec<u32> {
@@ -87,8 +87,8 @@ fn invalid_change_only_advances_the_epoch() {
         (write_both([1, 2, 9]), NotAMember { node: NodeId(9) }),
         (write_both([1, 1, 2]), Homes { partition }),
         (write_both([3, 2, 1]), Homes { partition }),
-        (step(Step::WriteBoth { homes: vec![NodeId(1), NodeId(4)] }), Homes { partition }),
-        (step(Step::Count { node: NodeId(1), life: Epoch(9) }), NoSuchCopy { node: NodeId(1), life: Epoch(9) }),
+        (step(Step::WriteBoth { replicas: vec![NodeId(1), NodeId(4)] }), Homes { partition }),
+        (step(Step::Count { node: NodeId(1), generation: Epoch(9) }), NoSuchCopy { node: NodeId(1), life: Epoch(9) }),
         (Change::Remove { node: NodeId(1) }, StillAHome { node: NodeId(1) }),
         (Change::Remove { node: NodeId(9) }, NotAMember { node: NodeId(9) }),
     ] {
@@ -98,7 +98,7 @@ fn invalid_change_only_advances_the_epoch() {
         assert!(!format!("{error}").is_empty());
     }
     let for_partition = |step: Step| PartitionChange { group: G, partition: P, step };
-    let good = for_partition(Step::WriteBoth { homes: [1, 2, 4].map(NodeId).into() });
+    let good = for_partition(Step::WriteBoth { replicas: [1, 2, 4].map(NodeId).into() });
     let entry = Change::Partitions(vec![good.clone(), for_partition(Step::UseNew)]);
     assert_eq!(
         apply(&mut state, &entry),
@@ -128,12 +128,12 @@ fn new_incarnation_starts_with_out_of_sync_replicas() {
     assert_eq!(apply(&mut state, &admit(2, 77)), Err(ChangeError::AdmittedBefore));
 
     // The replica has caught up; the step names its generation.
-    apply(&mut state, &step(Step::Count { node: NodeId(2), life: Epoch(2) })).unwrap();
+    apply(&mut state, &step(Step::Count { node: NodeId(2), generation: Epoch(2) })).unwrap();
     assert!(state.replicas(G, P).replica_on(NodeId(2)).unwrap().counted);
     // The disk is lost again, so the step for the earlier generation no longer applies.
     apply(&mut state, &admit(2, 78)).unwrap();
     assert!(!state.replicas(G, P).replica_on(NodeId(2)).unwrap().counted);
-    let late = step(Step::Count { node: NodeId(2), life: Epoch(2) });
+    let late = step(Step::Count { node: NodeId(2), generation: Epoch(2) });
     assert!(matches!(apply(&mut state, &late), Err(ChangeError::NoSuchCopy { .. })));
 }
 
@@ -194,15 +194,15 @@ fn learned_config_takes_effect_without_affecting_applied_changes() {
     let (mut ahead, mut behind) = (five_members(), five_members());
     apply(&mut ahead, &write_both([1, 2, 4])).unwrap();
     apply(&mut ahead, &step(Step::UseNew)).unwrap();
-    let learned = ahead.partition_config(G, P);
-    assert!(behind.is_valid_config(&learned));
-    behind.learn(ClusterRow::Learned(learned.clone()));
-    assert_eq!((behind.partition_config(G, P), behind.epoch()), (learned.clone(), ClusterState::BOOTSTRAP_EPOCH));
-    behind.learn(ClusterRow::Learned(PartitionConfig { epoch: Epoch(2), ..learned.clone() }));
-    assert_eq!(behind.partition_config(G, P), learned, "the highest epoch wins");
+    let learned = ahead.config_of(G, P);
+    assert!(behind.accepts_config(&learned));
+    behind.merge_row(ClusterRow::Learned(learned.clone()));
+    assert_eq!((behind.config_of(G, P), behind.epoch()), (learned.clone(), ClusterState::BOOTSTRAP_EPOCH));
+    behind.merge_row(ClusterRow::Learned(PartitionConfig { epoch: Epoch(2), ..learned.clone() }));
+    assert_eq!(behind.config_of(G, P), learned, "the highest epoch wins");
     // The pending change is validated against the applied changes, not against the learned row.
     apply(&mut behind, &write_both([1, 2, 4])).unwrap();
-    assert_eq!(behind.partition_config(G, P), learned);
+    assert_eq!(behind.config_of(G, P), learned);
     apply(&mut behind, &step(Step::UseNew)).unwrap();
     assert_eq!(behind, ahead, "both nodes end with equal metadata");
 
@@ -219,17 +219,18 @@ fn learned_config_takes_effect_without_affecting_applied_changes() {
         n(|config| config.old[0].life = Epoch(900)),
         n(|config| config.epoch = ClusterState::BOOTSTRAP_EPOCH),
     ] {
-        assert!(!ahead.is_valid_config(&forged), "{forged:?}");
+        assert!(!ahead.accepts_config(&forged), "{forged:?}");
     }
 }
 
 fn change() -> impl Strategy<Value = Change> {
     let replicas = prop::collection::vec((1u32..7).prop_map(NodeId), 2..4);
     let step = prop_oneof![
-        replicas.prop_map(|replicas| Step::WriteBoth { homes: replicas }),
+        replicas.prop_map(|replicas| Step::WriteBoth { replicas }),
         Just(Step::UseNew),
         Just(Step::Abort),
-        (1u32..7, 1u64..9).prop_map(|(node, generation)| Step::Count { node: NodeId(node), life: Epoch(generation) }),
+        (1u32..7, 1u64..9)
+            .prop_map(|(node, generation)| Step::Count { node: NodeId(node), generation: Epoch(generation) }),
     ];
     let partition = (0u8..2, 0u16..3, step).prop_map(|(group, partition, step)| PartitionChange {
         group: GroupId(group),
@@ -252,14 +253,14 @@ proptest! {
         let mut state = bootstrapped(5, vec![keyspace("", 3), keyspace("two/", 2)]);
         let mut rows = ClusterRows::default();
         for change in &changes {
-            let (new, _) = state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
+            let (new, _) = state.rows_for(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), change);
             for row in new {
-                rows.learn(row.clone());
-                state.learn(row);
+                rows.merge_row(row.clone());
+                state.merge_row(row);
             }
             for (group, n) in state.groups() {
                 for partition in 0..3 {
-                    let config = state.partition_config(group, PartitionId(partition));
+                    let config = state.config_of(group, PartitionId(partition));
                     prop_assert!(config.epoch == ClusterState::BOOTSTRAP_EPOCH || config.is_valid(n));
                     prop_assert!(config.epoch <= state.epoch());
                     for replica in config.old.iter().chain(&config.new) {
@@ -334,7 +335,7 @@ fn stale_proposal_does_not_undo_later_changes() {
     apply(&mut state, &admit(2, 78)).unwrap();
     for change in late.iter().chain(&[Change::Remove { node: NodeId(2) }]) {
         let next = EntryId { term: Term(0), epoch: state.epoch().next() };
-        assert_eq!(state.rows_of(next, known, change).1, Some(ChangeError::Stale), "{change:?}");
+        assert_eq!(state.rows_for(next, known, change).1, Some(ChangeError::Stale), "{change:?}");
     }
     assert!(!format!("{}", ChangeError::Stale).is_empty());
 }

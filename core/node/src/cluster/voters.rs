@@ -164,8 +164,8 @@ mod tests {
     }
     fn apply(state: &mut ClusterState, change: &Change) -> Option<ChangeError> {
         let at = EntryId { term: Term(1), epoch: Epoch(state.epoch().0 + 1) };
-        let (rows, error) = state.rows_of(at, state.epoch(), change);
-        rows.into_iter().for_each(|row| state.learn(row));
+        let (rows, error) = state.rows_for(at, state.epoch(), change);
+        rows.into_iter().for_each(|row| state.merge_row(row));
         error
     }
 

@@ -1,12 +1,14 @@
 //! Inputs: every event that the host can deliver to a node.
 
-use crate::cluster::{Change, ClusterVersion, Extension};
+use crate::cluster::{Change, ClusterVersion};
 use crate::io::message::Message;
+use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::types::chain_update::Attempt;
 use crate::types::id::{CallId, Epoch, Key, LogPosition, NodeId, OperationId, StoreToken};
 use crate::types::keyspace::Consistency;
 use crate::types::time::{Duration, WallTime};
+use crate::types::transaction::{self, ChainWrite, Transaction};
 use crate::types::version::{CausalContext, Version};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,7 +28,7 @@ pub enum Input {
         /// The call to reply to.
         call: CallId,
         /// The request.
-        request: ClientRequest,
+        request: Request,
     },
     /// A committed configuration change. Changes arrive in order and without gaps, starting after
     /// `ClusterState::epoch`. A duplicate is harmless; a change that arrives too early is rejected with a notice.
@@ -72,7 +74,7 @@ pub enum Input {
     },
     /// A reading of a peer's wall clock. The transport delivers one soon after connecting, and then about once a
     /// second.
-    PeerWall {
+    PeerWallClock {
         /// The peer.
         peer: NodeId,
         /// The maximum age of the reading, usually one round trip.
@@ -86,18 +88,33 @@ pub enum Input {
     /// Starts anti-entropy now: this node compares its data with each other replica in turn, without waiting for their
     /// scheduled rounds.
     Compare,
-}
-
-impl Input {
-    /// Returns the input that reports a durably raised disk format. Builds below that version now refuse the disk.
-    pub fn disk_version_raised(version: ClusterVersion) -> Self {
-        Self::Propose { change: Extension::DiskRaised(version).into_change() }
-    }
+    /// The host has durably raised the disk format. Builds below this version now refuse the disk.
+    DiskVersionRaised(ClusterVersion),
 }
 
 /// A client request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientRequest {
+pub enum Request {
+    /// A read or write of one key.
+    Key(KeyRequest),
+    /// One page of a scan.
+    Scan(ScanRequest),
+}
+
+/// The request for one page of a scan. Its outcome is `Outcome::Page`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanRequest {
+    /// The keys to list.
+    pub query: ScanQuery,
+    /// The level; see [`ScanQuery::into_request`].
+    pub consistency: Consistency,
+    /// As for a [`KeyRequest`].
+    pub timeout: Option<Duration>,
+}
+
+/// A request for one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRequest {
     /// The client's operation id. A retry with the same id at the same coordinator is matched to the first attempt.
     pub id: Option<OperationId>,
     /// The key.
@@ -127,7 +144,7 @@ pub enum Command {
         /// The value, at most `value_bytes_max` bytes.
         value: Bytes,
         /// The value's time to live (TTL).
-        lasts: Lifetime,
+        ttl: Lifetime,
         /// The causal context from an earlier reply. The write supersedes everything that it covers.
         context: Option<CausalContext>,
         /// For a retry, the version returned with an indeterminate outcome. Only the store phase is repeated.
@@ -147,8 +164,10 @@ pub enum Command {
         after: Option<Duration>,
     },
     /// An atomic conditional write, supported only by chain keyspaces. The outcome is `Outcome::Changed` or
-    /// `Outcome::Unmet`. A [`crate::types::transaction::Transaction`] is sent in this form too.
+    /// `Outcome::Unmet`.
     Attempt(Attempt),
+    /// Operations on a chain key that take effect together. `Outcome::results` gives the result of each.
+    Transaction(#[serde(with = "transaction::whole")] Transaction),
 }
 
 /// The time to live (TTL) of a value. Expiry times saturate at the end of [`WallTime`], 584,000 years after 1970.
@@ -161,4 +180,48 @@ pub enum Lifetime {
     For(Duration),
     /// The value keeps the expiry time of the value that it replaces, which is read first.
     AsBefore,
+}
+
+impl Request {
+    /// Returns the request for one page of a scan.
+    pub const fn scan(query: ScanQuery, consistency: Consistency, timeout: Option<Duration>) -> Self {
+        Self::Scan(ScanRequest { query, consistency, timeout })
+    }
+
+    /// Sets the coordinator's time limit.
+    pub const fn set_timeout(&mut self, limit: Option<Duration>) {
+        let (Self::Key(KeyRequest { timeout, .. }) | Self::Scan(ScanRequest { timeout, .. })) = self;
+        *timeout = limit;
+    }
+
+    /// Returns the request if it is for one key.
+    pub const fn as_key(&self) -> Option<&KeyRequest> {
+        match self {
+            Self::Key(request) => Some(request),
+            Self::Scan(_) => None,
+        }
+    }
+}
+
+impl From<KeyRequest> for Request {
+    fn from(request: KeyRequest) -> Self {
+        Self::Key(request)
+    }
+}
+
+impl From<ChainWrite> for Command {
+    fn from(write: ChainWrite) -> Self {
+        match write {
+            ChainWrite::Attempt(attempt) => Self::Attempt(attempt),
+            ChainWrite::Transaction(transaction) => Self::Transaction(transaction),
+            ChainWrite::Read => Self::Transaction(write.to_transaction()),
+        }
+    }
+}
+
+impl From<Transaction> for Command {
+    /// Returns the simplest command that expresses the transaction.
+    fn from(transaction: Transaction) -> Self {
+        ChainWrite::of(transaction).into()
+    }
 }

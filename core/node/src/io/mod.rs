@@ -6,4 +6,3 @@ pub mod message;
 pub mod scan;
 pub mod storage_op;
 pub mod timers;
-pub mod wire;

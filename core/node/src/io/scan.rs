@@ -1,29 +1,13 @@
 //! The host's interface to the quorum scan: cursors, queries and pages.
 //!
-//! A [`ScanQuery`] becomes an ordinary [`ClientRequest`], and a [`ScanPage`] is decoded from its [`ClientResponse`]. A
+//! A client asks for each [`ScanPage`] with a [`ScanQuery`]. A
 //! scan visits the partitions of each placement group in order, and the keys of a partition in byte order. No node
 //! keeps state between pages, so a cursor is valid on any node, and across restarts and partition moves.
 //!
 //! With strict quorums, a key that is present throughout a scan is listed exactly once, and a key that was deleted
 //! before it began is never listed. A scan is not a snapshot. It needs cluster version 2.
-//!
-//! ```
-//! use quorate_node::io::scan::{ScanCursor, ScanQuery};
-//! use quorate_node::types::keyspace::Consistency;
-//!
-//! let cursor: ScanCursor = "0".parse().unwrap();
-//! let request = ScanQuery::new(cursor).with_limit(100).into_request(Consistency::Keyspace, None);
-//! assert!(ScanQuery::of_request(&request).is_some());
-//! ```
 
-use crate::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use crate::io::input::{ClientRequest, Command};
-use crate::types::codec;
-use crate::types::envelope::Envelope;
 use crate::types::id::{GroupId, Key, PartitionId};
-use crate::types::keyspace::Consistency;
-use crate::types::non_empty::NonEmpty;
-use crate::types::time::Duration;
 use crate::types::version::{Hlc, Version};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -90,7 +74,7 @@ pub enum ScanError {
     NeedsUpgrade,
     /// The cursor is malformed, or names a partition that this cluster does not have or that the query excludes.
     InvalidCursor,
-    /// The request failed like any read. The response's [`Outcome`] has the reason.
+    /// The request failed like any read. The response's outcome has the reason.
     Failed,
 }
 
@@ -205,59 +189,7 @@ impl ScanQuery {
     pub const fn cursor(&self) -> &ScanCursor {
         &self.cursor
     }
-
-    /// Returns the request to pass to a node. Its key is a placeholder: rights must be checked on the keys of the page.
-    ///
-    /// The level applies to `lww` and `siblings` keyspaces, and never counts fallback replicas. A register is read from
-    /// a majority, or from every replica at [`Consistency::All`]. A chain is read from one serving member at any level,
-    /// because each has every acknowledged write. `Linearizable` and `Own` are refused.
-    pub fn into_request(self, consistency: Consistency, timeout: Option<Duration>) -> ClientRequest {
-        let command = Command::Attempt(Envelope::Scan.seal(&self));
-        ClientRequest { id: None, key: placeholder_key(), timeout, consistency, command }
-    }
-
-    /// Returns the query that a request carries, if it is a scan.
-    pub fn of_request(request: &ClientRequest) -> Option<Self> {
-        let Command::Attempt(attempt) = &request.command else { return None };
-        let query: Self = Envelope::Scan.open(attempt)?;
-        // The payload may come from a file, so the bounds of the builders are applied again.
-        let (limit, prefix) = (query.limit, query.prefix.clone());
-        Some(query.with_limit(limit).with_prefix(prefix))
-    }
-
-    /// Returns whether a request is a scan, even a malformed one.
-    pub(crate) fn is_carried_by(request: &ClientRequest) -> bool {
-        matches!(&request.command, Command::Attempt(attempt) if Envelope::Scan.is(attempt))
-    }
 }
-
-/// Returns the key of the requests and messages that carry a scan.
-pub(crate) fn placeholder_key() -> Key {
-    Key::new(Bytes::from_static(b"scan")).expect("the key has a valid length")
-}
-
-impl ScanPage {
-    /// Decodes the response to [`ScanQuery::into_request`].
-    ///
-    /// # Errors
-    /// [`ScanError`] if the response holds no page.
-    pub fn from_response(response: &ClientResponse) -> Result<Self, ScanError> {
-        match &response.outcome {
-            Outcome::Values(values) => postcard::from_bytes(&values.first).map_err(|_| ScanError::Failed),
-            outcome if *outcome == NEEDS_UPGRADE => Err(ScanError::NeedsUpgrade),
-            outcome if *outcome == INVALID_CURSOR => Err(ScanError::InvalidCursor),
-            _ => Err(ScanError::Failed),
-        }
-    }
-
-    pub(crate) fn to_outcome(&self) -> Outcome {
-        Outcome::Values(NonEmpty::one(codec::encode(self)))
-    }
-}
-
-// `RequestRefusal` is a released enum, so a scan uses two refusals that cannot otherwise apply to it.
-pub(crate) const NEEDS_UPGRADE: Outcome = Outcome::Refused(RequestRefusal::NotAChain);
-pub(crate) const INVALID_CURSOR: Outcome = Outcome::Refused(RequestRefusal::NoKeyspace);
 
 impl ScanValue {
     /// Returns the expiry time in Unix milliseconds, rounded up so that a copy never expires early.

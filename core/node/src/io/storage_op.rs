@@ -2,7 +2,7 @@
 //!
 //! This module only defines the types; the store executes the operations.
 
-use crate::cluster::{ClusterRow, ClusterRows, Entry};
+use crate::cluster::{ClusterRow, ClusterRows, ClusterVersion, Entry};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Boot, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term};
 use crate::types::non_empty::NonEmpty;
@@ -59,7 +59,7 @@ pub enum Step {
     },
     /// Assigns a dot to a put, making it a new event of its key that originates on this node (see `Siblings::apply_put`).
     /// Log replay gives the same result because the version was chosen beforehand.
-    Mint {
+    AssignDot {
         /// The row, which must be of a kind that holds records.
         row: Row,
         /// The put. Boxed to keep the enum small.
@@ -67,7 +67,7 @@ pub enum Step {
     },
     /// Overwrites a row.
     Put {
-        /// The row, which must be of a kind that holds bytes, except in a [`Step::purge`].
+        /// The row, which must be of a kind that holds bytes.
         row: Row,
         /// The new value.
         value: Bytes,
@@ -113,6 +113,28 @@ pub enum Step {
     /// Accepts the loss of rows in some partitions: their remaining rows become readable, as if the lost ones had never
     /// existed. Must be the first step of its operation, and is allowed only for replicas that are out of sync.
     WriteOff(Box<WrittenOff>),
+    /// Deletes a data row if it holds this record, apart from the bytes of its values. The outcome is
+    /// [`StepOutcome::Merged`].
+    Purge {
+        /// The data row.
+        row: Row,
+        /// The record that the row must hold.
+        expected: Record,
+    },
+    /// Indexes the next chunk of a partition. The outcome is [`StepOutcome::Cleared`], without a resume key once the
+    /// index is complete.
+    Backfill(Backfill),
+}
+
+/// The arguments of a [`Step::Backfill`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backfill {
+    /// The partition.
+    pub partition: (GroupId, PartitionId),
+    /// The seed of the Merkle hashes, or `None` for an index without them.
+    pub seed: Option<u64>,
+    /// Chunk size, as for a scan.
+    pub bytes_max: u32,
 }
 
 /// A range of rows that the disk found to be lost when it was opened. Both bounds are inclusive, and the range may
@@ -230,28 +252,34 @@ impl StepOutcome {
 }
 
 impl Step {
-    /// Returns a step that deletes a data row if it holds exactly this record. Its outcome is [`StepOutcome::Merged`].
-    ///
-    /// `Step` is a released enum, so this is an envelope: a put on a data row, which cluster version 1 forbids.
-    pub fn purge(row: Row, record: Record) -> Self {
-        Self::Put { row, value: record.with_empty_values().encode() }
-    }
-
-    /// Returns the row that a [`Self::purge`] may delete, or `None` for any other step.
-    pub fn purged_row(&self) -> Option<&Row> {
+    /// Returns the lowest cluster version that understands this step.
+    pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::Put { row, .. } if row.range.kind == RowKind::Data => Some(row),
-            _ => None,
+            Self::Purge { .. } | Self::Backfill(_) => ClusterVersion(2),
+            Self::Fact(fact) => fact.min_version(),
+            Self::Merge { .. }
+            | Self::AssignDot { .. }
+            | Self::Put { .. }
+            | Self::Delete { .. }
+            | Self::DeleteRange { .. }
+            | Self::Expire { .. }
+            | Self::Settle { .. }
+            | Self::WriteOff(_) => ClusterVersion::INITIAL,
         }
     }
 
     /// Returns the row range that the step affects.
     pub fn range(&self) -> RowRange {
         match self {
-            Self::Merge { row, .. } | Self::Mint { row, .. } | Self::Put { row, .. } | Self::Delete { row } => {
-                row.range
-            }
+            Self::Merge { row, .. }
+            | Self::AssignDot { row, .. }
+            | Self::Put { row, .. }
+            | Self::Delete { row }
+            | Self::Purge { row, .. } => row.range,
             Self::DeleteRange { range, .. } | Self::Expire { range, .. } | Self::Settle { range, .. } => *range,
+            Self::Backfill(Backfill { partition: (group, partition), .. }) => {
+                RowRange { kind: RowKind::Index, group: *group, partition: *partition }
+            }
             Self::Fact(_) | Self::WriteOff(_) => RowRange::own(RowKind::Fact),
         }
     }
@@ -307,7 +335,7 @@ pub enum Fact {
     /// The time since which this node has continuously held hints for a replica.
     HintsSince {
         /// The target replica.
-        home: NodeId,
+        replica: NodeId,
         /// The start time, by this node's wall clock.
         since: Hlc,
     },
@@ -399,8 +427,24 @@ impl Fact {
             Self::Cluster(row) => row.row_key(),
             Self::Hints { of, .. } => of.fact_key(b"hints"),
             Self::HintBytes { of, .. } => of.fact_key(b"room"),
-            Self::HintsSince { home: replica, .. } => numbered(b"since", *replica),
+            Self::HintsSince { replica, .. } => numbered(b"since", *replica),
         })
+    }
+
+    fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Cluster(row) => row.min_version(),
+            Self::Entry { entry, .. } => entry.change.min_version(),
+            Self::Identity(_)
+            | Self::Boot(_)
+            | Self::Leases(_)
+            | Self::Peer { .. }
+            | Self::Hints { .. }
+            | Self::Lineage(_)
+            | Self::Vote(_)
+            | Self::HintsSince { .. }
+            | Self::HintBytes { .. } => ClusterVersion::INITIAL,
+        }
     }
 
     /// Returns the row of a Raft log entry. The rows sort in log order.
@@ -514,11 +558,11 @@ impl DurableState {
             Fact::Peer { peer, known } => {
                 self.peers.insert(peer, known);
             }
-            Fact::Cluster(row) => self.cluster.make_mut().learn(row),
+            Fact::Cluster(row) => self.cluster.make_mut().merge_row(row),
             Fact::Hints { of, kept } => {
                 self.hints.insert(of, kept);
             }
-            Fact::HintsSince { home: replica, since } => {
+            Fact::HintsSince { replica, since } => {
                 self.hints_since.insert(replica, since);
             }
             Fact::HintBytes { of, bytes } => {

@@ -28,13 +28,23 @@ pub enum Timer {
     /// A SWIM timer.
     Membership(MembershipTimer),
     /// A replica rebuild timer.
-    Refill(RebuildTimer),
+    Rebuild(RebuildTimer),
     /// A timer for cleaning up moved partitions.
-    Vacate(CleanupTimer),
+    Cleanup(CleanupTimer),
     /// A chain replication timer.
     Chain(ChainTimer),
     /// A data-loss handling timer.
-    Losses(LossTimer),
+    DataLoss(LossTimer),
+    /// Starts the search for keys of a keyspace that is being added, or proposes its result again.
+    PrefixCheck,
+    /// Resends the requests of scans, or fails them at their deadline.
+    Scan,
+    /// Starts streams, and sends their pulls.
+    Stream,
+    /// Counts tombstones, and advances the GC round.
+    Gc,
+    /// Issues the next step of the index backfill.
+    Backfill,
 }
 
 /// Timers of the identity protocol.
@@ -137,7 +147,7 @@ pub enum LossTimer {
 
 impl From<LossTimer> for Timer {
     fn from(timer: LossTimer) -> Self {
-        Self::Losses(timer)
+        Self::DataLoss(timer)
     }
 }
 impl From<ChainTimer> for Timer {
@@ -147,12 +157,12 @@ impl From<ChainTimer> for Timer {
 }
 impl From<CleanupTimer> for Timer {
     fn from(timer: CleanupTimer) -> Self {
-        Self::Vacate(timer)
+        Self::Cleanup(timer)
     }
 }
 impl From<RebuildTimer> for Timer {
     fn from(timer: RebuildTimer) -> Self {
-        Self::Refill(timer)
+        Self::Rebuild(timer)
     }
 }
 impl From<MembershipTimer> for Timer {
@@ -197,7 +207,7 @@ impl From<HintTimer> for Timer {
 }
 
 /// Number of protocols with timers. Each has at most `KINDS_MAX` kinds of timer.
-const PROTOCOLS: usize = 12;
+const PROTOCOLS: usize = 17;
 const KINDS_MAX: usize = 3;
 
 /// The location of a timer's deadline.
@@ -219,18 +229,23 @@ impl Timer {
             Self::Expiry(kind) => Slot::Single(5, kind as usize),
             Self::ConfigLog(kind) => Slot::Single(6, kind as usize),
             Self::Membership(kind) => Slot::Single(7, kind as usize),
-            Self::Refill(kind) => Slot::Single(8, kind as usize),
-            Self::Vacate(kind) => Slot::Single(9, kind as usize),
+            Self::Rebuild(kind) => Slot::Single(8, kind as usize),
+            Self::Cleanup(kind) => Slot::Single(9, kind as usize),
             Self::Chain(kind) => Slot::Single(10, kind as usize),
-            Self::Losses(kind) => Slot::Single(11, kind as usize),
+            Self::DataLoss(kind) => Slot::Single(11, kind as usize),
+            Self::PrefixCheck => Slot::Single(12, 0),
+            Self::Scan => Slot::Single(13, 0),
+            Self::Stream => Slot::Single(14, 0),
+            Self::Gc => Slot::Single(15, 0),
+            Self::Backfill => Slot::Single(16, 0),
         }
     }
 }
 
 /// The set of pending timers.
-#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, Debug)]
 pub struct Timers {
-    by_deadline: BTreeSet<(Instant, Timer)>,
+    pub(crate) by_deadline: BTreeSet<(Instant, Timer)>,
     /// Timers with a single instance. Kept apart from the per-request timers because invariant checks query them after
     /// every input.
     singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
@@ -251,6 +266,15 @@ impl Timers {
         self.by_deadline.insert((at, timer));
     }
 
+    /// Sets a timer, or cancels it for `None`. It is cheap if nothing changes.
+    pub fn update(&mut self, timer: Timer, at: Option<Instant>) {
+        match at {
+            _ if self.deadline(timer) == at => {}
+            Some(at) => self.set(timer, at),
+            None => self.cancel(timer),
+        }
+    }
+
     /// Cancels a timer. Does nothing if it is not set.
     pub fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
@@ -268,9 +292,13 @@ impl Timers {
 
     /// Returns whether a timer is set.
     pub fn is_set(&self, timer: impl Into<Timer>) -> bool {
-        match timer.into().slot() {
-            Slot::Single(protocol, kind) => self.singles[protocol][kind].is_some(),
-            Slot::Request(request) => self.requests.contains_key(&request),
+        self.deadline(timer.into()).is_some()
+    }
+
+    fn deadline(&self, timer: Timer) -> Option<Instant> {
+        match timer.slot() {
+            Slot::Single(protocol, kind) => self.singles[protocol][kind],
+            Slot::Request(request) => self.requests.get(&request).copied(),
         }
     }
 
@@ -327,7 +355,8 @@ mod tests {
         // Decoding all two-byte encodings yields every timer except the per-request ones, including any added later.
         let encodings = (0..128).flat_map(|protocol| (0..128).map(move |kind| [protocol, kind]));
         let mut timers = Timers::default();
-        for timer in encodings.filter_map(|encoding| postcard::from_bytes::<Timer>(&encoding).ok()) {
+        let all: BTreeSet<Timer> = encodings.filter_map(|encoding| postcard::from_bytes(&encoding).ok()).collect();
+        for timer in all {
             assert!(!timers.is_set(timer), "{timer:?}");
             timers.set(timer, at(1));
         }

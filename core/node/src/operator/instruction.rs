@@ -37,7 +37,6 @@ pub enum Instruction {
 
 /// The host's part in carrying out an instruction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Action {
     /// Deliver `Input::Propose`.
     Propose(Change),
@@ -123,7 +122,7 @@ impl NodeView {
     ///
     /// # Errors
     /// A [`Refusal`] if the instruction is invalid or unsafe as far as this node knows.
-    pub fn decide(&self, instruction: &Instruction) -> Result<Action, Refusal> {
+    pub(crate) fn action_for(&self, instruction: &Instruction) -> Result<Action, Refusal> {
         let is_allowed = match instruction {
             Instruction::Rejoin(_) => true,
             // A restarted node waits for a majority of the members, but forced recovery must work without one.
@@ -146,7 +145,7 @@ impl NodeView {
             Instruction::VoteAlone => self.state.as_voter(self.me).map(Change::Alone).ok_or(Refusal::NotAMember),
             Instruction::AcceptDataLoss => {
                 let is_up = |id| self.peer(id).is_some_and(|peer| peer.is_reachable);
-                self.state.accept_data_loss(is_up).ok_or(Refusal::NothingLost)
+                self.state.plan_data_loss(is_up).ok_or(Refusal::NothingLost)
             }
             Instruction::Amend(amendment, planned_at) => self.amend(amendment, *planned_at),
         };
@@ -192,7 +191,7 @@ impl NodeView {
         // An epoch in the future would turn off the check for concurrent changes.
         let planned_at = planned_at.min(self.state.epoch());
         self.state.check_amendment(amendment, planned_at).map_err(Refusal::Amendment)?;
-        Ok(amendment.clone().into_change(planned_at))
+        Ok(Change::amend(amendment.clone(), planned_at))
     }
 
     fn check_rejoin(&self, name: &str) -> Result<(), Refusal> {
@@ -270,5 +269,13 @@ pub(super) fn removal(
 
 /// Returns the error that a change would have if it were committed next.
 fn error_of(state: &ClusterState, change: &Change) -> Option<ChangeError> {
-    state.rows_of(EntryId { epoch: state.epoch().next(), ..state.last_applied() }, state.epoch(), change).1
+    state.rows_for(EntryId { epoch: state.epoch().next(), ..state.last_applied() }, state.epoch(), change).1
+}
+
+/// Returns the action with which a node carries out an instruction.
+///
+/// # Errors
+/// A [`Refusal`] if the instruction is invalid or unsafe as far as the node knows.
+pub fn decide(view: &NodeView, instruction: &Instruction) -> Result<Action, Refusal> {
+    view.action_for(instruction)
 }

@@ -26,9 +26,9 @@ mod survey;
 
 pub use advisor::{Advice, advice};
 pub use command::{Command, Timeouts};
-pub use evidence::ServingEvidence;
+pub use evidence::{ServingEvidence, record_message};
 pub use ids::{first_unused_id, id_to_join_with, id_to_offer};
-pub use instruction::{Action, Instruction, Joiner, NodeView, Peer};
+pub use instruction::{Action, Instruction, Joiner, NodeView, Peer, decide};
 pub use obstacle::Obstacle;
 pub use procedure::{Order, Outcome, Procedure, Progress, Reply};
 pub use refusal::Refusal;

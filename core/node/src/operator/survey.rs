@@ -262,7 +262,7 @@ impl Survey {
     /// Returns whether recovery would give up on data that cannot be rebuilt, or `None` without the metadata.
     pub(super) fn has_data_loss(&self) -> Option<bool> {
         let is_up = |id| self.member_with_id(id).is_some_and(MemberReport::is_up);
-        self.state.as_ref().map(|state| state.accept_data_loss(is_up).is_some())
+        self.state.as_ref().map(|state| state.plan_data_loss(is_up).is_some())
     }
 
     pub(super) fn is_paused(&self) -> bool {

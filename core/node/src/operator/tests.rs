@@ -30,15 +30,15 @@ fn cluster(size: u32) -> ClusterState {
 
 fn commit(state: &ClusterState, change: Change) -> ClusterState {
     let (rows, error) =
-        state.rows_of(EntryId { epoch: state.epoch().next(), ..state.last_applied() }, state.epoch(), &change);
+        state.rows_for(EntryId { epoch: state.epoch().next(), ..state.last_applied() }, state.epoch(), &change);
     assert_eq!(error, None);
     let mut state = state.clone();
-    rows.into_iter().for_each(|row| state.learn(row));
+    rows.into_iter().for_each(|row| state.merge_row(row));
     state
 }
 
 fn amend(state: &ClusterState, amendment: Amendment) -> ClusterState {
-    commit(state, amendment.into_change(state.epoch()))
+    commit(state, Change::amend(amendment, state.epoch()))
 }
 
 fn admit(state: &ClusterState, id: u32) -> ClusterState {
@@ -153,7 +153,7 @@ fn joiner_is_refused_for_a_taken_name_or_address_or_an_old_version() {
         let joiner = Joiner::new(member(id), Incarnation(7), name.into(), ClusterVersion(version));
         view.joiners = vec![Joiner { address: address.into(), ..joiner }];
         let answer =
-            view.decide(&Instruction::Admit(name.into())).map_or_else(|it| it.to_string(), |_| "accepted".into());
+            view.action_for(&Instruction::Admit(name.into())).map_or_else(|it| it.to_string(), |_| "accepted".into());
         assert!(answer.starts_with(expected), "{answer}");
     }
 }

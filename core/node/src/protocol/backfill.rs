@@ -6,10 +6,10 @@
 //!
 //! State: the partitions to check, and the one being checked or indexed.
 
-use crate::io::storage_op::{StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Backfill, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::PartitionRef;
-use crate::storage::store::{backfill_step, header_scan, is_index_complete};
+use crate::storage::store::{header_scan, is_index_complete};
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::id::{Owner, StoreToken};
 use crate::types::time::{Duration, Instant};
@@ -52,8 +52,8 @@ impl IndexBackfill {
             }
             Activity::Paused(partition, until) if until <= cx.instant() => {
                 let bytes_max = cx.shared.config.hint_window_bytes.min(CHUNK_BYTES_MAX);
-                let step = backfill_step(partition, hash_seed(cx.shared, partition), bytes_max);
-                self.activity = Activity::InFlight(partition, cx.store(Owner::Repair, StoreOp::step(step)));
+                let step = Step::Backfill(Backfill { partition, seed: hash_seed(cx.shared, partition), bytes_max });
+                self.activity = Activity::InFlight(partition, cx.store(Owner::Backfill, StoreOp::step(step)));
             }
             Activity::Idle | Activity::InFlight(..) | Activity::Paused(..) => {}
         }
@@ -72,7 +72,7 @@ impl IndexBackfill {
         }
         while let Some(partition) = self.unchecked.pop_first() {
             if !cx.shared.damaged_partitions.contains_key(&partition) {
-                self.activity = Activity::InFlight(partition, cx.store(Owner::Repair, header_scan(partition)));
+                self.activity = Activity::InFlight(partition, cx.store(Owner::Backfill, header_scan(partition)));
                 return;
             }
             self.damaged.insert(partition);
@@ -89,12 +89,14 @@ impl IndexBackfill {
         self.unchecked.append(&mut self.damaged);
     }
 
-    pub(crate) fn owns(&self, token: StoreToken) -> bool {
+    pub(crate) fn awaits(&self, token: StoreToken) -> bool {
         matches!(self.activity, Activity::InFlight(_, own) if own == token)
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, outcome: &StoreOutcome) {
-        let Activity::InFlight(partition, _) = self.activity else { unreachable!("the caller has checked the token") };
+        let Activity::InFlight(partition, _) = self.activity else {
+            unreachable!("one operation is in flight at a time")
+        };
         let next_step_in = match outcome {
             StoreOutcome::Scanned { rows, .. } => {
                 let is_local = cx.shared.cluster.replicas(partition.0, partition.1).replica_on(cx.shared.me).is_some();

@@ -137,7 +137,7 @@ impl Cleanup {
             // The update log describes the data rows, so it is deleted with them.
             steps.more.push(clear(update_range(partition.0, partition.1), None, SCAN_BYTES_MAX));
         }
-        let token = cx.store(Owner::Vacate, StoreOp::Apply { steps });
+        let token = cx.store(Owner::Cleanup, StoreOp::Apply { steps });
         self.deletion = if is_paced {
             Deletion::Paced(token, partition, cx.instant())
         } else {

@@ -129,7 +129,7 @@ impl Configuration {
 
     /// Queues a newer configuration of one partition, received from a peer.
     pub(crate) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, config: PartitionConfig) {
-        if !cx.shared.cluster.is_valid_config(&config) {
+        if !cx.shared.cluster.accepts_config(&config) {
             return;
         }
         let (group, partition, epoch) = (config.group, config.partition, config.epoch);
@@ -153,7 +153,7 @@ impl Configuration {
         group: GroupId,
         partition: PartitionId,
     ) {
-        let config = cx.shared.cluster.config_for_peer(group, partition);
+        let config = cx.shared.cluster.config_of(group, partition);
         cx.send(replica, Body::Configuration(ConfigurationMessage::Newer { config }));
     }
 
@@ -184,7 +184,7 @@ impl Configuration {
             let mut recoveries = Vec::new();
             let rows = match &entry {
                 Entry::Committed { id, known, change } => {
-                    let (rows, error) = cx.shared.cluster.rows_of(*id, *known, change);
+                    let (rows, error) = cx.shared.cluster.rows_for(*id, *known, change);
                     if let Some(error) = error {
                         cx.notice(ConfigurationNotice::Unfit { epoch: id.epoch, error });
                     }
@@ -242,17 +242,17 @@ impl Configuration {
                     }
                 }
                 ClusterRow::Member(member) => {
-                    if !member.is_envelope() && cx.shared.cluster.member_row(member.member.id) != Some(member) {
+                    if cx.shared.cluster.member_row(member.member.id) != Some(member) {
                         changed.members.push(member.member.id);
                     }
                 }
-                ClusterRow::Read(_) | ClusterRow::Voters(_) | ClusterRow::Replaced(..) => {}
+                ClusterRow::Layout(_) | ClusterRow::Applied(_) | ClusterRow::Voters(_) | ClusterRow::Replaced(..) => {}
             }
-            cx.shared.cluster.learn(row);
+            cx.shared.cluster.merge_row(row);
         }
         // After a forced recovery, the log may contradict a learned configuration without giving it a newer epoch.
         let is_replaced =
-            |config: &&PartitionConfig| cx.shared.cluster.config_for_peer(config.group, config.partition) != **config;
+            |config: &&PartitionConfig| cx.shared.cluster.config_of(config.group, config.partition) != **config;
         changed.partitions.extend(learned.iter().filter(is_replaced).map(|config| (config.group, config.partition)));
         self.announce(cx, &entry, &changed);
         self.persist_next(cx);

@@ -129,7 +129,7 @@ impl DataLoss {
         let ranges = collected.map(|&(group, partition)| RowRange { kind: RowKind::Hint, group, partition });
         more.extend(ranges.map(|range| Step::DeleteRange { range, after: None, bytes_max: u32::MAX }));
         let steps = NonEmpty { first: Step::WriteOff(Box::new(written_off.clone())), more };
-        let token = cx.store(Owner::Losses, StoreOp::Apply { steps });
+        let token = cx.store(Owner::DataLoss, StoreOp::Apply { steps });
         self.in_flight = Some((token, written_off));
     }
 

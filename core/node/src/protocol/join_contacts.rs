@@ -35,7 +35,7 @@ impl JoinContacts {
     pub(crate) fn request_join(&self, cx: &mut Context<'_>) {
         for &peer in &self.0 {
             if peer != cx.shared.me && !cx.shared.cluster.is_member(peer) {
-                cx.send(peer, Body::Identity(IdentityMessage::AskIn { founding: cx.shared.fingerprint }));
+                cx.send(peer, Body::Identity(IdentityMessage::AskIn { bootstrap: cx.shared.fingerprint }));
             }
         }
     }

@@ -6,7 +6,7 @@
 //!
 //! State: the progress of the current round. After a restart or a storage error, the search starts again.
 
-use crate::cluster::{Change, Extension};
+use crate::cluster::Change;
 use crate::io::storage_op::{Fact, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::types::id::{Epoch, Owner, PartitionId, StoreToken};
@@ -19,8 +19,7 @@ const SCAN_BYTES: u32 = 4 << 10;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PrefixCheck {
-    /// The time of the next attempt, while this member's confirmation is missing. `Timer` is a released enum, so the
-    /// deadline is kept here.
+    /// The time of the next attempt, while this member's confirmation is missing.
     deadline: Option<Instant>,
     search: Option<Search>,
     /// The last round that was searched, and whether no key was found.
@@ -44,10 +43,6 @@ impl PrefixCheck {
         self.deadline
     }
 
-    pub(crate) fn owns(&self, token: StoreToken) -> bool {
-        self.search.is_some_and(|search| search.token == token)
-    }
-
     pub(crate) fn on_reconfigured(&mut self, cx: &Context<'_>) {
         self.deadline = open_round(cx.shared).map(|_| self.deadline.unwrap_or(cx.instant()));
     }
@@ -58,20 +53,24 @@ impl PrefixCheck {
         let round = open_round(cx.shared).expect("the deadline is set only while a confirmation is missing");
         self.deadline = Some(cx.instant() + cx.shared.config.resend_interval);
         if let Some((_, is_empty)) = self.result.filter(|(searched, _)| *searched == round) {
-            return Some(Extension::Confirm { node: cx.shared.me, round, is_empty }.into_change());
+            return Some(Change::ConfirmPrefix { node: cx.shared.me, round, is_empty });
         }
         // Before the fence, requests may never cease, and the result is not final anyway.
         let must_wait = is_busy && cx.shared.cluster.reservation().is_some_and(|open| open.is_fenced());
         if self.search.is_none() && !must_wait {
             // A scan sees only durable rows. Storage is ordered, so rewriting any fact waits for all earlier writes.
-            let token = cx.persist(Owner::Vacate, Fact::Boot(cx.shared.sender.boot));
+            let token = cx.persist(Owner::PrefixCheck, Fact::Boot(cx.shared.sender.boot));
             self.search = Some(Search { round, token, range: None });
         }
         None
     }
 
+    pub(crate) fn awaits(&self, token: StoreToken) -> bool {
+        self.search.is_some_and(|search| search.token == token)
+    }
+
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, outcome: StoreOutcome) {
-        let Search { round, range, .. } = self.search.take().expect("the router has checked the token");
+        let Search { round, range, .. } = self.search.take().expect("only a search issues storage operations");
         let cluster = &cx.shared.cluster;
         let Some(open) = cluster.reservation().filter(|open| open.round == round) else { return };
         let prefix = open.keyspace().prefix.clone();
@@ -100,7 +99,7 @@ impl PrefixCheck {
         let Some((range, after)) = next else {
             return self.finish(cx, round, true);
         };
-        let token = cx.store(Owner::Vacate, StoreOp::Scan { range, after, bytes_max: SCAN_BYTES });
+        let token = cx.store(Owner::PrefixCheck, StoreOp::Scan { range, after, bytes_max: SCAN_BYTES });
         self.search = Some(Search { round, token, range: Some(range) });
     }
 

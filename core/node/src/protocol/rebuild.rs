@@ -147,7 +147,7 @@ impl Rebuild {
             }
             if all.len() >= needed && completed_count >= needed {
                 let step = match is_move_target {
-                    false => Some(Step::Count { node: cx.shared.me, life: pending_replica.generation }),
+                    false => Some(Step::Count { node: cx.shared.me, generation: pending_replica.generation }),
                     // If the move has several targets, only its initiator can tell when all of them are complete.
                     true => (replicas.move_targets().count() == 1).then_some(Step::UseNew),
                 };
@@ -167,7 +167,10 @@ impl Rebuild {
             // this copy.
             requested.push(((group, partition), (now + backoff, (backoff + backoff).min(max_backoff))));
             for source in all.into_iter().filter(|source| !pending_replica.completed_sources.contains(source)) {
-                cx.send(source, Body::Hint(HintMessage::Fill { group, partition, life: pending_replica.generation }));
+                cx.send(
+                    source,
+                    Body::Hint(HintMessage::Fill { group, partition, generation: pending_replica.generation }),
+                );
             }
         }
         self.last_requested = last;

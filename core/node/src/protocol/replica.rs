@@ -123,7 +123,7 @@ impl Replica {
         // an older one. The write stays stored, and its coordinator restarts with the current replicas.
         let ((group, partition), cluster) = (partition_ref, &cx.shared.cluster);
         if round.epoch < cluster.partition_epoch(group, partition) {
-            let refusal = ReplicaRefusal::StaleEpoch { config: cluster.config_for_peer(group, partition) };
+            let refusal = ReplicaRefusal::StaleEpoch { config: cluster.config_of(group, partition) };
             sometimes!(cx, "replica: the epoch changed while a request waited for the disk");
             return cx.send(from, Body::ReplicaReply(ReplicaReply::Refused { round, refusal }));
         }
@@ -220,7 +220,7 @@ fn admit(
     let replicas = cluster.replicas(group, partition);
     let epoch = request.round().epoch;
     if epoch < replicas.epoch {
-        let config = cluster.config_for_peer(group, partition);
+        let config = cluster.config_of(group, partition);
         sometimes!(cx, "replica: a request has a stale epoch");
         return Err(ReplicaRefusal::StaleEpoch { config });
     }

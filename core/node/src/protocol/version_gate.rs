@@ -8,7 +8,6 @@
 
 use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{ChainMessage, ConfigLogMessage};
-use crate::types::envelope::Envelope;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -36,7 +35,7 @@ impl VersionGate {
 
     /// Returns whether a peer's message may be handled.
     pub(crate) fn admits(&mut self, message: &ConfigLogMessage) -> bool {
-        let version = message.version();
+        let version = message.min_version();
         // A proposal proves nothing about the cluster, so it must not end the possibility of a rollback.
         if !matches!(message, ConfigLogMessage::Propose { .. }) {
             self.wanted = self.wanted.max(version);
@@ -46,23 +45,17 @@ impl VersionGate {
 
     /// Returns whether a chain message may be handled. Handling one of version 2 can store a value with a TTL.
     pub(crate) fn admits_chain(&mut self, message: &ChainMessage) -> bool {
-        if self.disk > ClusterVersion::INITIAL {
+        // An answer stores nothing.
+        if self.disk >= ClusterVersion::LATEST || matches!(message, ChainMessage::Answer { .. }) {
             return true;
         }
-        let is_newer = match message {
-            ChainMessage::Order { attempt, .. } => Envelope::Transaction.is(attempt),
-            ChainMessage::Append { update, .. } => update.is_envelope(),
-            ChainMessage::Rows { rows, .. } => rows.iter().any(|(_, record)| record.earliest_expiry().is_some()),
-            _ => false,
-        };
-        if is_newer {
-            self.wanted = self.wanted.max(ClusterVersion(2));
-        }
-        !is_newer
+        let version = message.min_version();
+        self.wanted = self.wanted.max(version);
+        version <= self.disk
     }
 
     /// Returns whether the host's proposal may be sent. Only a valid finalization may exceed the cluster version.
     pub(crate) fn may_propose(self, cluster: &ClusterState, change: &Change) -> bool {
-        change.version() <= cluster.version() || change.version() <= self.disk && cluster.is_valid_next(change)
+        change.min_version() <= cluster.version() || change.min_version() <= self.disk && cluster.is_valid_next(change)
     }
 }

@@ -8,7 +8,7 @@
 //! for an hour, and one that is an hour behind would never become visible. Registers do not use the wall clock and are
 //! still served.
 //!
-//! The transport delivers peers' wall-clock readings ([`crate::Input::PeerWall`]). Each was taken at some point in the
+//! The transport delivers peers' wall-clock readings ([`crate::Input::PeerWallClock`]). Each was taken at some point in the
 //! last round trip, so the offset is known to within an interval of that length. Readings are stored relative to the
 //! local monotonic clock, so a step of the local wall clock is detected immediately, without any messages.
 //!

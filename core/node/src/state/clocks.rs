@@ -77,7 +77,7 @@ impl Context<'_> {
         }
         let NodeState { timestamps, config, .. } = &mut *self.shared;
         if let Some(leases) = timestamps.begin_renewal(wall_clock, config) {
-            self.persist(Owner::Stamps, Fact::Leases(leases));
+            self.persist(Owner::Timestamps, Fact::Leases(leases));
         }
     }
 
@@ -88,7 +88,7 @@ impl Context<'_> {
         if let Some((by, leases)) = timestamps.begin_set_back(self.now, config) {
             sometimes!(self, "clocks: a runaway HLC is set back");
             self.notice(ClockNotice::SetBack { by_micros: by.as_micros() });
-            self.persist(Owner::Stamps, Fact::Leases(leases));
+            self.persist(Owner::Timestamps, Fact::Leases(leases));
         }
     }
 

@@ -164,7 +164,7 @@ impl Context<'_> {
         self.shared.stores_issued += 1;
         let token = StoreToken { owner, number: self.shared.stores_issued };
         // Chain replicas are compared by update sequence number, not by Merkle hash.
-        if owner != Owner::Chain {
+        if !matches!(owner, Owner::Chain | Owner::ChainGc) {
             self.shared.merkle.on_issued(token, &op);
         }
         if self.shared.next_expiry.on_issued(&op) {
@@ -212,7 +212,7 @@ impl Context<'_> {
     /// Records that a coverage point was reached.
     pub(crate) fn sometimes(&mut self, point: CoveragePoint) {
         if self.effects.traces_requests() {
-            self.notice(Notice::Mark(Cow::Borrowed(point.name)));
+            self.notice(Notice::CoveragePoint(Cow::Borrowed(point.name)));
         }
     }
 

@@ -161,7 +161,9 @@ impl MerkleHashes {
         let StoreOp::Apply { steps } = op else { return };
         // Writes of data rows come first in their operation.
         for step in steps.iter() {
-            let (Step::Merge { row, .. } | Step::Mint { row, .. } | Step::Put { row, .. }) = step else { return };
+            let (Step::Merge { row, .. } | Step::AssignDot { row, .. } | Step::Purge { row, .. }) = step else {
+                return;
+            };
             if row.range.kind != RowKind::Data {
                 return;
             }

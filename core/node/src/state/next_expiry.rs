@@ -21,7 +21,7 @@ impl NextExpiry {
         let StoreOp::Apply { steps } = op else { return false };
         let expiry_of = |step: &Step| match step {
             Step::Merge { record, .. } => record.earliest_expiry(),
-            Step::Mint { put, .. } if put.content != Content::Tombstone => put.ends,
+            Step::AssignDot { put, .. } if put.content != Content::Tombstone => put.ends,
             _ => None,
         };
         let range = steps.first.range();

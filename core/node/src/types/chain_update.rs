@@ -8,14 +8,11 @@
 //!
 //! Updates that have not been applied to the data rows are stored in rows of their own ([`RowKind::Chain`]), keyed by
 //! sequence number. An applied update is reduced to a *stub*: its request id and result, kept to recognize retries.
-//!
-//! [`Update`] is a released type without a field for a TTL. An update that writes one is an envelope of cluster version
-//! 2: `is_met` is false although there is content, which version 1 never produces, and the content is the encoded
-//! record. Use [`Update::record`] and [`Update::is_applied`] to read either form.
 
 use crate::types::id::{Boot, Epoch, Incarnation, Key, NamedRequest, RequestId};
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::version::{Content, Expiry, Hlc, Record, Version, VersionedValue};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -27,18 +24,20 @@ pub const STUBS: u64 = 256;
 pub const STUB_BYTES_MAX: usize = 256;
 
 /// One update of a partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     /// The update's sequence number and the head that assigned it.
     pub version: Version,
     /// The coordinator's id for the request that produced the update.
-    pub once: RequestId,
+    pub request_id: RequestId,
     /// The client's id for the request, if it has one.
     pub named: Option<NamedRequest>,
     /// The key.
     pub key: Key,
     /// The key's new content. `None` if the condition failed, and in a stub.
     pub content: Option<Content>,
+    /// The TTL of the new value, if it has one.
+    pub expiry: Option<Expiry>,
     /// Whether the request's condition held.
     pub is_met: bool,
 }
@@ -58,58 +57,32 @@ impl Update {
 
     /// Returns the record that the update writes to the data rows, if any.
     pub fn record(&self) -> Option<Record> {
-        match self.content.clone()? {
-            Content::Value(encoded) if self.is_envelope() => Record::decode(encoded),
-            content => Some(Record::versioned(self.version, content)),
-        }
-    }
-
-    /// Returns whether the update writes, or did before it became a stub.
-    pub const fn is_applied(&self) -> bool {
-        self.is_met || self.content.is_some()
-    }
-
-    /// Returns whether the update writes a value with a TTL.
-    pub(crate) const fn is_envelope(&self) -> bool {
-        !self.is_met && self.content.is_some()
+        Some(Record::versioned(self.version, self.content.clone()?).with_expiry(self.expiry))
     }
 
     /// Returns the key's state after the update, if it writes.
     pub(crate) fn written(&self) -> Option<VersionedValue> {
-        match self.record()? {
-            Record::Stamped(written) => Some(written),
-            Record::Siblings(_) => None,
-        }
+        Some(VersionedValue {
+            version: self.version,
+            content: self.content.clone()?,
+            expiry: self.expiry.map(Box::new),
+        })
     }
 
     /// Returns the expiry time of the value that the update writes, if it has one.
     pub(crate) fn expires_at(&self) -> Option<Hlc> {
-        self.is_envelope().then(|| self.record()?.earliest_expiry())?
+        self.expiry?.ends
     }
 
     /// Makes the update write a value with a TTL, or without one, or a tombstone.
     pub(crate) fn writing(self, content: Content, expiry: Option<Expiry>) -> Self {
-        if expiry.is_none() {
-            return Self { content: Some(content), is_met: true, ..self };
-        }
-        let encoded = Record::versioned(self.version, content).with_expiry(expiry).encode();
-        Self { content: Some(Content::Value(encoded)), is_met: false, ..self }
-    }
-
-    /// Returns the size of the key and value in bytes.
-    pub fn bytes(&self) -> usize {
-        self.key.bytes().len() + self.content.as_ref().map_or(0, Content::len)
+        Self { content: Some(content), expiry, is_met: true, ..self }
     }
 
     /// Converts the update into its stub.
     #[must_use]
     pub fn into_stub(self) -> Self {
-        Self { content: None, is_met: self.is_applied(), ..self }
-    }
-
-    /// Encodes it as a row value.
-    pub fn encode(&self) -> Bytes {
-        crate::types::codec::encode(self)
+        Self { content: None, expiry: None, ..self }
     }
 
     /// Decodes a row value. Returns `None` if the bytes are not a valid update.

@@ -38,8 +38,8 @@ pub struct Verdict {
 
 impl Verdict {
     /// Returns the result of the request that produced an update.
-    pub const fn of(update: &Update) -> Self {
-        Self { version: update.version, is_met: update.is_applied() }
+    pub(crate) const fn of_update(update: &Update) -> Self {
+        Self { version: update.version, is_met: update.is_met }
     }
 
     /// Returns the sequence number of the request's update.
@@ -58,7 +58,7 @@ pub(crate) struct RecordedResult {
 impl RecordedResult {
     /// Returns the result of an update. A stub has lost its content, and so has no fingerprint.
     pub(crate) fn of(update: &Update) -> Self {
-        let (verdict, written) = (Verdict::of(update), update.written());
+        let (verdict, written) = (Verdict::of_update(update), update.written());
         let is_whole = written.is_some() == verdict.is_met;
         Self { verdict, fingerprint: is_whole.then(|| Fingerprint::of(&update.key, written.as_ref())) }
     }
@@ -218,7 +218,7 @@ impl Clients {
     }
 
     /// Returns the changes that result from applying `updates` in order. The new results have no fingerprints yet.
-    pub fn changes_for<'a>(
+    pub(crate) fn plan_changes<'a>(
         &self,
         updates: impl Iterator<Item = &'a Update>,
         forgotten: &mut Forgotten,
@@ -231,7 +231,7 @@ impl Clients {
                 continue;
             }
             let mut results = current.unwrap_or_default();
-            results.add(sequence, Verdict::of(update));
+            results.add(sequence, Verdict::of_update(update));
             changes.insert(client, Some(results));
             if self.0.len() + changes.len() > CLIENTS_MAX {
                 self.evict_one(&mut changes, forgotten);
@@ -314,7 +314,7 @@ mod tests {
         let once = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: sequence_number, slot: 0 };
         let key = Key::new(Bytes::from_static(b"k")).unwrap();
         let version = Update::version_at(sequence_number, actor, Epoch(1));
-        Update { version, once, named, key, content: None, is_met: true }
+        Update { version, request_id: once, named, key, content: None, expiry: None, is_met: true }
     }
 
     /// The table is the same however the updates are batched.
@@ -329,7 +329,7 @@ mod tests {
         let run = |batch_size: usize| {
             let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
             for updates in all.chunks(batch_size) {
-                let changes = clients.changes_for(updates.iter(), &mut forgotten);
+                let changes = clients.plan_changes(updates.iter(), &mut forgotten);
                 clients.apply(changes);
             }
             (clients.all(), forgotten)
@@ -343,7 +343,7 @@ mod tests {
     fn evicted_request_is_not_treated_as_new() {
         let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
         let mut add = |clients: &mut Clients, sequence_number, named: NamedRequest| {
-            let changes = clients.changes_for([update(sequence_number, Some(named))].iter(), &mut forgotten);
+            let changes = clients.plan_changes([update(sequence_number, Some(named))].iter(), &mut forgotten);
             clients.apply(changes);
             forgotten.clone()
         };
@@ -389,9 +389,9 @@ mod tests {
     fn fingerprints_survive_a_row_and_a_snapshot_and_follow_the_released_encoding() {
         let named = NamedRequest { client: client(9), sequence: 1 };
         let update = update(3, Some(named)).writing(Content::Value(Bytes::from_static(b"v")), None);
-        let changes = Clients::default().changes_for([&update].into_iter(), &mut Forgotten::new());
+        let changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new());
         let mut results = changes[&client(9)].clone().unwrap();
-        let released = codec::encode(&(BTreeMap::from([(1u64, Verdict::of(&update))]), 0u64, 3u64));
+        let released = codec::encode(&(BTreeMap::from([(1u64, Verdict::of_update(&update))]), 0u64, 3u64));
         assert_eq!(results.encode(), released);
         results.add_fingerprint(&update.clone().into_stub());
         assert_eq!(results.encode(), released, "a stub does not show what was written");

@@ -126,7 +126,7 @@ pub enum Owner {
     /// Configuration: cluster metadata.
     Configuration,
     /// Timestamp leases: the clock bound and the dot sequence.
-    Stamps,
+    Timestamps,
     /// The coordinator: puts to which this node assigns a dot.
     Coordinator,
     /// Hinted handoff: hints for unreachable replicas.
@@ -138,13 +138,25 @@ pub enum Owner {
     /// The Raft log: votes and entries.
     ConfigLog,
     /// Cleanup of partitions that have moved to other nodes.
-    Vacate,
+    Cleanup,
     /// Chain replication: updates, and the rows streamed to joining members.
     Chain,
     /// Data-loss handling: rows that the disk has lost.
-    Losses,
+    DataLoss,
     /// The host itself. The node never sees the completion.
     Host,
+    /// The replica's side of a scan.
+    Scan,
+    /// Tombstone GC.
+    Gc,
+    /// Tombstone GC in a chain partition.
+    ChainGc,
+    /// Streaming: the bulk copy of a partition.
+    Stream,
+    /// The search for keys of a keyspace that is being added.
+    PrefixCheck,
+    /// The index backfill.
+    Backfill,
 }
 
 /// Identifies a storage operation, so that its completion reaches the protocol that issued it.

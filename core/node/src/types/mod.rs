@@ -1,13 +1,12 @@
 //! Basic types shared by every layer: ids, time, configuration, versions and stored rows.
 
-pub(crate) mod chain_position;
+pub mod chain_position;
 pub mod chain_update;
 pub(crate) mod codec;
 pub mod config;
 pub mod coverage;
 pub(crate) mod decimal;
 pub mod dedup;
-pub(crate) mod envelope;
 pub(crate) mod fingerprint;
 pub mod id;
 pub(crate) mod key_hash;

@@ -26,9 +26,9 @@ pub enum RowKind {
     /// A record held as a fallback for an unreachable replica.
     Hint = 3,
     /// A row of a partition's index, which the store maintains: Merkle leaves, entry hashes and tombstones by age.
-    Floor = 4,
+    Index = 4,
     /// The progress of a replica's rebuild.
-    Session = 5,
+    Progress = 5,
     /// A fact about this node itself.
     Fact = 6,
     /// A Raft log entry.
@@ -45,8 +45,8 @@ impl RowKind {
         Self::Data,
         Self::Expiry,
         Self::Hint,
-        Self::Floor,
-        Self::Session,
+        Self::Index,
+        Self::Progress,
         Self::Fact,
         Self::Config,
         Self::Missed,
@@ -63,7 +63,7 @@ impl RowKind {
     pub fn holds_records(self) -> bool {
         match self {
             Self::Data | Self::Hint => true,
-            Self::Expiry | Self::Floor | Self::Session | Self::Fact | Self::Config | Self::Missed | Self::Chain => {
+            Self::Expiry | Self::Index | Self::Progress | Self::Fact | Self::Config | Self::Missed | Self::Chain => {
                 false
             }
         }
@@ -73,7 +73,7 @@ impl RowKind {
     pub fn is_own(self) -> bool {
         match self {
             Self::Fact | Self::Config => true,
-            Self::Data | Self::Expiry | Self::Hint | Self::Floor | Self::Session | Self::Missed | Self::Chain => false,
+            Self::Data | Self::Expiry | Self::Hint | Self::Index | Self::Progress | Self::Missed | Self::Chain => false,
         }
     }
 }

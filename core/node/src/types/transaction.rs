@@ -4,12 +4,11 @@
 //! head replies with the observation, and the caller evaluates the operations again to get the result of each. A reply
 //! therefore holds one value, however many operations there are.
 //!
-//! A transaction needs cluster version 2, and travels in an envelope, unless a plain [`Attempt`] expresses it.
+//! A transaction needs cluster version 2, unless a plain [`Attempt`] expresses it.
 
 use super::chain_position::ChainPosition;
 use super::chain_update::{Attempt, Condition, Edit};
 use super::codec;
-use super::envelope::Envelope;
 use super::operation::{Environment, KeyState, Operation, OperationError, Ttl};
 use super::time::WallTime;
 use super::version::Version;
@@ -23,14 +22,21 @@ pub struct Transaction {
     operations: Vec<Operation>,
     watched: Option<Version>,
     returns_results: bool,
-    /// Set if the watched version is that of a missing key. It is transmitted in the [`Payload`].
+    /// Set if the watched version is that of a missing key. It is transmitted after the other fields.
     #[serde(skip)]
     missing_since: Option<ChainPosition>,
 }
 
-/// The content of a transaction's envelope. Release 0.2.0 neither sends nor reads the second field.
-#[derive(Deserialize)]
-struct Payload(Transaction, #[serde(deserialize_with = "codec::if_present")] Option<ChainPosition>);
+/// A write as the chain head receives it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChainWrite {
+    /// A conditional write. Every cluster version has it.
+    Attempt(Attempt),
+    /// A transaction that no attempt expresses.
+    Transaction(Transaction),
+    /// A read that the head orders, so that it decides whether the value has expired.
+    Read,
+}
 
 /// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +54,7 @@ pub struct OperationResult {
 
 /// The input of a transaction's evaluation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Observation {
+pub struct Observation {
     pub(crate) state: KeyState,
     pub(crate) env: Environment,
 }
@@ -102,28 +108,16 @@ impl Transaction {
         &self.operations
     }
 
-    /// Returns the payload for `Command::Attempt`.
-    pub fn to_attempt(&self) -> Attempt {
-        self.as_plain().unwrap_or_else(|| {
-            let sealed = match self.missing_since {
-                Some(_) => Envelope::Transaction.seal(&(self, self.missing_since)),
-                None => Envelope::Transaction.seal(self),
-            };
-            Attempt { tells: self.returns_results, ..sealed }
-        })
+    pub(crate) fn with_missing_since(self, missing_since: Option<ChainPosition>) -> Self {
+        Self { missing_since, ..self }
     }
 
-    /// Returns the transaction that an attempt expresses. A malformed envelope is a condition that fails.
-    pub fn of_attempt(attempt: &Attempt) -> Self {
-        if let Some(Payload(transaction, missing_since)) = Envelope::Transaction.open(attempt) {
-            return Self { missing_since, ..transaction };
-        }
-        let Attempt { when, then, tells } = attempt.clone();
-        let operations = Vec::from([Operation::Write { when, ttl: implied_ttl(&then), then }]);
-        Self { returns_results: tells, ..Self::new(operations) }
+    pub(crate) const fn returns_results(&self) -> bool {
+        self.returns_results
     }
 
-    fn as_plain(&self) -> Option<Attempt> {
+    /// Returns the attempt that expresses this transaction, if there is one.
+    pub(crate) fn as_plain(&self) -> Option<Attempt> {
         let ([Operation::Write { when, then, ttl }], None) = (&self.operations[..], self.watched) else { return None };
         // The reply to a plain attempt does not include the previous version.
         let needs_version = self.returns_results && matches!(when, Condition::Version(_));
@@ -134,28 +128,8 @@ impl Transaction {
         })
     }
 
-    /// Returns the result of each operation, given the content of the outcome: `Ok(before)` for `Changed`, `Err(held)`
-    /// for `Unmet`. Returns `None` if the watched version has changed, or if results were not requested. The results
-    /// of a lone `Write` that a plain [`Attempt`] expresses do not show expiry times.
-    pub fn results(
-        &self,
-        outcome: Result<Option<Bytes>, Option<Bytes>>,
-    ) -> Option<impl Iterator<Item = OperationResult> + '_> {
-        // The size limit of a plain attempt is not reported, but its effect is.
-        let value_bytes_max = if outcome.is_ok() { usize::MAX } else { 0 };
-        let (Ok(reported) | Err(reported)) = outcome;
-        let observation = match self.as_plain() {
-            _ if !self.returns_results => return None,
-            Some(_) => Observation {
-                state: KeyState { value: reported, expires_at: None },
-                env: Environment { version: Version::ABSENT, now: WallTime::default(), value_bytes_max },
-            },
-            None => Observation::decode(&reported?)?,
-        };
-        self.evaluate(observation)
-    }
-
-    fn evaluate(
+    /// Returns the result of each operation, or `None` if the watched version has changed.
+    pub(crate) fn evaluate(
         &self,
         Observation { mut state, env }: Observation,
     ) -> Option<impl Iterator<Item = OperationResult> + '_> {
@@ -198,6 +172,51 @@ impl Transaction {
     }
 }
 
+impl ChainWrite {
+    /// Returns the simplest form of a transaction.
+    pub(crate) fn of(transaction: Transaction) -> Self {
+        match transaction.as_plain() {
+            Some(attempt) => Self::Attempt(attempt),
+            None if transaction == Self::Read.to_transaction() => Self::Read,
+            None => Self::Transaction(transaction),
+        }
+    }
+
+    /// Returns the transaction that the head evaluates.
+    pub(crate) fn to_transaction(&self) -> Transaction {
+        match self {
+            Self::Attempt(attempt) => {
+                let Attempt { when, then, tells } = attempt.clone();
+                let operations = Vec::from([Operation::Write { when, ttl: implied_ttl(&then), then }]);
+                Transaction { returns_results: tells, ..Transaction::new(operations) }
+            }
+            Self::Transaction(transaction) => transaction.clone(),
+            Self::Read => Transaction::default().with_results(),
+        }
+    }
+
+    /// Returns whether the answer includes the key's previous state.
+    pub(crate) fn returns_previous(&self) -> bool {
+        match self {
+            Self::Attempt(attempt) => attempt.tells,
+            Self::Transaction(transaction) => transaction.returns_results,
+            Self::Read => true,
+        }
+    }
+
+    /// Returns the size of the values of an attempt, or of an encoded transaction, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Attempt(attempt) => attempt.bytes(),
+            Self::Transaction(transaction) => {
+                let position = transaction.missing_since.map_or(0, |since| codec::encoded_size(&Some(since)));
+                codec::encoded_size(transaction) + position
+            }
+            Self::Read => codec::encoded_size(&self.to_transaction()),
+        }
+    }
+}
+
 /// Returns the TTL of an edit in a plain attempt.
 const fn implied_ttl(edit: &Edit) -> Ttl {
     match edit {
@@ -207,11 +226,37 @@ const fn implied_ttl(edit: &Edit) -> Ttl {
 }
 
 impl Observation {
+    /// Returns the value that the key had.
+    pub const fn value(&self) -> Option<&Bytes> {
+        self.state.value.as_ref()
+    }
+
+    /// Returns what the outcome of a plain attempt shows. Its size limit is not reported, but the effect of that is.
+    pub(crate) fn of_plain_attempt(previous: Option<Bytes>, is_applied: bool) -> Self {
+        let value_bytes_max = if is_applied { usize::MAX } else { 0 };
+        let env = Environment { version: Version::ABSENT, now: WallTime::default(), value_bytes_max };
+        Self { state: KeyState { value: previous, expires_at: None }, env }
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         super::codec::encode(self)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
+    }
+}
+
+/// Serializes a transaction with all its fields, which its own implementation does not.
+pub(crate) mod whole {
+    use super::{ChainWrite, Transaction};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(transaction: &Transaction, to: S) -> Result<S::Ok, S::Error> {
+        ChainWrite::Transaction(transaction.clone()).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Transaction, D::Error> {
+        ChainWrite::deserialize(from).map(|write| write.to_transaction())
     }
 }

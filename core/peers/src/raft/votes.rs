@@ -5,14 +5,14 @@
 
 use super::ours::QuorateVoter;
 use super::{RaftVoter, theirs};
-use quorate_core::IdentityStatus;
-use quorate_core::cluster::{Change, Entry};
-use quorate_core::io::message::{Body, ConfigLogMessage, Message};
-use quorate_core::io::storage_op::{Fact, Step, StoreOp, Vote};
-use quorate_core::storage::store;
-use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::Hlc;
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::{Change, Entry};
+use quorate_node::io::message::{Body, ConfigLogMessage, Message};
+use quorate_node::io::storage_op::{Fact, Step, StoreOp, Vote};
+use quorate_node::storage::store;
+use quorate_node::types::id::{EntryId, Epoch, NodeId, Term};
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::Hlc;
 use raft::eraftpb::{self, HardState, MessageType};
 
 const TERMS: u64 = 3;
@@ -115,7 +115,7 @@ fn ask_ours(all: &[QuorateVoter], VoteRequest { term, last, is_trial }: VoteRequ
     let candidate =
         all[CANDIDATE as usize - 1].node.as_ref().and_then(|node| node.sender()).expect("the candidate is running");
     let last = EntryId { term: Term(last.0), epoch: epoch(last.1) };
-    let request = ConfigLogMessage::RequestVote { term: Term(term), last, is_trial, is_called: false };
+    let request = ConfigLogMessage::RequestVote { term: Term(term), last, pre_vote: is_trial, is_called: false };
     let message = Message { sender: candidate, clock: Hlc::ZERO, epoch: Epoch(1), body: Body::ConfigLog(request) };
     voter.receive(CANDIDATE, message);
     voter.complete_writes();

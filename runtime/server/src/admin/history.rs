@@ -2,6 +2,7 @@
 //! restart.
 
 use super::Status;
+use super::document::LogEntry;
 use crate::observe::epoch_history::{EpochChange, HistoryEntry, PartitionSteps};
 use crate::observe::log_tail::{LogLine, log_tail};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 pub(super) fn events(status: &Status, prefix: &str) -> Value {
     let cluster = status.cluster();
     let event = |line: &LogLine| {
-        let mut event = log_line(line);
+        let mut event = json!(log_line(line));
         event["node"] = cluster.own_name().into();
         event
     };
@@ -20,8 +21,8 @@ pub(super) fn events(status: &Status, prefix: &str) -> Value {
     json!({ "schema": "quorate.events/1", "events": events })
 }
 
-pub(super) fn log_line(line: &LogLine) -> Value {
-    json!({ "time": line.time, "level": line.level.as_str(), "event": line.event, "text": line.text })
+pub(super) fn log_line(LogLine { time, level, event, text }: &LogLine) -> LogEntry {
+    LogEntry { time: time.clone(), level: level.as_str().to_owned(), event: event.clone(), text: text.clone() }
 }
 
 pub(super) fn epochs(status: &Status) -> Value {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::Extension;
 use axum::body::{Body, Bytes};
@@ -16,13 +16,14 @@ use quorate_node::types::keyspace::Consistency;
 use serde_json::json;
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::auth;
 use super::connections::{CLIENT_TIMEOUT, RequestOrigin};
 use super::preconditions::{Failed, Preconditions, entity_tag};
 use super::responses::{RETRY_TOKEN, error_response, json};
-use super::{Status, auth};
 use crate::client::text_or_base64;
 use crate::observe::metrics::Api;
-use crate::service::{Client, Entry, ErrorKind, Options, ServiceError, Written, level};
+use crate::secret::Secret;
+use crate::service::{Client, Entry, ErrorKind, Options, Service, ServiceError, Written, level};
 
 pub(super) const PATH: &str = "/v1/kv/";
 const CONTEXT: HeaderName = HeaderName::from_static("x-quorate-context");
@@ -39,14 +40,22 @@ pub struct KeyAccess {
     pub has_password: bool,
 }
 
+/// The state of the routes for keys.
+pub(super) struct KeyState {
+    /// Empty until the node runs.
+    pub(super) service: OnceLock<Arc<Service>>,
+    /// The admin token, which grants access from other machines.
+    pub(super) token: Option<Secret>,
+}
+
 pub(super) async fn serve(
-    State(status): State<Arc<Status>>,
+    State(keys): State<Arc<KeyState>>,
     Extension(origin): Extension<RequestOrigin>,
     Query(query): Query<BTreeMap<String, String>>,
     (method, uri, headers): (Method, Uri, HeaderMap),
     body: Body,
 ) -> Response {
-    let client = match log_in(&status, &origin, &headers).await {
+    let client = match log_in(&keys, &origin, &headers).await {
         Ok(client) => client,
         Err(refusal) => return *refusal,
     };
@@ -70,16 +79,16 @@ pub(super) async fn serve(
 
 /// Authenticates a request for keys. The error is the response that refuses it.
 pub(super) async fn log_in(
-    status: &Status,
+    keys: &KeyState,
     origin: &RequestOrigin,
     headers: &HeaderMap,
 ) -> Result<Client, Box<Response>> {
     let not_serving = || ServiceError::new(ErrorKind::Unavailable, "LOADING", "this node is not serving yet");
-    let service = status.service.get().ok_or_else(|| error_response(not_serving()))?;
+    let service = keys.service.get().ok_or_else(|| error_response(not_serving()))?;
     let security = &service.security;
     // Without users, keys are as private as the status pages.
     if !security.requires_client_authentication()
-        && let Some(refusal) = auth::check_access(security, status.token.as_ref(), origin, headers).await
+        && let Some(refusal) = auth::check_access(security, keys.token.as_ref(), origin, headers).await
     {
         return Err(Box::new(refusal));
     }

@@ -10,21 +10,20 @@ use axum::response::Response;
 use quorate_node::io::scan::{ScanEntry, ScanValue};
 use serde_json::{Value, json};
 
-use super::Status;
 use super::connections::RequestOrigin;
-use super::keys::log_in;
+use super::keys::{KeyState, log_in};
 use super::responses::{error_response, json};
 use crate::client::text_or_base64;
 use crate::resp::matches;
 use crate::service::{Listing, ScanOptions, ServiceError, level};
 
 pub(super) async fn serve(
-    State(status): State<Arc<Status>>,
+    State(state): State<Arc<KeyState>>,
     Extension(origin): Extension<RequestOrigin>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Response {
-    let client = match log_in(&status, &origin, &headers).await {
+    let client = match log_in(&state, &origin, &headers).await {
         Ok(client) => client,
         Err(refusal) => return *refusal,
     };

@@ -28,7 +28,9 @@
 //! State: [`Status`], shared with the code that runs the node. Only `/v1/kv/` modifies anything.
 
 mod auth;
+pub(crate) mod compat;
 mod connections;
+pub(crate) mod document;
 mod history;
 mod keys;
 mod listing;
@@ -43,7 +45,6 @@ use crate::observe::metrics::{Metrics, NodeState};
 use crate::observe::progress::ProgressWatch;
 use crate::secret::Secret;
 use crate::security::Security;
-use crate::service::handoff::{self, ServiceCell};
 use crate::service::{Service, ServiceError};
 use crate::tls::Port;
 use crate::view::ClusterView;
@@ -53,19 +54,20 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use quorate_console::warn;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
 use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 pub use crate::observe::progress::STANDSTILL_MAX;
 use connections::RequestOrigin;
 pub use keys::KeyAccess;
+use keys::KeyState;
 use responses::{error_response, json};
 
 /// How often the iteration count is read, so that the first probe after a stall already sees it.
@@ -85,7 +87,9 @@ pub struct Status {
     /// The admin token, which grants access from other machines.
     token: Option<Secret>,
     security: Arc<Security>,
-    service: ServiceCell,
+    keys: Arc<KeyState>,
+    /// The way to the node in a program that has no service to set; see `compat`.
+    door: OnceLock<mpsc::UnboundedSender<UnixStream>>,
     storage_open: AtomicBool,
     log_replayed: AtomicBool,
     draining: AtomicBool,
@@ -113,9 +117,10 @@ impl Status {
             progress,
             started: Instant::now(),
             cluster: Mutex::new(watch::Sender::new(Arc::new(cluster)).subscribe()),
-            token,
+            token: token.clone(),
             security: Security::with_password(None),
-            service: ServiceCell::default(),
+            keys: Arc::new(KeyState { service: OnceLock::new(), token }),
+            door: OnceLock::new(),
             storage_open: AtomicBool::new(false),
             log_replayed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -134,15 +139,14 @@ impl Status {
 
     /// Enables key access through `/v1/kv/`.
     pub fn open_data(&self, data: KeyAccess) {
-        if let Err(error) = handoff::request(&data.door, &self.service) {
-            warn!(ev = "admin", "cannot serve keys over HTTP: {error}");
-        }
+        // A node is opened once, so the cell is still empty.
+        let _ = self.door.set(data.door);
     }
 
     /// Like [`Self::open_data`], given the node's service.
     pub(crate) fn set_service(&self, service: Arc<Service>) {
         // This is called once per node, so the cell is still empty.
-        let _ = self.service.set(service);
+        let _ = self.keys.service.set(service);
     }
 
     fn cluster(&self) -> Arc<ClusterView> {
@@ -225,14 +229,15 @@ fn router(status: Arc<Status>) -> Router {
         .route("/ui/", get(|State(status): State<Arc<Status>>| async move { page::page(&status::report(&status)) }))
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
         .route_layer(from_fn_with_state(Arc::clone(&status), require_authorization));
+    let keys =
+        key_routes(Arc::clone(&status.keys)).route_layer(from_fn_with_state(Arc::clone(&status), compat::forward));
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .route("/openapi.json", get(|| async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) }))
         .merge(guarded)
-        .route("/v1/keys", get(listing::serve))
-        .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
+        .merge(keys)
         .fallback(|| async {
             let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/metadata, /v1/epochs, \
                  /v1/events, /v1/keys, /openapi.json";
@@ -240,6 +245,13 @@ fn router(status: Arc<Status>) -> Router {
         })
         .layer(from_fn_with_state(Arc::clone(&status), check_connection))
         .with_state(status)
+}
+
+fn key_routes<S>(state: Arc<KeyState>) -> Router<S> {
+    Router::new()
+        .route("/v1/keys", get(listing::serve))
+        .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
+        .with_state(state)
 }
 
 async fn livez(State(status): State<Arc<Status>>) -> Response {

@@ -3,26 +3,35 @@
 //! The command line and the status page both read this report and show its messages verbatim.
 //!
 //! For other members, the report has only their reachability. Their data and load appear in their own reports, under
-//! `node` in their member entry. Times are in microseconds and sizes in bytes.
+//! `node` in their member entry. `document.rs` defines the fields.
 
+use super::document::{
+    GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, MemberStatus, NewcomerStatus, NodeDetails,
+    PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats, StatusDocument,
+};
 use super::history::log_line;
 use super::{Status, process_stats};
 use crate::join_request::JoinRequest;
 use crate::observe::health::{Health, ReplicationStatus};
-use crate::observe::load::{LatencySummary, merge_samples};
+use crate::observe::load::{LatencySummary, LoadSample, merge_samples};
 use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
 use quorate_node::cluster::ClusterVersion;
-use quorate_node::types::keyspace::{Keyspace, Regional};
-use serde_json::{Map, Value, json};
+use quorate_node::cluster::Metadata;
+use quorate_node::types::keyspace::Keyspace;
+use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// The window over which load is reported, in seconds.
 const LOAD_SECONDS: usize = 10;
 
 pub(super) fn report(status: &Status) -> Value {
+    json!(document(status))
+}
+
+fn document(status: &Status) -> StatusDocument {
     let (cluster, health) = (status.cluster(), status.metrics.health());
     let (verdict, mut summary) = status.metrics.summary(cluster.own_name(), &health);
     let partitions = health.partitions;
@@ -33,49 +42,57 @@ pub(super) fn report(status: &Status) -> Value {
         }
     }
     let state = cluster.state();
-    let pending_keyspace = state.reservation().map(|reservation| {
-        let mut entry = keyspace(reservation.keyspace());
-        entry["waits_for"] = state.unconfirmed_members().into_iter().map(|member| cluster.name_of(member)).collect();
-        entry
+    let pending_keyspace = state.reservation().map(|reservation| PendingKeyspace {
+        keyspace: keyspace(reservation.keyspace()),
+        waits_for: state.unconfirmed_members().into_iter().map(|member| cluster.name_of(member)).collect(),
     });
-    json!({
-        "schema": "quorate.status/1",
-        "cluster": cluster.name(),
-        "identity": cluster.identity().to_string(),
-        "epoch": cluster.epoch(),
-        "verdict": verdict.label(),
-        "summary": summary,
-        "seen_by": cluster.own_name(),
-        "partitions": {
-            "all": partitions.ok + partitions.quorum + partitions.lost,
-            "ok": partitions.ok, "quorum": partitions.quorum, "lost": partitions.lost,
-            "failures_tolerated": partitions.failures_tolerated, "weakest": partitions.weakest,
+    StatusDocument {
+        schema: StatusDocument::SCHEMA.to_owned(),
+        cluster: cluster.name().to_owned(),
+        identity: cluster.identity().to_string(),
+        epoch: cluster.epoch(),
+        verdict: verdict.label().to_owned(),
+        summary,
+        seen_by: cluster.own_name().to_owned(),
+        partitions: PartitionCounts {
+            all: partitions.ok + partitions.quorum + partitions.lost,
+            ok: partitions.ok,
+            quorum: partitions.quorum,
+            lost: partitions.lost,
+            failures_tolerated: partitions.failures_tolerated,
+            weakest: partitions.weakest,
         },
-        "keyspaces": state.keyspaces().iter().map(keyspace).collect::<Vec<_>>(),
-        "pending_keyspace": pending_keyspace,
-        "cluster_version": state.version().0,
-        "rebalancing_paused": state.is_rebalancing_paused(),
-        "members": members(status, &cluster, &health),
-        "newcomers": health.newcomers.iter().map(newcomer).collect::<Vec<_>>(),
-        "log": log_tail().lines().iter().map(log_line).collect::<Vec<_>>(),
-    })
+        keyspaces: state.keyspaces().iter().map(keyspace).collect(),
+        pending_keyspace,
+        cluster_version: Some(state.version()),
+        is_rebalancing_paused: state.is_rebalancing_paused(),
+        members: members(status, &cluster, &health),
+        newcomers: health.newcomers.iter().map(newcomer).collect(),
+        log: log_tail().lines().iter().map(log_line).collect(),
+    }
 }
 
-fn keyspace(Keyspace { prefix, mode, n, r, w, sloppy, regions, level }: &Keyspace) -> Value {
-    json!({
-        "prefix": prefix.escape_ascii().to_string(), "mode": mode.rules().name, "n": n, "r": r, "w": w,
-        "sloppy": sloppy, "regions": regions, "level": level.map(Regional::name),
-    })
+fn keyspace(Keyspace { prefix, mode, n, r, w, sloppy, regions, level }: &Keyspace) -> KeyspaceStatus {
+    KeyspaceStatus {
+        prefix: prefix.escape_ascii().to_string(),
+        mode: mode.rules().name.to_owned(),
+        n: *n,
+        r: *r,
+        w: *w,
+        is_sloppy: *sloppy,
+        regions: regions.clone(),
+        level: level.map(|level| level.name().to_owned()),
+    }
 }
 
-fn newcomer(request: &JoinRequest) -> Value {
-    json!({ "name": request.name, "peer": request.peer, "client": request.client, "admin": request.admin })
+fn newcomer(JoinRequest { name, peer, client, admin, .. }: &JoinRequest) -> NewcomerStatus {
+    NewcomerStatus { name: name.clone(), peer: peer.clone(), client: client.clone(), admin: admin.clone() }
 }
 
 /// `/v1/members`: the members in the format of `quorate cluster members`, without the per-node details.
 pub(super) fn membership(status: &Status) -> Value {
     let (cluster, health) = (status.cluster(), status.metrics.health());
-    let mut members = members(status, &cluster, &health);
+    let mut members: Vec<Value> = members(status, &cluster, &health).iter().map(|member| json!(member)).collect();
     members.iter_mut().filter_map(Value::as_object_mut).for_each(|member| drop(member.remove("node")));
     json!({
         "schema": "quorate.members/1",
@@ -96,48 +113,51 @@ pub(super) fn ring(status: &Status) -> Value {
 /// `/v1/metadata`: everything needed to rebuild this node's `ClusterState`. It changes only with the epoch.
 pub(super) fn metadata(status: &Status) -> Value {
     let cluster = status.cluster();
-    let rows: Vec<_> = cluster.state().rows().all().collect();
+    let rows: Vec<_> = cluster.state().snapshot().collect();
     json!({ "schema": "quorate.metadata/1", "epoch": cluster.epoch(), "bootstrap": cluster.bootstrap(), "rows": rows })
 }
 
-fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Value> {
+fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<MemberStatus> {
     let now = Instant::now();
     let (replicas, rebuilding) = (cluster.replicas(), cluster.rebuilding_counts());
     let entries = cluster.members().iter().enumerate().map(|(at, member)| {
         let partitions = replicas.iter().filter(|replicas| replicas.contains(&member.name.as_str())).count();
-        let mut entry = json!({
-            "id": member.id.0, "name": member.name, "peer": member.peer,
-            "client": format!("{}:{}", member.host, member.port), "admin": member.admin, "partitions": partitions,
-            "region": cluster.region_of(member.id), "leaving": cluster.is_leaving(member.id),
-            "votes": cluster.is_voter(member.id), "lost": cluster.is_lost(member.id),
-            "weight": cluster.state().weight(member.id),
-            "rebuilding": rebuilding.get(&member.id).unwrap_or(&0), "note": cluster.unused_region_note(member.id),
-        });
-        let details = if at == cluster.me() {
-            json!({ "state": "up", "for_us": micros(status.started.elapsed()), "node": node(status, health) })
+        let (state, elapsed, link, node) = if at == cluster.me() {
+            (PeerState::Up, Some(status.started.elapsed()), None, Some(node(status, health)))
         } else {
             // There is no information about other members until the node is running.
             let other = health.members.iter().find(|other| other.name == member.name);
             let since = other.and_then(|other| other.since);
             let stats = other.map(|other| other.way).unwrap_or_default();
-            json!({
-                "state": stats.state.label(),
-                "for_us": since.map(|since| micros(now.saturating_duration_since(since))),
-                "round_trip_us": stats.round_trip.map(|time| time.as_micros()),
-                "queued_bytes": stats.queued_bytes,
-                "node": null,
-            })
+            let round_trip_us = stats.round_trip.map(|time| time.as_micros());
+            let link = LinkStatus { round_trip_us, queued_bytes: stats.queued_bytes };
+            (stats.state, since.map(|since| now.saturating_duration_since(since)), Some(link), None)
         };
-        if let (Value::Object(entry), Value::Object(details)) = (&mut entry, details) {
-            entry.extend(details);
+        MemberStatus {
+            id: member.id.0,
+            name: member.name.clone(),
+            peer: member.peer.clone(),
+            client: format!("{}:{}", member.host, member.port),
+            admin: member.admin.clone(),
+            region: cluster.region_of(member.id).to_owned(),
+            partitions: partitions as u64,
+            weight: cluster.state().weight(member.id),
+            is_voter: cluster.is_voter(member.id),
+            is_leaving: cluster.is_leaving(member.id),
+            is_lost: cluster.is_lost(member.id),
+            rebuilding: Some(rebuilding.get(&member.id).map_or(0, |&count| count as u64)),
+            note: cluster.unused_region_note(member.id),
+            state: state.label().to_owned(),
+            for_us: elapsed.map(micros),
+            link,
+            node,
         }
-        entry
     });
     entries.collect()
 }
 
 /// Returns the details of this node.
-fn node(status: &Status, health: &Health) -> Value {
+fn node(status: &Status, health: &Health) -> NodeDetails {
     let metrics = &status.metrics;
     process_stats::update_process_metrics(metrics);
     let mut problems: Vec<String> =
@@ -157,60 +177,75 @@ fn node(status: &Status, health: &Health) -> Value {
         problems.push("stalled: the event loop has made no progress for 5 s".to_owned());
     }
     let seconds = metrics.load.seconds();
-    let window = &seconds[seconds.len().saturating_sub(LOAD_SECONDS)..];
-    let sum = merge_samples(window);
-    let latency_json = |LatencySummary { count, p50_micros, p99_micros }| json!({ "count": count, "p50_us": p50_micros, "p99_us": p99_micros });
-    let minute =
-        |metric: &dyn Fn(&crate::observe::load::LoadSample) -> u64| seconds.iter().map(metric).collect::<Vec<_>>();
     let space = metrics.space();
     let ReplicationStatus { kept_for, equal, leader } = metrics.copies();
-    let kept_for: Map<String, Value> = kept_for.into_iter().map(|(member, count)| (member, count.into())).collect();
-    let equal = equal.into_iter().map(|(member, at)| (member, micros(at.elapsed()).into()));
-    json!({
-        "state": metrics.node_state().label(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "commit": option_env!("QUORATE_COMMIT"),
-        "supported_version": ClusterVersion::LATEST.0,
-        "disk_version": metrics.disk_version().0,
-        "pending_voters": metrics.pending_voters(),
-        "serving_peers": serving_peers(status),
-        "uptime_us": micros(status.started.elapsed()),
-        "troubles": problems,
-        // Unlike troubles, these do not affect the verdict.
-        "notes": notes,
-        "refused": health.is_refused,
-        "bootstrapping": !health.awaited.is_empty(),
-        "settings": settings,
-        "keys": metrics.keys.get(),
-        "data_bytes": metrics.tree_bytes.get() + metrics.wal_kept_bytes.get(),
-        "disk_free_bytes": space.free_bytes,
-        "disk_total_bytes": space.total_bytes,
-        "memory_bytes": metrics.process_memory_bytes.get(),
-        "kept_for": kept_for,
+    NodeDetails {
+        state: metrics.node_state().label().to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
+        supported_version: Some(ClusterVersion::LATEST),
+        disk_version: Some(metrics.disk_version()),
+        pending_voters: metrics.pending_voters(),
+        serving_peers: serving_peers(status),
+        uptime_us: micros(status.started.elapsed()),
+        problems,
+        notes,
+        is_refused: health.is_refused,
+        is_bootstrapping: !health.awaited.is_empty(),
+        settings,
+        keys: unsigned(metrics.keys.get()),
+        data_bytes: unsigned(metrics.tree_bytes.get() + metrics.wal_kept_bytes.get()),
+        disk_free_bytes: space.free_bytes,
+        disk_total_bytes: space.total_bytes,
+        memory_bytes: unsigned(metrics.process_memory_bytes.get()),
+        hinted_partitions: kept_for.into_iter().map(|(member, count)| (member, count as u64)).collect(),
         // Computed from the current cluster view, because tools act on this value and it must not be a second old.
-        "refilling": status.cluster().rebuilding_count(),
-        "rebuild": maintenance.rebuild_json(),
-        "gc": maintenance.gc_json(),
-        "leader": leader,
-        "equal_us": equal.collect::<Map<String, Value>>(),
-        "repair_bytes": metrics.repair_bytes(),
-        "repair_keys": metrics.repair_keys.get(),
-        "clients": metrics.clients_connected(),
-        "in_flight": metrics.in_flight.get(),
-        "load": {
-            "seconds": window.len(),
-            "reads": latency_json(sum.reads()),
-            "writes": latency_json(sum.writes()),
-            "failed": sum.failed,
+        rebuilding: status.cluster().rebuilding_count() as u64,
+        rebuild: maintenance.rebuild.map(|rebuild| RebuildProgress {
+            replicas_left: rebuild.replicas_left as u64,
+            bytes_per_second: rebuild.bytes_per_second,
+            left_us: rebuild.time_left.map(micros),
+        }),
+        gc: GcStatus {
+            tombstones: maintenance.tombstones,
+            purged: maintenance.purged,
+            blocked_by: maintenance.gc_blocked_by,
         },
-        "minute": {
-            "reads": minute(&|second| second.reads().count),
-            "writes": minute(&|second| second.writes().count),
-            "failed": minute(&|second| second.failed),
-            "reads_p99_us": minute(&|second| second.reads().p99_micros),
-            "writes_p99_us": minute(&|second| second.writes().p99_micros),
-        },
-    })
+        leader,
+        equal_us: equal.into_iter().map(|(member, at)| (member, micros(at.elapsed()))).collect(),
+        repair_bytes: metrics.repair_bytes(),
+        repair_keys: metrics.repair_keys.get(),
+        clients: unsigned(metrics.clients_connected()),
+        in_flight: unsigned(metrics.in_flight.get()),
+        load: load(&seconds[seconds.len().saturating_sub(LOAD_SECONDS)..]),
+        minute: load_history(&seconds),
+    }
+}
+
+fn load(window: &[LoadSample]) -> LoadStatus {
+    let sum = merge_samples(window);
+    let stats = |LatencySummary { count, p50_micros, p99_micros }| RequestStats {
+        count,
+        p50_us: p50_micros,
+        p99_us: p99_micros,
+    };
+    LoadStatus {
+        seconds: window.len() as u64,
+        reads: stats(sum.reads()),
+        writes: stats(sum.writes()),
+        failed: sum.failed,
+    }
+}
+
+fn load_history(seconds: &[LoadSample]) -> LoadHistory {
+    let series = |metric: fn(&LoadSample) -> u64| seconds.iter().map(metric).collect();
+    LoadHistory {
+        reads: series(|second| second.reads().count),
+        writes: series(|second| second.writes().count),
+        failed: series(|second| second.failed),
+        reads_p99_us: series(|second| second.reads().p99_micros),
+        writes_p99_us: series(|second| second.writes().p99_micros),
+    }
 }
 
 /// Returns the ids of the members whose current incarnation has proved to this node that it serves.
@@ -221,6 +256,10 @@ fn serving_peers(status: &Status) -> Vec<u32> {
         cluster.state().is_member(peer) && admitted.is_none_or(|admitted| admitted.incarnation == incarnation)
     });
     current.map(|(peer, _)| peer.0).collect()
+}
+
+fn unsigned(gauge: i64) -> u64 {
+    gauge.try_into().unwrap_or(0)
 }
 
 fn micros(time: Duration) -> u64 {

@@ -3,6 +3,7 @@
 //! The new node keeps the member's settings, except for those that describe one node or the bootstrap.
 
 use super::addresses::{is_unspecified, split_address};
+use super::compat::FileSections;
 use super::keys::{ClusterSection, ListenSection, NodeSection, Sections, TlsSection};
 use super::load::{Config, Problems};
 use super::new::{NewCluster, PASSWORD_FILE, PORT_STEP, PORTS, SECRET_FILE, TOKEN_FILE, bracketed, listening_host};
@@ -49,13 +50,13 @@ impl JoiningNode {
         }
         // The node's certificate does not exist yet, so check everything but TLS.
         let mut without_tls = config.clone();
-        if !without_tls.sections.listen.tls.cert_file.is_empty() {
-            without_tls.sections.listen.tls = TlsSection { mode: "off".to_owned(), ..TlsSection::default() };
+        if !without_tls.sections.tls().cert_file.is_empty() {
+            *without_tls.sections.tls_mut() = TlsSection { mode: "off".to_owned(), ..TlsSection::default() };
         }
         without_tls.check()?;
 
         let copies = relocate_shared_files(&mut config.sections);
-        let tls = &mut config.sections.listen.tls;
+        let tls = config.sections.tls_mut();
         let needs_certificate = !tls.cert_file.is_empty();
         if needs_certificate {
             [tls.cert_file, tls.key_file] =
@@ -91,32 +92,27 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
     let grpc = if listen.grpc.is_empty() { String::new() } else { address(PORTS[2] + 1) };
     let cluster_client = if listen.cluster_client.is_empty() { String::new() } else { address(PORTS[0] + 1) };
     let ClusterSection { partitions, rf, bootstrap, .. } = ClusterSection::default();
-    Sections {
+    let mut sections = Sections {
         node: NodeSection { id: name.to_owned(), data_dir: format!("{name}.data"), ..NodeSection::default() },
-        listen: ListenSection {
-            client,
-            cluster_client,
-            peer,
-            admin,
-            grpc,
-            tls: listen.tls.clone(),
-            ..ListenSection::default()
-        },
+        listen: ListenSection { client, cluster_client, peer, admin, grpc, ..ListenSection::default() },
         cluster: ClusterSection { seeds: seeds.join(","), partitions, rf, bootstrap, ..cluster.clone() },
         record: Sections::default().record,
         ..member.sections.clone()
-    }
+    };
+    *sections.tls_mut() = member.sections.tls().clone();
+    sections
 }
 
 /// Points the keys that name shared files at copies next to the new configuration file, and returns these.
-fn relocate_shared_files(Sections { auth, cluster, listen, .. }: &mut Sections) -> Vec<CopiedFile> {
+fn relocate_shared_files(sections: &mut Sections) -> Vec<CopiedFile> {
+    let FileSections { auth, cluster, tls, .. } = sections.file_sections();
     let files = [
         (&mut auth.password_file, PASSWORD_FILE, true),
         (&mut auth.admin_token_file, TOKEN_FILE, true),
         (&mut cluster.secret_file, SECRET_FILE, true),
         (&mut auth.users_file, NewCluster::USERS_FILE, true),
-        (&mut listen.tls.ca_file, "tls/ca.crt", false),
-        (&mut listen.tls.deny_file, NewCluster::DENY_FILE, false),
+        (&mut tls.ca_file, "tls/ca.crt", false),
+        (&mut tls.deny_file, NewCluster::DENY_FILE, false),
     ];
     let used = files.into_iter().filter(|(path, ..)| !path.is_empty());
     used.map(|(path, target, is_private)| CopiedFile {

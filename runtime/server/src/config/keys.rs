@@ -37,7 +37,7 @@ macro_rules! section {
     };
 }
 
-/// `Sections` is a released type and cannot gain a field, so a later section is stored inside one that `holds` it.
+/// Defines the sections and their keys. `holds` stores one section inside another; `compat.rs` gives the reason.
 macro_rules! sections {
     ($(
         $(#[$section_doc:meta])*

@@ -7,7 +7,8 @@
 //! A relative path in a file is relative to that file's directory, so the file and its data can be moved together and
 //! the node can be started from any working directory.
 
-use super::keys::{KEYSPACE_KEYS, ListenSection, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
+use super::compat::FileSections;
+use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
 use super::value::{Setting, nearest};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -305,7 +306,7 @@ fn unknown_section(section: &str) -> String {
 
 /// Returns the settings that hold paths, each with its section and key.
 pub(super) fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String); 10] {
-    let Sections { node, auth, cluster, record, listen: ListenSection { tls, .. }, .. } = sections;
+    let FileSections { node, auth, cluster, record, tls } = sections.file_sections();
     [
         ("node", "data_dir", &mut node.data_dir),
         ("auth", "password_file", &mut auth.password_file),

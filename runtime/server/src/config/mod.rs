@@ -11,6 +11,7 @@
 
 mod addresses;
 mod check;
+pub(crate) mod compat;
 mod joining;
 mod keys;
 mod load;

@@ -8,7 +8,7 @@ use crate::tls::NodeFiles;
 
 /// Returns the security settings of the node named `node`.
 pub(super) fn sources(sections: &Sections, node: &str, password: Option<Secret>, secret: Option<Secret>) -> Sources {
-    let tls = sections.listen.tls.clone();
+    let tls = sections.tls().clone();
     Sources {
         cluster: sections.cluster.name.clone(),
         node: node.to_owned(),
@@ -26,7 +26,7 @@ pub(super) fn sources(sections: &Sections, node: &str, password: Option<Secret>,
 }
 
 fn tls_mode(sections: &Sections) -> TlsMode {
-    let tls = &sections.listen.tls;
+    let tls = sections.tls();
     // With `auto`, any of the files turns TLS on, so that a forgotten one is an error and not a plaintext node.
     let is_configured =
         [&tls.cert_file, &tls.key_file, &tls.ca_file, &tls.deny_file].iter().any(|path| !path.is_empty());
@@ -38,7 +38,7 @@ fn tls_mode(sections: &Sections) -> TlsMode {
 /// returns the warnings.
 pub(super) fn check(sections: &Sections, problems: &mut Vec<String>) -> Vec<String> {
     let Sections { listen, auth, cluster, admin, .. } = sections;
-    let (tls, mode) = (&listen.tls, tls_mode(sections));
+    let (tls, mode) = (sections.tls(), tls_mode(sections));
     for (key, path) in [("cert_file", &tls.cert_file), ("key_file", &tls.key_file), ("ca_file", &tls.ca_file)] {
         if mode != TlsMode::Off && path.is_empty() {
             problems.push(format!("tls.{key} is missing; TLS needs tls.cert_file, tls.key_file and tls.ca_file"));

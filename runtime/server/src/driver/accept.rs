@@ -12,10 +12,11 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_local;
 
 use super::Host;
+use crate::admin::compat::{is_forwarded, serve_forwarded};
 use crate::descriptors::Budget;
 use crate::resp::{Arrival, Protocol, Writer};
 use crate::security::{Remote, TlsMode};
-use crate::service::{ClientSlot, Service, ServiceError, handoff};
+use crate::service::{ClientSlot, Service, ServiceError};
 use crate::stream::Stream;
 use crate::tls::Port;
 
@@ -69,7 +70,8 @@ async fn accept_tcp(host: Rc<Host>, listener: TcpListener, is_on_cluster_listene
 /// Accepts connections from other threads of this process forever. `source` names them in place of a peer address.
 pub async fn accept_internal(host: Rc<Host>, mut sockets: UnboundedReceiver<UnixStream>, source: &str) {
     while let Some(socket) = sockets.recv().await {
-        if handoff::answer(&socket, &host.service) {
+        if is_forwarded(&socket) {
+            spawn_local(serve_forwarded(socket, host.service()));
             continue;
         }
         let (host, arrival) = (Rc::clone(&host), Arrival { peer: source.to_owned(), ..Arrival::default() });

@@ -23,7 +23,7 @@ use quorate_node::types::time::{Instant, Now};
 use slab::Slab;
 
 use super::callers::ConnectionId;
-use crate::resp::{Arrival, Close, Endpoint, ListingResult, Session, SessionCall, SessionLimits, SharedState};
+use crate::resp::{Arrival, Close, Endpoint, HostCall, ListingResult, Session, SessionLimits, SharedState};
 use crate::security::{Remote, Security, User};
 use crate::stream::Stream;
 
@@ -105,7 +105,7 @@ impl Clients {
 
     /// Returns the configuration change that a client has proposed since the last call, if any.
     pub(super) fn take_proposal(&self) -> Option<Change> {
-        self.endpoint.proposes.take()
+        self.endpoint.proposes.take().map(Into::into)
     }
 
     /// Registers a new connection.
@@ -155,11 +155,11 @@ impl Clients {
         id: ConnectionId,
         sequence: u64,
         response: ClientResponse,
-        calls: &mut Vec<SessionCall>,
+        calls: &mut Vec<HostCall>,
     ) {
         let Some(slot) = self.slot(id) else { return };
         self.table[slot].session.record_watch_position(node);
-        self.table[slot].session.complete(now, sequence, response, calls);
+        self.table[slot].session.on_response(now, sequence, response, calls);
         self.mark_dirty(slot);
     }
 
@@ -178,7 +178,7 @@ impl Clients {
     }
 
     /// Retries the requests that were blocked by backpressure. Returns true if any was submitted or answered.
-    pub(super) fn advance_blocked(&mut self, now: Now, calls: &mut Vec<(ConnectionId, SessionCall)>) -> bool {
+    pub(super) fn advance_blocked(&mut self, now: Now, calls: &mut Vec<(ConnectionId, HostCall)>) -> bool {
         let mut progress = false;
         let mut submitted = Vec::new();
         for at in 0..self.dirty.len() {
@@ -187,7 +187,7 @@ impl Clients {
                 continue;
             }
             let before = client.session.output().len();
-            client.session.advance(now, &mut submitted);
+            client.session.execute_requests(now, &mut submitted);
             progress |= !submitted.is_empty() || client.session.output().len() != before;
             calls.extend(submitted.drain(..).map(|call| (client.id, call)));
         }
@@ -253,7 +253,7 @@ impl Clients {
         id: ConnectionId,
         now: Now,
         cx: &mut Context<'_>,
-        calls: &mut Vec<SessionCall>,
+        calls: &mut Vec<HostCall>,
     ) -> Poll<()> {
         let slot = self.slot(id).expect("a connection stays in the table while its task runs");
         let is_draining = self.is_draining;
@@ -314,7 +314,7 @@ impl Client {
     }
 
     /// Reads once. Returns true if data arrived, or the client closed the connection or failed.
-    fn poll_reading(&mut self, now: Now, cx: &mut Context<'_>, calls: &mut Vec<SessionCall>) -> bool {
+    fn poll_reading(&mut self, now: Now, cx: &mut Context<'_>, calls: &mut Vec<HostCall>) -> bool {
         let mut received = false;
         loop {
             self.is_paused = !self.session.wants_input();
@@ -335,7 +335,7 @@ impl Client {
                 }
                 Ok(bytes) => {
                     received = true;
-                    self.session.advance(now, calls);
+                    self.session.execute_requests(now, calls);
                     if bytes == capacity {
                         // More data may be waiting, but yield to the other connections first.
                         cx.waker().wake_by_ref();

@@ -1,5 +1,6 @@
 //! The handle through which the tasks of a node share its driver: connections, limits, the main loop and draining.
 
+use quorate_storage::internal::Operations;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use quorate_core::internal::{unwrap_node, wrap_node};
 use quorate_node::Node;
 use quorate_node::io::effect::Effects;
 use quorate_node::io::input::Input;
@@ -38,7 +40,7 @@ use crate::cluster_identity::ClusterIdentity;
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
-use crate::resp::{Arrival, Endpoint, SessionCall, SessionLimits};
+use crate::resp::{Arrival, Endpoint, HostCall, SessionLimits};
 use crate::security::{Remote, Security};
 use crate::service::Service;
 use crate::stream::Stream;
@@ -66,14 +68,14 @@ impl fmt::Debug for Host {
 impl Host {
     /// Creates the driver for `node`. The storage threads notify `wakeup`.
     pub fn new(
-        node: Node,
+        node: quorate_core::Node,
         engine: Engine<FileDisk>,
         peers: Peers,
         endpoint: Rc<Endpoint>,
         wakeup: Arc<Notify>,
     ) -> Rc<Self> {
         let security = Security::with_password(endpoint.password.clone());
-        Self::with_security(node, engine, peers, endpoint, wakeup, security)
+        Self::with_security(unwrap_node(node), engine, peers, endpoint, wakeup, security)
     }
 
     /// Like [`Self::new`], with the node's users and TLS configuration in place of the endpoint's password.
@@ -159,7 +161,7 @@ impl Host {
     /// Starts recording all inputs of the node. Must be called before the first input.
     pub fn record(&self, path: &Path, bytes_max: u64) -> io::Result<()> {
         let driver = &mut *self.driver.borrow_mut();
-        driver.recorder = Some(Recorder::start(path, bytes_max, &driver.node)?);
+        driver.recorder = Some(Recorder::start(path, bytes_max, &wrap_node(driver.node.clone()))?);
         // Collect all effects, not only results, so that a replay also shows the steps of each request.
         driver.effects = Effects::default();
         Ok(())
@@ -302,7 +304,7 @@ impl Host {
         // The batch at the sync thread will be in the WAL, so the flush must include it.
         while driver.engine.is_syncing() {
             std::thread::sleep(std::time::Duration::from_millis(1));
-            driver.engine.collect(&mut driver.completions)?;
+            driver.engine.collect_completions(&mut driver.completions)?;
         }
         driver.engine.flush_all()
     }
@@ -324,7 +326,7 @@ impl Host {
         driver.update_request_quota();
         let mut calls = std::mem::take(&mut driver.scratch);
         let polled = driver.clients.poll(id, driver.now, cx, &mut calls);
-        for SessionCall { sequence, request } in calls.drain(..) {
+        for HostCall { sequence, request } in calls.drain(..) {
             driver.submit_call(CallOrigin::Resp(id).call_id(sequence), request);
         }
         driver.scratch = calls;
@@ -394,7 +396,11 @@ impl PeerHost for Host {
         access(&mut self.driver.borrow_mut().peers)
     }
 
-    fn heard(&self, from: NodeId, messages: &mut Vec<Message>) {
+    fn heard(&self, from: NodeId, messages: &mut Vec<quorate_core::io::message::Message>) {
+        self.heard_internal(from, &mut messages.drain(..).map(Into::into).collect());
+    }
+
+    fn heard_internal(&self, from: NodeId, messages: &mut Vec<Message>) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
         for message in messages.drain(..) {
@@ -429,7 +435,7 @@ impl PeerHost for Host {
         // A heartbeat reply may be waiting to be written.
         driver.begin_iteration(&self.wakeup);
         if let Some((within, wall_clock)) = wall_clock {
-            driver.feed(Input::PeerWall { peer, within, wall: wall_clock });
+            driver.feed(Input::PeerWallClock { peer, within, wall: wall_clock });
         }
     }
 }

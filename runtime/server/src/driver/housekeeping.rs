@@ -4,6 +4,7 @@
 use quorate_console::{info, warn};
 use quorate_node::IdentityStatus;
 use quorate_node::io::input::Input;
+use quorate_node::operator::Instruction;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Hlc;
 
@@ -84,7 +85,7 @@ impl Driver {
         };
         let health = self.cluster.metrics.health();
         let Some(name) = health.members.iter().find(is_due).map(|member| member.name.clone()) else { return };
-        if let Some(change) = self.cluster.admit_change(&name) {
+        if let Ok(change) = self.cluster.change_for(&Instruction::Admit(name.clone())) {
             info!(ev = "member.replace", peer = %name, "member has lost its disk; readmitting it automatically");
             self.feed(Input::Propose { change });
         }

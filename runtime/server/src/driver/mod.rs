@@ -63,7 +63,7 @@ use quorate_storage::{Engine, StorageStats};
 
 use crate::peer::{PeerCounters, Peers};
 use crate::recorder::Recorder;
-use crate::resp::{CallRequest, SessionCall};
+use crate::resp::{HostCall, HostRequest};
 use crate::service::ClientSlots;
 use crate::view::Cluster;
 use admission::AdmissionControl;
@@ -122,8 +122,8 @@ struct Driver {
     completions: Vec<(StoreToken, StoreOutcome)>,
     immediate_completions: VecDeque<(StoreToken, StoreOutcome)>,
     /// Follow-up calls that a session made while the node was answering another call.
-    follow_up_calls: VecDeque<(CallId, CallRequest)>,
-    scratch: Vec<SessionCall>,
+    follow_up_calls: VecDeque<(CallId, HostRequest)>,
+    scratch: Vec<HostCall>,
     last_commit: Instant,
     next_housekeeping: Instant,
     log_bytes_seen: u64,

@@ -88,7 +88,7 @@ impl NoticeLogger {
                 | CoordinatorNotice::Chosen { .. }
                 | CoordinatorNotice::PhaseDone { phase: PhaseKind::Query | PhaseKind::Store, .. },
             )
-            | Notice::Mark(_) => {}
+            | Notice::CoveragePoint(_) => {}
             Notice::Configuration(notice) => log_configuration_notice(&notice),
             Notice::Clock(notice) => on_clock_notice(&notice, cluster),
             Notice::Hints(notice) => self.on_hint_notice(notice, cluster),
@@ -124,13 +124,13 @@ impl NoticeLogger {
 
     fn on_hint_notice(&mut self, notice: HintNotice, cluster: &Cluster) {
         match notice {
-            HintNotice::Kept { home: replica } => {
+            HintNotice::Kept { replica } => {
                 cluster.metrics.hints_stored.inc();
                 if self.hinted_peers.insert(replica) {
                     info!(ev = "hint.stored", peer = %replica, "peer is missing writes; storing hints for it");
                 }
             }
-            HintNotice::Everything { home: replica, is_late } => {
+            HintNotice::Everything { replica, is_late } => {
                 let reason = if is_late { DropReason::Age } else { DropReason::Bytes };
                 cluster.metrics.hints_dropped(reason).inc();
                 // Log once per peer, not once per partition.
@@ -143,7 +143,7 @@ impl NoticeLogger {
                 }
             }
             HintNotice::Taken { .. } => drop(cluster.metrics.hints_replayed.inc()),
-            HintNotice::Drained { home: replica } => {
+            HintNotice::Drained { replica } => {
                 self.hinted_peers.remove(&replica);
                 self.overflowed_peers.remove(&replica);
                 info!(ev = "hint.replayed", peer = %replica, "all hints for peer have been replayed");

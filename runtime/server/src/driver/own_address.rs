@@ -3,6 +3,7 @@
 
 use quorate_console::warn;
 use quorate_node::IdentityStatus;
+use quorate_node::cluster::Change;
 use quorate_node::cluster::{Amendment, ClusterVersion};
 use quorate_node::io::input::Input;
 
@@ -63,7 +64,7 @@ impl Driver {
             return Some(format!("{difference}. The change is refused: {error}"));
         }
         if self.node.standing() == IdentityStatus::Member {
-            let change = amendment.into_change(state.epoch());
+            let change = Change::amend(amendment, state.epoch());
             self.feed(Input::Propose { change });
         }
         Some(format!("{difference}. The change takes effect once this node reaches a majority of the members"))

@@ -9,6 +9,7 @@
 //!
 //! State: the requests in progress and the most recent bookmarks.
 
+use quorate_storage::internal::Operations;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -260,7 +261,7 @@ impl Driver {
 
     /// Submits a storage read on behalf of a listing or hint search.
     fn submit_scan(&mut self, (token, op): (StoreToken, StoreOp)) {
-        if let Some(outcome) = self.engine.submit(token, op) {
+        if let Some(outcome) = self.engine.issue(token, op) {
             self.immediate_completions.push_back((token, outcome));
         }
     }

@@ -46,8 +46,9 @@ impl Driver {
         for _ in 0..self.service_calls_due() {
             let Ok(Call { mut request, deadline, reply }) = self.service_calls.queue.try_recv() else { return };
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            request.timeout = left.map(|left| Duration::from_micros(left.as_micros() as u64).min(TIMEOUT_MAX));
-            if reply.is_closed() || request.timeout == Some(Duration::ZERO) {
+            let timeout = left.map(|left| Duration::from_micros(left.as_micros() as u64).min(TIMEOUT_MAX));
+            request.set_timeout(timeout);
+            if reply.is_closed() || timeout == Some(Duration::ZERO) {
                 let shed = Outcome::Overloaded { retry_after: Duration::ZERO };
                 // The client may have given up.
                 let _ = reply.send(ClientResponse::of(shed, Version::ABSENT));

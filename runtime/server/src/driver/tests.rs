@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_node::io::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
 use quorate_node::types::config::{BootstrapConfig, Member};
@@ -70,7 +71,7 @@ fn repair_is_logged_from_first_difference_until_replicas_match() {
 #[test]
 fn expired_and_refused_hints_are_reported_separately() {
     let cluster = cluster();
-    let dropped = |(replica, is_late)| HintNotice::Everything { home: NodeId(replica), is_late }.into();
+    let dropped = |(replica, is_late)| HintNotice::Everything { replica: NodeId(replica), is_late }.into();
     assert_eq!(events_of([(2, true), (2, true), (3, false)].map(dropped), &cluster), ["hint.expired", "hint.refused"]);
     let lines = [r#"quorate_hints_dropped_total{reason="age"} 2"#, r#"quorate_hints_dropped_total{reason="bytes"} 1"#];
     assert_metrics_contain(&cluster, &lines);
@@ -125,14 +126,14 @@ fn move_steps_are_aggregated_and_member_changes_logged_immediately() {
         .collect();
     let mut commit = |change: Change| {
         let (rows, error) =
-            state.rows_of(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), &change);
+            state.rows_for(EntryId { term: Term(0), epoch: state.epoch().next() }, state.epoch(), &change);
         assert_eq!(error, None);
-        rows.into_iter().for_each(|row| state.learn(row));
+        rows.into_iter().for_each(|row| state.merge_row(row));
         changes.observe(&state, &cluster);
     };
     let lines = capture_logs(|| {
         commit(Change::Leave { node: fir, is_lost: false });
-        for (step, pending) in [(Step::WriteBoth { homes: [1, 2, 3].map(NodeId).to_vec() }, 12), (Step::UseNew, 0)] {
+        for (step, pending) in [(Step::WriteBoth { replicas: [1, 2, 3].map(NodeId).to_vec() }, 12), (Step::UseNew, 0)] {
             for &partition in &partitions_on_fir {
                 commit(Change::Partitions(vec![PartitionChange { group, partition, step: step.clone() }]));
             }

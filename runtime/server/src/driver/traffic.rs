@@ -16,7 +16,7 @@ pub(super) fn count(
     metrics: &Metrics,
 ) {
     match body {
-        Body::Membership(message) => drop(metrics.gossip_messages(message.kind(), direction).inc()),
+        Body::Membership(message) => drop(metrics.swim_messages(message.kind(), direction).inc()),
         // The same message also replays hints to in-sync replicas, which is not rebalancing.
         Body::Hint(HintMessage::Bring { key, record, .. })
             if cluster.is_some_and(|cluster| is_receiving_partition(cluster, key, receiver)) =>

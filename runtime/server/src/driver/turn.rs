@@ -1,19 +1,20 @@
 //! One turn of the event loop: feeds inputs to the node, executes its effects, writes to sockets and commits the log.
 
 use quorate_node::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
-use quorate_node::io::input::{ClientRequest, Command, Input};
+use quorate_node::io::input::{Command, Input, Request};
 use quorate_node::io::storage_op::StoreOutcome;
 use quorate_node::types::id::{CallId, Owner, StoreToken};
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Version;
 use quorate_storage::Failure;
+use quorate_storage::internal::Operations;
 use tokio::sync::Notify;
 
 use super::admission::LONG_ITERATION;
 use super::callers::{CallOrigin, ConnectionId};
 use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
-use crate::resp::{CallRequest, SessionCall};
+use crate::resp::{HostCall, HostRequest};
 
 /// Idle time after which a commit marker is appended to the WAL, so that corruption of its newest records is detected
 /// as data loss.
@@ -59,7 +60,7 @@ impl Driver {
         match &mut self.recorder {
             Some(recorder) if recorder.is_active() => {
                 self.node.handle(self.now, input.clone(), &mut self.effects);
-                recorder.record_step(self.now, input, &self.effects);
+                recorder.record(self.now, input, self.effects.as_slice());
             }
             Some(_) | None => self.node.handle(self.now, input, &mut self.effects),
         }
@@ -73,7 +74,7 @@ impl Driver {
                 Effect::Send { to, message } => {
                     self.replica_requests.on_send(to, &message.body, self.now.monotonic, &self.cluster);
                     traffic::count(&message.body, Direction::Out, to, self.node.cluster(), &self.cluster.metrics);
-                    self.peers.send(to, &message);
+                    self.peers.enqueue(to, &message);
                 }
                 Effect::Reply { call, response } => self.deliver_response(call, response),
                 Effect::Store { token, mut op } => {
@@ -81,7 +82,7 @@ impl Driver {
                         self.known_admissions.on_store(&op);
                     }
                     self.clients.shared.restored_puts.raise_limits(&mut op);
-                    if let Some(outcome) = self.engine.submit(token, op) {
+                    if let Some(outcome) = self.engine.issue(token, op) {
                         self.immediate_completions.push_back((token, outcome));
                     }
                 }
@@ -110,8 +111,8 @@ impl Driver {
         }
     }
 
-    fn queue_follow_up_calls(&mut self, id: ConnectionId, calls: impl IntoIterator<Item = SessionCall>) {
-        let with_call_id = |SessionCall { sequence, request }| (CallOrigin::Resp(id).call_id(sequence), request);
+    fn queue_follow_up_calls(&mut self, id: ConnectionId, calls: impl IntoIterator<Item = HostCall>) {
+        let with_call_id = |HostCall { sequence, request }| (CallOrigin::Resp(id).call_id(sequence), request);
         self.follow_up_calls.extend(calls.into_iter().map(with_call_id));
     }
 
@@ -152,23 +153,25 @@ impl Driver {
         self.clients.shared.update_facts(|facts| facts.expiring_keys = self.engine.expiring_keys());
     }
 
-    pub(super) fn submit_call(&mut self, call: CallId, request: CallRequest) {
+    pub(super) fn submit_call(&mut self, call: CallId, request: HostRequest) {
         match request {
-            CallRequest::Node(request) => self.submit_request(call, request),
-            CallRequest::Keys(wanted) => self.begin_listing(call, wanted),
-            CallRequest::Missed(key) => self.search_hints(call, key),
+            HostRequest::Node(request) => self.submit_request(call, request),
+            HostRequest::Keys(wanted) => self.begin_listing(call, wanted),
+            HostRequest::Missed(key) => self.search_hints(call, key),
         }
     }
 
     /// Passes a request to the node, unless its removal is imminent. The members drop a removed node's connections before
     /// it learns of that, so requests in flight would fail with errors that clients do not retry elsewhere.
-    pub(super) fn submit_request(&mut self, call: CallId, request: ClientRequest) {
+    pub(super) fn submit_request(&mut self, call: CallId, request: Request) {
         // Only the node can tell whether an earlier attempt may have taken effect.
-        let may_be_retry = request.id.is_some()
-            || matches!(
-                request.command,
-                Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. }
-            );
+        let may_be_retry = request.as_key().is_some_and(|request| {
+            request.id.is_some()
+                || matches!(
+                    request.command,
+                    Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. }
+                )
+        });
         if self.cluster.view().has_handed_over() && !may_be_retry {
             return self
                 .deliver_response(call, ClientResponse::of(Outcome::Unavailable(Unavailable::Blank), Version::ABSENT));
@@ -205,7 +208,7 @@ impl Driver {
     }
 
     fn finish_iteration(&mut self) -> Result<(), Failure> {
-        self.engine.collect(&mut self.completions)?;
+        self.engine.collect_completions(&mut self.completions)?;
         if self.node.next_deadline().is_some_and(|deadline| deadline <= self.now.monotonic) {
             self.feed(Input::Tick);
         }
@@ -258,7 +261,7 @@ impl Driver {
 
     fn commit(&mut self) -> Result<(), Failure> {
         let (started_at, completed_before) = (self.clock.now().monotonic, self.completions.len());
-        self.engine.commit(self.stalls.are_syncs_fast(), &mut self.completions)?;
+        self.engine.commit_writes(self.stalls.are_syncs_fast(), &mut self.completions)?;
         self.now = self.clock.now();
         self.stalls.on_commit(self.now.monotonic.since(started_at));
         if self.completions.len() > completed_before {

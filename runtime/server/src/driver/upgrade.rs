@@ -1,6 +1,7 @@
 //! The host's part in an upgrade: raises the disk version, and finalizes the cluster version once the hellos show that
 //! every member has done so. A new cluster is in that state from its start.
 
+use quorate_node::cluster::Change;
 use std::path::PathBuf;
 
 use quorate_console::{info, warn};
@@ -70,7 +71,7 @@ impl Driver {
         }
         self.upgrade.problem = None;
         info!(ev = "disk.upgrade", "raised the disk version to {wanted}; older releases cannot use this node's data");
-        self.feed(Input::disk_version_raised(wanted));
+        self.feed(Input::DiskVersionRaised(wanted));
         self.publish_versions();
     }
 
@@ -86,7 +87,7 @@ impl Driver {
             false => self.peers.disk_version_of(member).filter(|_| self.cluster.is_reachable(member)),
         };
         if let Some(finalization) = state.finalization(disk_version) {
-            let change = finalization.into_change(state.epoch());
+            let change = Change::amend(finalization, state.epoch());
             self.feed(Input::Propose { change });
         }
     }

@@ -271,6 +271,7 @@ pub fn is_moving(replicas: Replicas<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_node::cluster::Metadata;
     use quorate_node::cluster::{Change, PartitionChange, Step};
     use quorate_node::types::config::{BootstrapConfig, Member};
     use quorate_node::types::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};
@@ -293,8 +294,8 @@ mod tests {
 
     fn apply(state: &mut ClusterState, change: &Change) -> EpochChange {
         let before = state.clone();
-        let (rows, _) = state.rows_of(EntryId { term: Term(1), epoch: state.epoch().next() }, state.epoch(), change);
-        rows.into_iter().for_each(|row| state.learn(row));
+        let (rows, _) = state.rows_for(EntryId { term: Term(1), epoch: state.epoch().next() }, state.epoch(), change);
+        rows.into_iter().for_each(|row| state.merge_row(row));
         EpochChange::between(&before, state, String::new(), |node| node.to_string())
     }
 
@@ -310,13 +311,16 @@ mod tests {
     #[test]
     fn each_change_describes_its_effect() {
         let mut state = bootstrapped_state();
-        let to = |replicas: [u32; 3]| Step::WriteBoth { homes: replicas.map(NodeId).to_vec() };
+        let to = |replicas: [u32; 3]| Step::WriteBoth { replicas: replicas.map(NodeId).to_vec() };
         let voters = state.voters()[..2].to_vec();
         for (change, expected) in [
             (Change::Nothing, "a new leader started term 1"),
             (Change::Remove { node: NodeId(9) }, "nothing changed"),
             (admit(3), "n3 rejoined; 32 replicas went out of sync"),
-            (steps(LWW_GROUP, 0..16, Step::Count { node: NodeId(3), life: Epoch(4) }), "16 replicas became in sync"),
+            (
+                steps(LWW_GROUP, 0..16, Step::Count { node: NodeId(3), generation: Epoch(4) }),
+                "16 replicas became in sync",
+            ),
             (steps(CHAIN_GROUP, 0..1, to([1, 2, 3])), "1 replica started catching up"),
             (steps(CHAIN_GROUP, 0..1, Step::UseNew), "1 replica became in sync"),
             (Change::Voters(voters), "the voters are n1, n2"),

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_console::{debug, info, warn};
-use quorate_node::io::wire::Hello;
 use quorate_node::types::id::NodeId;
+use quorate_node::wire::Hello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;

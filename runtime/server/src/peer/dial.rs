@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_console::{debug, warn};
-use quorate_node::io::wire::Hello;
 use quorate_node::types::id::NodeId;
+use quorate_node::wire::Hello;
 use tokio::task::JoinSet;
 
 use super::handshake::{Established, Handshake, HandshakeError, Side};

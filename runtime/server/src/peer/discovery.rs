@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use quorate_node::io::wire::{Hello, HelloError, Names};
 use quorate_node::operator::id_to_offer;
 use quorate_node::types::config::BootstrapConfig;
 use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::wire::{Hello, HelloError, Names};
 use serde_json::{Value, json};
 
 use super::handshake::{Established, Handshake, HandshakeError, Side};

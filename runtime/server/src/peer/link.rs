@@ -24,12 +24,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use quorate_console::{info, warn};
+use quorate_core::io::message as released;
 use quorate_node::io::message::{Body, HintMessage, Message};
-use quorate_node::io::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
 use quorate_node::operator::ServingEvidence;
+use quorate_node::operator::record_message;
 use quorate_node::types::config::BootstrapConfig;
 use quorate_node::types::id::{Incarnation, NodeId};
 use quorate_node::types::time::{Duration, Instant, WallTime};
+use quorate_node::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
 use tokio::sync::Notify;
 
 use super::handshake::Established;
@@ -49,7 +51,12 @@ pub trait PeerHost: 'static {
     /// Gives `access` exclusive access to the links.
     fn peers<R>(&self, access: impl FnOnce(&mut Peers) -> R) -> R;
     /// Delivers messages received from a peer, draining `messages`.
-    fn heard(&self, from: NodeId, messages: &mut Vec<Message>);
+    fn heard(&self, from: NodeId, messages: &mut Vec<released::Message>);
+    /// Internal: like [`Self::heard`], without the conversion. Only this crate's host overrides it.
+    #[doc(hidden)]
+    fn heard_internal(&self, from: NodeId, messages: &mut Vec<Message>) {
+        self.heard(from, &mut messages.drain(..).map(Into::into).collect());
+    }
     /// Reports that an established connection was closed or replaced.
     fn lost(&self, peer: NodeId);
     /// Reports that a connection was established, or that a silent peer is responding again.
@@ -346,7 +353,12 @@ impl Peers {
     }
 
     /// Queues a message for the next [`Self::flush`]. It is dropped if the peer is disconnected or its outbox is full.
-    pub fn send(&mut self, to: NodeId, message: &Message) {
+    pub fn send(&mut self, to: NodeId, message: &released::Message) {
+        self.enqueue(to, &message.clone().into());
+    }
+
+    /// Like [`Self::send`], for this crate's driver.
+    pub(crate) fn enqueue(&mut self, to: NodeId, message: &Message) {
         let Some(link) = self.links.get_mut(&to).filter(|link| link.connection.is_some()) else {
             self.counters.unreachable += 1;
             return;
@@ -441,7 +453,7 @@ impl Peers {
     fn on_bytes_received(&mut self, peer: NodeId, number: u64, messages: &[Message]) -> bool {
         self.counters.received += messages.len() as u64;
         let Some(link) = self.link(peer, number) else { return false };
-        messages.iter().for_each(|message| link.evidence.on_message(message));
+        messages.iter().for_each(|message| record_message(&mut link.evidence, message));
         link.connection.as_mut().is_some_and(|connection| connection.liveness.on_bytes_received())
     }
 
@@ -689,7 +701,7 @@ fn decode_and_deliver<H: PeerHost>(
     }
     // Messages decoded before the error are valid, so deliver them.
     if !messages.is_empty() {
-        host.heard(peer, messages);
+        host.heard_internal(peer, messages);
     }
     malformed.map_or(Ok(()), Err)
 }

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_node::io::message::Message;
-use quorate_node::io::wire::{self, Batch, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 use quorate_node::types::id::ClusterId;
+use quorate_node::wire::{self, Batch, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 
 use super::queue_budget::{QueueBudget, QueueShare};
 
@@ -261,10 +261,10 @@ fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
 mod tests {
     use super::*;
     use quorate_node::io::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule};
-    use quorate_node::io::wire::{Decoder, Limits};
     use quorate_node::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
     use quorate_node::types::time::{Duration, Instant, WallTime};
     use quorate_node::types::version::{Content, Hlc, Record, Version};
+    use quorate_node::wire::{Decoder, Limits};
 
     const CLUSTER: ClusterId = ClusterId(5);
 

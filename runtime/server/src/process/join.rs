@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use quorate_console::{info, warn};
 use quorate_node::IdentityStatus;
-use quorate_node::io::wire::Names;
 use quorate_node::operator::id_to_join_with;
 use quorate_node::types::id::NodeId;
+use quorate_node::wire::Names;
 use quorate_storage::internal::MirroredFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

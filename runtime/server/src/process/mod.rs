@@ -46,8 +46,8 @@ use std::time::{Duration, Instant};
 
 use quorate_console::{error, info, warn};
 use quorate_node::Node;
-use quorate_node::io::wire::Names;
 use quorate_node::types::id::NodeId;
+use quorate_node::wire::Names;
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryError, FileDisk};
 use quorate_storage::internal::describe_damage;
@@ -378,7 +378,7 @@ fn create_host(
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
-    host.configure_maintenance(settings.sections.storage.gc.delay.0, settings.sections.limits.rebuild_rate.0);
+    host.configure_maintenance(settings.sections.gc().delay.0, settings.sections.limits.rebuild_rate.0);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     if is_durable {

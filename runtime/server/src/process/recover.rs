@@ -1,6 +1,7 @@
 //! Startup recovery: opens the data directory, checks its owner and any data loss, and decides whether the node
 //! bootstraps, recovers or joins.
 
+use quorate_storage::internal::open_store;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use quorate_node::types::id::{Incarnation, LogPosition, NodeId};
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
-use quorate_storage::{DiskOptions, DiskStore, Engine, MemoryStore, StartError, Wake, marker};
+use quorate_storage::{DiskOptions, Engine, MemoryStore, StartError, Wake, marker};
 use tokio::sync::Notify;
 
 use super::{ServeError, quarantine};
@@ -109,7 +110,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let tree = settings.data_dir().join("tree");
     let failed = |source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source };
     let (mut store, opened) =
-        DiskStore::open_with_engine(engine, [disk, second], &tree, options, &wakeup, claim, alarms).map_err(failed)?;
+        open_store(engine, [disk, second], &tree, options, &wakeup, claim, alarms).map_err(failed)?;
     if let Some(threads) = NonZeroUsize::new(settings.sections.storage.read_threads) {
         store.start_read_pool(threads, &wakeup).map_err(failed)?;
     }

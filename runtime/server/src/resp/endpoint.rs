@@ -3,7 +3,7 @@
 use crate::secret::Secret;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
-use quorate_node::cluster::Change;
+use quorate_core::cluster::Change;
 use quorate_node::types::id::ClientId;
 use quorate_node::types::time::Duration;
 use std::cell::{Cell, RefCell};

@@ -24,7 +24,8 @@ use crate::service::outcome::{self, RequestContext};
 use bytes::Bytes;
 use bytes::BytesMut;
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::io::input::{ClientRequest, Command};
+use quorate_node::io::input;
+use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::config::Config;
 use quorate_node::types::id::{Key, NodeId};
 use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Versions};
@@ -43,18 +44,18 @@ pub(super) const UNREADABLE: &str =
 
 /// One call from a session to the node or the host.
 #[derive(Debug, PartialEq, Eq)]
-pub struct SessionCall {
+pub(crate) struct HostCall {
     /// Unique within its connection and never reused; the second half of the core's `CallId`.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
     /// The request.
-    pub request: CallRequest,
+    pub(crate) request: HostRequest,
 }
 
 /// The target and content of a session's call.
 #[derive(Debug, PartialEq, Eq)]
-pub enum CallRequest {
-    /// A request to the node. Its response must be returned through `Session::complete`.
-    Node(ClientRequest),
+pub(crate) enum HostRequest {
+    /// A request to the node. Its response must be returned through `Session::on_response`.
+    Node(input::Request),
     /// A request to the host for a page of local keys. The result is returned through `Session::listed`.
     Keys(ScanRequest),
     /// A request to the host for the replicas that missed a write of this key. The result is returned the same way.
@@ -119,7 +120,7 @@ pub enum CloseReason {
 #[derive(Debug)]
 pub(super) struct CallContext<'a> {
     pub(super) now: Now,
-    pub(super) calls: &'a mut Vec<SessionCall>,
+    pub(super) calls: &'a mut Vec<HostCall>,
 }
 
 /// How a command accesses its keys.
@@ -365,7 +366,7 @@ impl Exchange {
     }
 
     /// Sends one request to the node and opens its slot.
-    pub(super) fn send(&mut self, turn: &mut CallContext<'_>, reply: PendingReply, request: ClientRequest) {
+    pub(super) fn send(&mut self, turn: &mut CallContext<'_>, reply: PendingReply, request: KeyRequest) {
         let number = self.open_slot(turn.now, State::Waiting, reply);
         self.call(number, 0, request, turn.calls);
     }
@@ -378,7 +379,7 @@ impl Exchange {
         reply: PendingReply,
         requests: Vec<(Key, Command)>,
     ) {
-        let is_second_step = |command: &Command| matches!(command, Command::Attempt(_));
+        let is_second_step = |command: &Command| matches!(command, Command::Attempt(_) | Command::Transaction(_));
         let part = |(key, command): &(Key, Command)| match is_second_step(command) {
             true => Part::SecondStep(key.clone(), Box::new(Part::Done)),
             false => Part::InFlight(key.clone()),
@@ -388,7 +389,7 @@ impl Exchange {
         let number = self.open_slot(turn.now, State::Joining(Box::new(join)), reply);
         for (part, (key, command)) in requests.into_iter().enumerate() {
             let part = if is_second_step(&command) { part + pipeline::SECOND_STEP } else { part };
-            let request = ClientRequest { id: None, key, timeout: None, consistency, command };
+            let request = KeyRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part, request, turn.calls);
         }
     }
@@ -431,7 +432,7 @@ impl Exchange {
 
     /// Attaches the session's context, so that a read returns nothing older than what the session has seen and a write
     /// supersedes it.
-    fn attach_session_context(&self, request: &mut ClientRequest) {
+    fn attach_session_context(&self, request: &mut KeyRequest) {
         let has_siblings = self.endpoint.cluster.has_siblings(&request.key);
         match &mut request.command {
             Command::Put { context, .. } | Command::Delete { context, .. } if context.is_none() && !has_siblings => {
@@ -442,11 +443,12 @@ impl Exchange {
             | Command::Put { .. }
             | Command::Delete { .. }
             | Command::Expire { .. }
-            | Command::Attempt(_) => {}
+            | Command::Attempt(_)
+            | Command::Transaction(_) => {}
         }
     }
 
-    fn call(&mut self, slot: u64, part: usize, mut request: ClientRequest, calls: &mut Vec<SessionCall>) {
+    fn call(&mut self, slot: u64, part: usize, mut request: KeyRequest, calls: &mut Vec<HostCall>) {
         let is_read = matches!(request.command, Command::Get { .. });
         request.consistency = self.level(&request.key, request.consistency, is_read);
         if self.contexts.is_session {
@@ -454,7 +456,7 @@ impl Exchange {
         }
         self.calls_in_flight += 1;
         self.endpoint.room.set(self.endpoint.room.get().saturating_sub(1));
-        calls.push(SessionCall { sequence: pipeline::sequence(slot, part), request: CallRequest::Node(request) });
+        calls.push(HostCall { sequence: pipeline::sequence(slot, part), request: HostRequest::Node(request.into()) });
     }
 
     /// Sends the host a request that it answers from its local storage.
@@ -462,13 +464,13 @@ impl Exchange {
         &mut self,
         turn: &mut CallContext<'_>,
         request: &Request<'_>,
-        host_request: CallRequest,
+        host_request: HostRequest,
     ) {
         let reply =
             self.pending(Op::Get, ReplyShape::Joined, RequestContext::new(None, Consistency::Keyspace, true), request);
         let number = self.open_slot(turn.now, State::Waiting, reply);
         self.calls_in_flight += 1;
-        turn.calls.push(SessionCall { sequence: pipeline::sequence(number, 0), request: host_request });
+        turn.calls.push(HostCall { sequence: pipeline::sequence(number, 0), request: host_request });
     }
 
     /// Completes a call to the host with its result.
@@ -532,7 +534,7 @@ impl Exchange {
                 *context = seen.as_ref().map(|(_, context)| context.clone());
             }
             let consistency = slot.request_context.consistency;
-            let request = ClientRequest { id: None, key, timeout: None, consistency, command };
+            let request = KeyRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part + pipeline::SECOND_STEP, request, turn.calls);
         }
         if let Some((key, context)) = seen.filter(|(_, context)| *context != CausalContext::EMPTY) {

@@ -303,7 +303,7 @@ impl Join {
         response: ClientResponse,
         failure: Option<String>,
     ) -> Option<(Key, Command)> {
-        let ClientResponse { outcome, context, lasts: ttl, .. } = response;
+        let ClientResponse { outcome, context, ttl, .. } = response;
         let state = &mut self.parts[part];
         let before = std::mem::replace(state, Part::Failed);
         if let Some(message) = failure {

@@ -53,7 +53,7 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
 }
 
 fn write_outcome(response: ClientResponse, shape: ReplyShape, now: WallTime, protocol: Protocol, output: &mut Output) {
-    let ClientResponse { outcome, version, lasts: ttl, .. } = response;
+    let ClientResponse { outcome, version, ttl, .. } = response;
     let mut writer = Writer::new(output.tail(), protocol);
     match shape {
         ReplyShape::Read(projection) => {
@@ -87,7 +87,7 @@ struct MetaReply {
 impl MetaReply {
     fn write(self, is_read: bool, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
         let Self { response, at, context, level } = self;
-        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, lasts: ttl } = response;
+        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, ttl } = response;
         let age = if is_read { age_millis(version, at) } else { None };
         let optional_fields = [is_read, is_read, age.is_some(), hints > 0, superseded.is_some(), ttl.is_some()];
         let mut writer = Writer::new(output.tail(), protocol);
@@ -154,7 +154,7 @@ fn values_of(outcome: Outcome) -> Option<Values> {
     match outcome {
         Outcome::Values(values) => Some(values),
         Outcome::Missing | Outcome::Stored | Outcome::Unknown => None,
-        Outcome::Changed { .. } | Outcome::Unmet { .. } => None,
+        Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. } | Outcome::Page(_) => None,
         Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => None,
     }
 }

@@ -35,7 +35,7 @@ impl RestoredPuts {
         let mut puts = self.0.borrow_mut();
         if !puts.is_empty()
             && let StoreOp::Apply { steps } = op
-            && let Step::Mint { row, put } = &mut steps.first
+            && let Step::AssignDot { row, put } = &mut steps.first
             && let Content::Value(value) = &put.content
             && let key = xxh3_64(&row.key)
             // The first comparison spares other keys the hash of their values.

@@ -16,7 +16,7 @@ use super::command::{Action, Command};
 use super::commands;
 use super::decode::{Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
-use super::exchange::{CallContext, Close, CloseReason, Exchange, ListingResult, SessionCall};
+use super::exchange::{CallContext, Close, CloseReason, Exchange, HostCall, ListingResult};
 use super::listing::{Answer, Listing};
 use super::login::Authentication;
 use super::output::Output;
@@ -29,6 +29,8 @@ use crate::service::ServiceError;
 use bytes::{Buf, BytesMut};
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::types::time::{Duration, Instant, Now};
+use quorate_node::v2::client::RequestKind;
+use std::collections::BTreeMap;
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -64,6 +66,8 @@ pub struct Session {
     request_since: Option<Instant>,
     /// When the client stopped reading a large backlog of replies, and how many bytes had been written by then.
     stalled_since: Option<(Instant, u64)>,
+    /// The kind of each call that a host has taken through [`Self::advance`], by sequence number.
+    pub(super) released_calls: BTreeMap<u64, RequestKind>,
 }
 
 impl Session {
@@ -100,6 +104,7 @@ impl Session {
             last_request_at: now.monotonic,
             request_since: None,
             stalled_since: None,
+            released_calls: BTreeMap::new(),
         }
     }
 
@@ -155,7 +160,7 @@ impl Session {
     }
 
     /// Executes every complete request that the limits allow, and appends the resulting calls to `calls`.
-    pub fn advance(&mut self, now: Now, calls: &mut Vec<SessionCall>) {
+    pub(crate) fn execute_requests(&mut self, now: Now, calls: &mut Vec<HostCall>) {
         if self.exchange.close != Close::No {
             return;
         }
@@ -308,7 +313,7 @@ impl Session {
     }
 
     /// Completes a call with the node's response, and may append follow-up calls. Must be called once per call.
-    pub fn complete(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<SessionCall>) {
+    pub(crate) fn on_response(&mut self, now: Now, sequence: u64, response: ClientResponse, calls: &mut Vec<HostCall>) {
         if let Some(answer) = self.listing.as_mut().and_then(|listing| listing.claim(sequence)) {
             *answer = Some(Answer::Node(response));
             return;

@@ -6,8 +6,8 @@ use super::output::Output;
 use super::projection::{Projection, Reading, write_value_or_null};
 use super::reply::{Protocol, Writer};
 use bytes::Bytes;
-use quorate_node::internal::ChainPosition;
 use quorate_node::io::effect::Outcome;
+use quorate_node::types::chain_position::ChainPosition;
 use quorate_node::types::chain_update::{Condition, Edit, parse_integer};
 use quorate_node::types::operation::{KeyState, Operation, OperationError, TtlCondition};
 use quorate_node::types::time::WallTime;
@@ -108,13 +108,9 @@ impl Plan {
     /// Writes the reply. Stops once `output` exceeds `bytes_max`, which closes the connection.
     pub(super) fn write(self, outcome: Outcome, protocol: Protocol, output: &mut Output, bytes_max: usize) {
         let mut writer = Writer::new(output.tail(), protocol);
-        let is_applied = matches!(outcome, Outcome::Stored | Outcome::Changed { .. });
-        let reported = match outcome {
-            Outcome::Changed { before } => Ok(before),
-            Outcome::Unmet { held } => Err(held),
-            _ => Err(None),
-        };
-        let Some(results) = self.transaction.results(reported) else {
+        let is_applied =
+            matches!(outcome, Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. });
+        let Some(results) = outcome.results(&self.transaction) else {
             return match self.is_exec {
                 // The watched key has changed.
                 true => writer.null_array(),

@@ -7,8 +7,8 @@
 use super::step::{Step, Watched};
 use bytes::{Bytes, BytesMut};
 use quorate_node::Node;
-use quorate_node::internal::ChainPosition;
 use quorate_node::io::effect::{ClientResponse, Outcome};
+use quorate_node::types::chain_position::ChainPosition;
 use quorate_node::types::id::Key;
 
 #[derive(Debug, Default)]

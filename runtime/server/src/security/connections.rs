@@ -41,6 +41,12 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
+    /// Describes a connection without TLS that is already counted elsewhere.
+    pub(crate) fn plaintext(ip: Option<IpAddr>) -> Self {
+        let address = ip.map(|ip| SocketAddr::new(ip, 0));
+        Self { address, certificate: None, plaintext: Some(Gauge::default()), last_login: Mutex::default() }
+    }
+
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip())
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::StreamExt;
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::io::input::{ClientRequest, Command, Lifetime};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::{Consistency, Mode};
@@ -88,7 +88,7 @@ impl Client {
             Outcome::Values(values) => values.iter().cloned().collect(),
             _ => Vec::new(),
         };
-        Ok(Entry { values, ttl: response.lasts, written: self.written(&key, &response) })
+        Ok(Entry { values, ttl: response.ttl, written: self.written(&key, &response) })
     }
 
     /// Reads the keys independently, and fails if any read fails.
@@ -120,7 +120,7 @@ impl Client {
         let key = checks::key(key)?;
         let (context, presented) = (self.context(&key, options)?, self.retried(&key, Some(&value), options)?);
         let lasts = ttl.map_or(Lifetime::Forever, Lifetime::For);
-        let command = Command::Put { value: owned(&value), lasts, context, presented };
+        let command = Command::Put { value: owned(&value), ttl: lasts, context, presented };
         Ok(self.written(&key, &self.execute(&key, options.consistency, command).await?))
     }
 
@@ -227,14 +227,14 @@ impl Client {
                 (Op::Put, Some(value.clone()))
             }
             Command::Delete { .. } | Command::Attempt(Attempt { then: Edit::Delete, .. }) => (Op::Del, None),
-            Command::Expire { .. } | Command::Attempt(_) => (Op::Put, None),
+            Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => (Op::Put, None),
         };
         let is_retriable = matches!(command, Command::Put { .. } | Command::Delete { .. });
         let context = RequestContext::new(view.borrow().keyspace(key.bytes()), consistency, op == Op::Get);
         let request =
-            ClientRequest { id: None, key: checks::key(owned(key.bytes()))?, timeout: None, consistency, command };
+            KeyRequest { id: None, key: checks::key(owned(key.bytes()))?, timeout: None, consistency, command };
         let (started_at, bytes) = (Instant::now(), key.bytes().len() + value.as_ref().map_or(0, Bytes::len));
-        let response = self.service.call(request, bytes, self.deadline).await?;
+        let response = self.service.call(request.into(), bytes, self.deadline).await?;
         context.record(metrics, (self.api, op), &response, started_at.elapsed().as_micros() as u64);
         let Some(mut error) = outcome::error(&response, &context, || metrics.health()) else { return Ok(response) };
         if is_retriable {

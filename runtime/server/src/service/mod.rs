@@ -21,13 +21,11 @@
 //! | `client` | typed operations on behalf of one user |
 //! | `scan` | listing keys on behalf of one user |
 //! | `scan_budget` | where a reply of a listing ends, whichever keys are hidden from its user |
-//! | `handoff` | finds a node's service through a socket, for the interface of release 0.1.0 |
 
 pub(crate) mod checks;
 mod client;
 pub(crate) mod client_ids;
 mod error;
-pub(crate) mod handoff;
 pub(crate) mod level;
 pub(crate) mod outcome;
 mod queue;

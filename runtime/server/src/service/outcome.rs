@@ -10,6 +10,7 @@ use crate::view::describe_clock_problem;
 use bytes::Bytes;
 use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::scan::ScanError;
 use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
 
 /// The consistency level and keyspace of a request, as needed for its reply and its metrics.
@@ -79,7 +80,7 @@ impl RequestContext {
             metrics.superseded_writes.inc();
         }
         if response.hints > 0 {
-            metrics.record_sloppy_request(&response.outcome);
+            metrics.count_sloppy(&response.outcome);
         }
     }
 
@@ -103,8 +104,12 @@ impl RequestContext {
 /// Maps an outcome to its metric label.
 fn request_result(outcome: &Outcome) -> RequestResult {
     match outcome {
-        Outcome::Values(_) | Outcome::Stored | Outcome::Changed { .. } => RequestResult::Ok,
-        Outcome::Missing | Outcome::Unmet { .. } => RequestResult::Miss,
+        Outcome::Values(_)
+        | Outcome::Stored
+        | Outcome::Changed { .. }
+        | Outcome::Page(_)
+        | Outcome::Evaluated { is_applied: true, .. } => RequestResult::Ok,
+        Outcome::Missing | Outcome::Unmet { .. } | Outcome::Evaluated { is_applied: false, .. } => RequestResult::Miss,
         Outcome::Unavailable(Unavailable::TimedOut { .. } | Unavailable::Behind) => RequestResult::Timeout,
         Outcome::Unavailable(_) | Outcome::Refused(_) => RequestResult::Error,
         Outcome::Overloaded { .. } => RequestResult::Shed,
@@ -119,6 +124,12 @@ pub(crate) fn value_bytes(outcome: &Outcome) -> usize {
         Outcome::Changed { before: previous } | Outcome::Unmet { held: previous } => {
             previous.as_ref().map_or(0, Bytes::len)
         }
+        Outcome::Evaluated { observation, .. } => observation.value().map_or(0, Bytes::len),
+        Outcome::Page(page) => page
+            .entries
+            .iter()
+            .map(|entry| entry.key.bytes().len() + entry.values.iter().map(|held| held.value.len()).sum::<usize>())
+            .sum(),
         Outcome::Missing | Outcome::Stored | Outcome::Unknown => 0,
         Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => 0,
     }
@@ -126,8 +137,8 @@ pub(crate) fn value_bytes(outcome: &Outcome) -> usize {
 
 /// Returns whether an outcome produces an error reply.
 pub(crate) fn is_failure(outcome: &Outcome) -> bool {
-    let is_attempt = matches!(outcome, Outcome::Changed { .. } | Outcome::Unmet { .. });
-    !is_attempt && !matches!(outcome, Outcome::Values(_) | Outcome::Missing | Outcome::Stored)
+    let is_attempt = matches!(outcome, Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. });
+    !is_attempt && !matches!(outcome, Outcome::Values(_) | Outcome::Page(_) | Outcome::Missing | Outcome::Stored)
 }
 
 /// Returns whether the request failed to reach a quorum.
@@ -138,7 +149,7 @@ fn is_quorum_failure(outcome: &Outcome) -> bool {
         Outcome::Unknown => true,
         Outcome::Unavailable(Unavailable::Starting | Unavailable::Blank | Unavailable::ClockDoubted { .. }) => false,
         Outcome::Values(_) | Outcome::Missing | Outcome::Stored => false,
-        Outcome::Changed { .. } | Outcome::Unmet { .. } => false,
+        Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. } | Outcome::Page(_) => false,
         Outcome::Overloaded { .. } | Outcome::Refused(_) => false,
     }
 }
@@ -164,7 +175,7 @@ pub(crate) fn error(
     let write_note = if context.is_read { "" } else { "; nothing was written" };
     Some(match &response.outcome {
         Outcome::Values(_) | Outcome::Missing | Outcome::Stored => return None,
-        Outcome::Changed { .. } | Outcome::Unmet { .. } => return None,
+        Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. } | Outcome::Page(_) => return None,
         Outcome::Unavailable(cause) => unavailable(cause, write_note, health),
         Outcome::Overloaded { retry_after } => {
             let millis = retry_after.as_micros().div_ceil(1_000);
@@ -244,6 +255,8 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
     use ErrorKind::{Indeterminate, Invalid, TooLarge, Unsupported};
     let error = |kind: ErrorKind, prefix: &'static str, message: &str| ServiceError::new(kind, prefix, message);
     match refusal {
+        RequestRefusal::ScanNeedsUpgrade => ScanError::NeedsUpgrade.into(),
+        RequestRefusal::InvalidCursor => ScanError::InvalidCursor.into(),
         RequestRefusal::NoKeyspace => error(
             Unsupported,
             "ERR",
@@ -337,7 +350,7 @@ mod tests {
             via: Vec::new(),
             hints: 0,
             superseded: None,
-            lasts: None,
+            ttl: None,
         };
         let context = RequestContext::new(Some((0, &keyspace)), Consistency::Keyspace, is_read);
         let Some(error) = error(&response, &context, Health::default) else { return String::new() };

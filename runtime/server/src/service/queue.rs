@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::input::{ClientRequest, Command};
-use quorate_node::io::scan::ScanQuery;
+use quorate_node::io::input::{Command, Request};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
@@ -26,7 +25,7 @@ const QUEUED_MAX: usize = 8_192;
 /// A request on its way to the node.
 #[derive(Debug)]
 pub(crate) struct Call {
-    pub(crate) request: ClientRequest,
+    pub(crate) request: Request,
     /// When the client needs the response.
     pub(crate) deadline: Option<Instant>,
     pub(crate) reply: oneshot::Sender<ClientResponse>,
@@ -112,7 +111,7 @@ impl Service {
     /// Sends a request that carries `bytes` of values to the node, and waits for the response.
     pub(super) async fn call(
         &self,
-        request: ClientRequest,
+        request: Request,
         bytes: usize,
         deadline: Option<Instant>,
     ) -> Result<ClientResponse, ServiceError> {
@@ -122,7 +121,7 @@ impl Service {
         if before + bytes > self.bytes_max.load(Ordering::Relaxed) {
             return Err(overloaded());
         }
-        let is_read = matches!(request.command, Command::Get { .. }) || ScanQuery::of_request(&request).is_some();
+        let is_read = request.as_key().is_none_or(|request| matches!(request.command, Command::Get { .. }));
         let (reply, response) = oneshot::channel();
         match self.calls.try_send(Call { request, deadline, reply }) {
             Ok(()) => {

@@ -1,6 +1,7 @@
 //! Listing the cluster's keys for one user: joins the node's pages, which cover one partition each, into a reply.
 
 use bytes::Bytes;
+use quorate_node::io::input::Request;
 use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
 use quorate_node::types::keyspace::Consistency;
 
@@ -83,8 +84,8 @@ impl Client {
     }
 
     async fn read_page(&self, query: ScanQuery, consistency: Consistency) -> Result<ScanPage, ServiceError> {
-        let response = self.service.call(query.into_request(consistency, None), 0, self.deadline).await?;
-        ScanPage::from_response(&response).map_err(|error| {
+        let response = self.service.call(Request::scan(query, consistency, None), 0, self.deadline).await?;
+        response.outcome.page().cloned().map_err(|error| {
             let context = RequestContext::new(None, consistency, true);
             let failure = || outcome::error(&response, &context, || self.service.metrics.health());
             (error == ScanError::Failed).then(failure).flatten().unwrap_or_else(|| error.into())

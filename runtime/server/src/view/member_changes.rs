@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::{Change, ClusterVersion};
-use quorate_node::operator::{Action, Instruction, Joiner, NodeView, Peer, Refusal};
+use quorate_node::operator::{self, Action, Instruction, Joiner, NodeView, Peer, Refusal};
 use quorate_node::types::id::{Incarnation, NodeId};
 
 use super::Cluster;
@@ -59,45 +59,23 @@ impl Cluster {
         new.filter_map(|node| self.pending_join(node)?.request).collect()
     }
 
-    /// Returns the configuration change that admits the node called `name`: a new member, or a member that lost its
-    /// data and asks to rejoin. Returns `None` if no such node has a pending request.
-    pub fn admit_change(&self, name: &str) -> Option<Change> {
-        self.change_for(&Instruction::Admit(name.to_owned())).ok()
-    }
-
-    /// Returns the configuration change for disaster recovery, or `None` if none is needed.
-    ///
-    /// With `accept_data_loss`, the change marks replicas as in sync even though they can never be proven complete.
-    /// Otherwise it makes this node the only voter.
-    pub fn recovery_change(&self, accept_data_loss: bool) -> Option<Change> {
-        self.change_for(if accept_data_loss { &Instruction::AcceptDataLoss } else { &Instruction::VoteAlone }).ok()
-    }
-
-    /// Returns the configuration change that removes the member called `name`, or the reason why it cannot be removed.
-    /// `is_lost` means that the member will never return, so the cluster does not wait for it.
-    pub fn remove_change(&self, name: &str, is_lost: bool) -> Result<Change, String> {
-        let instruction = if is_lost { Instruction::RemoveLost } else { Instruction::Remove };
-        self.change_for(&instruction(name.to_owned())).map_err(|refusal| refusal.to_string())
-    }
-
     /// Carries out an operator's instruction. Returns the change that the caller must propose, if any.
     pub(crate) fn carry_out(&self, instruction: &Instruction) -> Result<Option<Change>, Refusal> {
         // A host that embeds the endpoints may report readiness only through its statistics.
         let is_member = self.stats().is_ready && !self.is_fenced_or_joining();
         let mut node = self.node_view(if is_member { IdentityStatus::Member } else { self.standing() });
         node.has_leader = self.metrics.copies().leader.is_some();
-        match node.decide(instruction)? {
+        match operator::decide(&node, instruction)? {
             Action::Propose(change) => return Ok(Some(change)),
             Action::Rejoin => self.rejoin_requested.notify_one(),
             Action::RaiseDiskVersion(version) => self.request_disk_version(version),
-            other => unreachable!("the core of this build has no action {other:?}"),
         }
         Ok(None)
     }
 
     /// Returns the change for a membership instruction, whether or not this node may propose it now.
-    fn change_for(&self, instruction: &Instruction) -> Result<Change, Refusal> {
-        match self.node_view(IdentityStatus::Member).decide(instruction)? {
+    pub(crate) fn change_for(&self, instruction: &Instruction) -> Result<Change, Refusal> {
+        match operator::decide(&self.node_view(IdentityStatus::Member), instruction)? {
             Action::Propose(change) => Ok(change),
             other => unreachable!("a membership instruction yields a proposal, not {other:?}"),
         }

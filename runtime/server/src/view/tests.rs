@@ -1,6 +1,7 @@
 //! Tests of reachability and partition health as members fail, join and leave.
 
 use super::*;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, Change};
 use quorate_node::types::config::{BootstrapConfig, Member};
 use quorate_node::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
@@ -95,9 +96,9 @@ fn rebuilding_replica_does_not_count_toward_quorum() {
     let member = Member::new(NodeId(3), "z", "r3".to_owned());
     let change = Change::Admit { member, address: String::new(), incarnation: Incarnation(77) };
     let entry = EntryId { term: Term(1), epoch: Epoch(state.epoch().0 + 1) };
-    let (rows, error) = state.rows_of(entry, state.epoch(), &change);
+    let (rows, error) = state.rows_for(entry, state.epoch(), &change);
     assert_eq!(error, None);
-    rows.into_iter().for_each(|row| state.learn(row));
+    rows.into_iter().for_each(|row| state.merge_row(row));
     cluster.set_state(state);
     let PartitionHealth { ok, quorum, failures_tolerated, .. } = cluster.metrics.health().partitions;
     assert_eq!((ok, quorum, failures_tolerated), (0, 16, 0));
@@ -164,8 +165,8 @@ fn drained_member_is_master_of_no_slots_while_it_still_has_replicas() {
         Amendment::SetWeight { node: NodeId(2), weight: 0 },
     ] {
         let entry = EntryId { term: Term(1), epoch: state.epoch().next() };
-        let (rows, _) = state.rows_of(entry, state.epoch(), &amendment.into_change(state.epoch()));
-        rows.into_iter().for_each(|row| state.learn(row));
+        let (rows, _) = state.rows_for(entry, state.epoch(), &Change::amend(amendment, state.epoch()));
+        rows.into_iter().for_each(|row| state.merge_row(row));
     }
     cluster.set_state(state);
     let mut slots = [0; 3];

@@ -1,10 +1,12 @@
 //! The flags and the flow that all online changes share: plan, preview, apply and wait.
 
+use quorate_node::cluster::Change;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_console::format::{format_duration, format_elapsed};
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
 use quorate_node::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
 use quorate_node::types::id::{EntryId, Epoch, NodeId};
@@ -14,7 +16,6 @@ use serde_json::{Value, json};
 use super::procedure::{self, Ending, refused};
 use super::query::ControlArgs;
 use super::report::Report;
-use super::survey::read_version;
 use super::table::table_lines;
 use super::waiting::{Waiting, render};
 use crate::cli::console::{Console, Format};
@@ -205,8 +206,8 @@ impl Moves {
 /// Returns the metadata as it would be after an amendment. An invalid one changes only the epoch.
 pub(super) fn amended(mut state: ClusterState, amendment: &Amendment) -> ClusterState {
     let next = EntryId { epoch: state.epoch().next(), ..state.last_applied() };
-    let (rows, _) = state.rows_of(next, state.epoch(), &amendment.clone().into_change(state.epoch()));
-    rows.into_iter().for_each(|row| state.learn(row));
+    let (rows, _) = state.rows_for(next, state.epoch(), &Change::amend(amendment.clone(), state.epoch()));
+    rows.into_iter().for_each(|row| state.merge_row(row));
     state
 }
 
@@ -218,7 +219,7 @@ fn is_committed(state: &ClusterState, amendment: &Amendment) -> bool {
 
 fn no_metadata_error(report: &Report) -> Failure {
     let name = report.survey.seen_by.clone();
-    let supported = read_version(&report.member(&name)["node"]["supported_version"]);
+    let supported = report.supported_version(&name);
     if supported == ClusterVersion::INITIAL {
         return refused(&Refusal::Unsupported { name, supported, needed: ClusterVersion::LATEST });
     }

@@ -1,10 +1,10 @@
 //! `quorate cluster members`, `ring` and `events`: lists the members, the partition placement and recent log events.
 
 use clap::Args;
+use quorate_server::internal::status::{LogEntry, NewcomerStatus};
 use serde_json::{Value, json};
 
 use super::query::AdminArgs;
-use super::replica_status::{str_field, u64_field};
 use super::table::table;
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, OrExit};
@@ -50,41 +50,28 @@ pub(crate) struct Events {
 impl Members {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let report = self.admins.report()?;
-        let newcomers = report.value["newcomers"].as_array().cloned().unwrap_or_default();
         let output = match console.format {
             Format::Text => {
                 let headers = ["NODE", "STATE", "PEER ADDRESS", "CLIENT ADDRESS", "REGION", "PARTITIONS", "ROLE"];
                 let mut rows = vec![headers.map(str::to_owned).to_vec()];
-                let is_leader = |name: &str| report.members().iter().any(|member| member["node"]["leader"] == name);
-                let row = |member: &Value, state: &str, partitions: String| {
-                    let text = |key: &str| str_field(member, key).to_owned();
-                    let role = match member["votes"] == true {
-                        true if is_leader(str_field(member, "name")) => "leader",
+                let nodes = || report.members().iter().filter_map(|member| member.node.as_ref());
+                for member in report.members() {
+                    let state = if member.is_leaving { "leaving" } else { &member.state };
+                    let role = match member.is_voter {
+                        true if nodes().any(|node| node.leader.as_ref() == Some(&member.name)) => "leader",
                         true => "voter",
                         false => "",
                     };
-                    let (name, peer, client, region) = (text("name"), text("peer"), text("client"), text("region"));
-                    vec![name, state.to_owned(), peer, client, region, partitions, role.to_owned()]
-                };
-                rows.extend(report.members().iter().map(|member| {
-                    let state = if member["leaving"] == true { "leaving" } else { str_field(member, "state") };
-                    row(member, state, u64_field(member, "partitions").to_string())
-                }));
-                rows.extend(newcomers.iter().map(|request| row(request, "awaiting admission", "-".to_owned())));
+                    let partitions = member.partitions.to_string();
+                    let cells = [&member.name, state, &member.peer, &member.client, &member.region, &partitions, role];
+                    rows.push(cells.map(str::to_owned).to_vec());
+                }
+                for NewcomerStatus { name, peer, client, .. } in &report.status.newcomers {
+                    rows.push([name, "awaiting admission", peer, client, "", "-", ""].map(str::to_owned).to_vec());
+                }
                 table(&rows)
             }
-            Format::Json | Format::Jsonl => {
-                let members = report.members().iter().map(|member| {
-                    let mut member = member.clone();
-                    member.as_object_mut().map(|member| member.remove("node"));
-                    member
-                });
-                let document = json!({
-                    "schema": "quorate.members/1", "epoch": report.value["epoch"], "members": members.collect::<Vec<_>>(),
-                    "newcomers": newcomers,
-                });
-                format!("{document}\n")
-            }
+            Format::Json | Format::Jsonl => format!("{}\n", report.received.membership()),
         };
         console.print(&self.file, &output)?;
         Ok(Exit::Ok)
@@ -107,7 +94,7 @@ impl Ring {
                         first = at;
                     }
                 }
-                format!("{}epoch {}\n", table(&rows), u64_field(&ring, "epoch"))
+                format!("{}epoch {}\n", table(&rows), ring["epoch"].as_u64().unwrap_or_default())
             }
             Format::Json | Format::Jsonl => format!("{ring}\n"),
         };
@@ -124,26 +111,25 @@ impl Events {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)?;
         let reports = runtime.block_on(self.admins.fetch_reports())?;
-        let mut events: Vec<Value> = Vec::new();
+        let mut events: Vec<(&String, &LogEntry, Value)> = Vec::new();
         for report in &reports {
-            for line in report.value["log"].as_array().into_iter().flatten() {
-                if self.of.as_ref().is_none_or(|of| str_field(line, "event").starts_with(of)) {
-                    let mut line = line.clone();
-                    line["node"] = report.text("seen_by").into();
-                    events.push(line);
+            for (line, received) in report.status.log.iter().zip(report.received.events()) {
+                if self.of.as_ref().is_none_or(|of| line.event.starts_with(of)) {
+                    events.push((&report.status.seen_by, line, received));
                 }
             }
         }
-        events.sort_by(|a, b| str_field(a, "time").cmp(str_field(b, "time")));
+        events.sort_by_key(|(_, line, _)| &line.time);
+        let received: Vec<&Value> = events.iter().map(|(_, _, received)| received).collect();
         let output: String = match console.format {
             Format::Text => {
-                let row = |line: &Value| {
-                    ["time", "node", "event", "text"].map(|key| str_field(line, key).to_owned()).to_vec()
-                };
-                table(&events.iter().map(row).collect::<Vec<_>>())
+                let rows = events
+                    .iter()
+                    .map(|&(node, line, _)| [&line.time, node, &line.event, &line.text].map(String::clone).to_vec());
+                table(&rows.collect::<Vec<_>>())
             }
-            Format::Json => format!("{}\n", json!({ "schema": "quorate.events/1", "events": events })),
-            Format::Jsonl => events.iter().map(|line| format!("{line}\n")).collect(),
+            Format::Json => format!("{}\n", json!({ "schema": "quorate.events/1", "events": received })),
+            Format::Jsonl => received.iter().map(|line| format!("{line}\n")).collect(),
         };
         console.print(&self.file, &output)?;
         Ok(Exit::Ok)

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `query` | queries every node's admin endpoint |
 //! | `report` | merges the nodes' reports and renders the status screen |
+//! | `received` | keeps a report as it was sent, for the JSON output |
 //! | `survey` | converts the reports into the types of `quorate_node::operator` |
 //! | `layout` | describes the keyspaces, weights and versions |
 //! | `table` | formats tables |
@@ -28,6 +29,7 @@ mod lists;
 mod procedure;
 mod query;
 mod rebalance;
+mod received;
 mod recover;
 mod remove;
 mod repair;

@@ -8,7 +8,6 @@ use quorate_node::types::time;
 
 use super::query::ControlArgs;
 use super::report::Report;
-use super::survey::read_version;
 use super::waiting::Waiting;
 use crate::cli::error_reply::printable;
 use crate::cli::exit::{Exit, Failure};
@@ -107,8 +106,8 @@ pub(super) fn refused(refusal: &Refusal) -> Failure {
 
 /// Sends an order. Only denied access is an error, because repeating the order cannot help.
 async fn send(orders: &ControlArgs, report: &Report, order: &Order) -> Result<Reply, Failure> {
-    let member = report.member(&order.to);
-    let words = encode(&order.instruction, read_version(&member["node"]["supported_version"]));
+    let Some(member) = report.member(&order.to) else { return Ok(Reply::Unreachable) };
+    let words = encode(&order.instruction, report.supported_version(&order.to));
     match orders.try_command(member, &words.iter().map(String::as_bytes).collect::<Vec<_>>()).await {
         Ok(None) => Ok(Reply::Accepted),
         Ok(Some(reason)) => Ok(Reply::Refused(reason)),

@@ -16,7 +16,6 @@ use serde_json::Value;
 use super::super::access::{Access, AccessArgs};
 use super::super::error_reply::{advice, connection_failure, is_tls_refusal, printable, reply_failure};
 use super::super::http;
-use super::replica_status::str_field;
 use super::report::{Report, merge};
 use super::survey::read_metadata;
 use crate::cli::console::{Console, ResultFile};
@@ -26,6 +25,7 @@ use crate::cli::same_cluster::{OTHER_CLUSTER, call_within};
 use crate::cli::units;
 use quorate_server::client::Reply;
 use quorate_server::internal::ClusterIdentity;
+use quorate_server::internal::status::MemberStatus;
 
 /// The flags that select the admin endpoints to query.
 #[derive(Args, Clone, Debug)]
@@ -99,16 +99,20 @@ impl ControlArgs {
     }
 
     /// Sends a command that is answered with OK to one member of a report.
-    pub(super) async fn send_command(&self, member: &Value, command: &[&[u8]]) -> Result<(), Failure> {
+    pub(super) async fn send_command(&self, member: &MemberStatus, command: &[&[u8]]) -> Result<(), Failure> {
         self.try_command(member, command)
             .await?
             .map_or(Ok(()), |reason| Err(member_error(member, Exit::Temporary, &reason)))
     }
 
     /// Like [`Self::send_command`], but returns the member's error reply unless it denies access.
-    pub(super) async fn try_command(&self, member: &Value, command: &[&[u8]]) -> Result<Option<String>, Failure> {
+    pub(super) async fn try_command(
+        &self,
+        member: &MemberStatus,
+        command: &[&[u8]],
+    ) -> Result<Option<String>, Failure> {
         let (access, timeout) = (&self.admins.client()?.access, self.admins.timeout);
-        let mut connection = access.open(str_field(member, "client"), timeout).await.map_err(connection_failure)?;
+        let mut connection = access.open(&member.client, timeout).await.map_err(connection_failure)?;
         access.log_in(&mut connection, timeout).await?;
         let cluster = self.admins.client()?.cluster.get().cloned().unwrap_or_default();
         let Reply::Error(message) = call_within(&cluster, &mut connection, command, timeout).await? else {
@@ -123,8 +127,8 @@ impl ControlArgs {
     }
 }
 
-fn member_error(member: &Value, exit: Exit, reason: &str) -> Failure {
-    Failure { exit, error: anyhow::anyhow!("{}: {reason}", printable(str_field(member, "name"))) }
+fn member_error(member: &MemberStatus, exit: Exit, reason: &str) -> Failure {
+    Failure { exit, error: anyhow::anyhow!("{}: {reason}", printable(&member.name)) }
 }
 
 /// The reason why a node returned no report.
@@ -229,7 +233,7 @@ impl AdminClient {
                     }
                     failures.push((address, QueryError::Unreachable(OTHER_CLUSTER.to_owned())));
                 }
-                Ok(report) => drop(reports.insert(report.text("seen_by").to_owned(), report)),
+                Ok(report) => drop(reports.insert(report.status.seen_by.clone(), report)),
                 Err(cause) => failures.push((address, cause)),
             }
         }
@@ -253,8 +257,8 @@ impl AdminClient {
             // A node that does not respond is shown as such in the table.
             for report in join_all(others.iter().map(|address| self.fetch_report(address))).await.into_iter().flatten()
             {
-                if !self.is_from_other_cluster(&report) && !has_report(&reports, report.text("seen_by")) {
-                    reports.insert(report.text("seen_by").to_owned(), report);
+                if !self.is_from_other_cluster(&report) && !has_report(&reports, &report.status.seen_by) {
+                    reports.insert(report.status.seen_by.clone(), report);
                 }
             }
         }

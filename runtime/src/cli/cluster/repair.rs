@@ -111,7 +111,7 @@ pub(super) async fn until_equal(
 
 /// Asks every responding member to start anti-entropy.
 async fn request_repair(orders: &ControlArgs, report: &Report) -> Result<(), Failure> {
-    let responding = report.members().iter().filter(|member| member["node"].is_object());
+    let responding = report.members().iter().filter(|member| member.node.is_some());
     let requests = responding.map(|member| orders.send_command(member, &[b"Q.REPAIR"]));
     join_all(requests).await.into_iter().collect()
 }

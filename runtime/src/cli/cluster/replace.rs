@@ -9,7 +9,6 @@ use serde_json::json;
 
 use super::procedure::{self, Ending};
 use super::query::ControlArgs;
-use super::replica_status::u64_field;
 use super::waiting::{Waiting, render};
 use crate::cli::console::{Console, Format};
 use crate::cli::error_reply::printable;
@@ -76,13 +75,13 @@ impl AdmitArgs {
     async fn admit(&self, console: &Console, command: Command) -> Result<(String, Exit), Failure> {
         let report = self.orders.survey().await?;
         let was_member = report.survey.member(&self.name).is_some();
-        let waiting = Waiting::new(console, u64_field(&report.value["partitions"], "all"), "replicas");
+        let waiting = Waiting::new(console, report.status.partitions.all, "replicas");
         let ending = procedure::run(&self.orders, command, report, self.within, waiting).await?;
         let name = printable(&self.name);
         if was_member && ending.is_done && ending.accepted.is_empty() {
             console.note(format!("{name} was a member already; nothing was changed"));
         }
-        if let Some(note) = ending.report.member(&self.name)["note"].as_str() {
+        if let Some(note) = ending.report.member(&self.name).and_then(|member| member.note.as_deref()) {
             console.print_diagnostic("warning", format_args!("{name} {}", printable(note)));
         }
         Ok((self.render(console, &ending), ending.exit()))

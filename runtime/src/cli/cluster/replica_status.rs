@@ -3,20 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::Value;
+use quorate_server::internal::status::{MemberStatus, NodeDetails};
 
 /// Maximum number of members or pairs listed by name.
 const LISTED_MAX: usize = 3;
-
-/// Returns a string field of a report, or an empty string.
-pub(super) fn str_field<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
-}
-
-/// Returns a numeric field of a report, or 0.
-pub(super) fn u64_field(value: &Value, key: &str) -> u64 {
-    value[key].as_u64().unwrap_or_default()
-}
 
 /// The hints held for one member that has missed writes.
 #[derive(Debug, PartialEq)]
@@ -43,17 +33,17 @@ pub(super) fn equal_except_unresponsive(unresponsive: &[String]) -> String {
     )
 }
 
-fn responding_members(members: &[Value]) -> impl Iterator<Item = &Value> {
-    members.iter().filter(|member| member["node"].is_object())
+fn responding_members(members: &[MemberStatus]) -> impl Iterator<Item = (&str, &NodeDetails)> {
+    members.iter().filter_map(|member| Some((member.name.as_str(), member.node.as_ref()?)))
 }
 
-pub(super) fn hint_backlogs(members: &[Value]) -> Vec<HintBacklog<'_>> {
+pub(super) fn hint_backlogs(members: &[MemberStatus]) -> Vec<HintBacklog<'_>> {
     let mut backlogs: BTreeMap<&str, HintBacklog<'_>> = BTreeMap::new();
-    for member in responding_members(members) {
-        for (target, partitions) in member["node"]["kept_for"].as_object().into_iter().flatten() {
+    for (name, node) in responding_members(members) {
+        for (target, &partitions) in &node.hinted_partitions {
             let backlog = backlogs.entry(target).or_insert(HintBacklog { target, partitions: 0, holders: Vec::new() });
-            backlog.holders.push(str_field(member, "name"));
-            backlog.partitions = backlog.partitions.max(partitions.as_u64().unwrap_or_default());
+            backlog.holders.push(name);
+            backlog.partitions = backlog.partitions.max(partitions);
         }
     }
     backlogs.into_values().collect()
@@ -61,23 +51,22 @@ pub(super) fn hint_backlogs(members: &[Value]) -> Vec<HintBacklog<'_>> {
 
 /// Returns each pair of responding members, with the time since they were found equal, or `None` if their last
 /// comparison did not find them equal.
-pub(super) fn pairs(members: &[Value]) -> Vec<([&str; 2], Option<Duration>)> {
-    let responding: Vec<&Value> = responding_members(members).collect();
+pub(super) fn pairs(members: &[MemberStatus]) -> Vec<([&str; 2], Option<Duration>)> {
+    let responding: Vec<_> = responding_members(members).collect();
     let pairs = responding
         .iter()
         .enumerate()
         .flat_map(|(at, one)| responding[at + 1..].iter().map(move |other| (*one, *other)));
-    let equal_since = |by: &Value, with: &Value| by["node"]["equal_us"][str_field(with, "name")].as_u64();
     pairs
-        .map(|(one, other)| {
-            let ago = [equal_since(one, other), equal_since(other, one)].into_iter().flatten().min();
-            ([str_field(one, "name"), str_field(other, "name")], ago.map(Duration::from_micros))
+        .map(|((one, one_node), (other, other_node))| {
+            let ago = [one_node.equal_us.get(other), other_node.equal_us.get(one)].into_iter().flatten().min();
+            ([one, other], ago.copied().map(Duration::from_micros))
         })
         .collect()
 }
 
 /// Returns the longest time since any pair was found equal, and the pairs that were not.
-pub(super) fn comparison_summary(members: &[Value]) -> (Option<Duration>, Vec<String>) {
+pub(super) fn comparison_summary(members: &[MemberStatus]) -> (Option<Duration>, Vec<String>) {
     let (mut oldest, mut differ) = (None, Vec::new());
     for ([one, other], ago) in pairs(members) {
         match ago {
@@ -95,13 +84,13 @@ pub(super) fn abbreviate_list(names: &[String]) -> String {
 }
 
 /// Returns the members that did not respond, which are therefore in no pair.
-pub(super) fn unresponsive_members(members: &[Value]) -> Vec<String> {
-    let unresponsive = members.iter().filter(|member| !member["node"].is_object());
-    unresponsive.map(|member| str_field(member, "name").to_owned()).collect()
+pub(super) fn unresponsive_members(members: &[MemberStatus]) -> Vec<String> {
+    let unresponsive = members.iter().filter(|member| member.node.is_none());
+    unresponsive.map(|member| member.name.clone()).collect()
 }
 
 /// Returns the total bytes sent for anti-entropy, and the total number of keys repaired.
-pub(super) fn repair_totals(members: &[Value]) -> [u64; 2] {
-    ["repair_bytes", "repair_keys"]
-        .map(|key| responding_members(members).map(|member| u64_field(&member["node"], key)).sum())
+pub(super) fn repair_totals(members: &[MemberStatus]) -> [u64; 2] {
+    let nodes = || responding_members(members).map(|(_, node)| node);
+    [nodes().map(|node| node.repair_bytes).sum(), nodes().map(|node| node.repair_keys).sum()]
 }

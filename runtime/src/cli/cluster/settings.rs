@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use quorate_server::internal::status::MemberStatus;
 
-use super::replica_status::str_field;
 use crate::cli::error_reply::printable;
 
 /// Returns one line for each setting that should be equal on all members but is not.
-pub(super) fn differences(members: &[Value]) -> Vec<String> {
+pub(super) fn differences(members: &[MemberStatus]) -> Vec<String> {
     let mut settings: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     for member in members {
-        for (key, value) in member["node"]["settings"].as_object().into_iter().flatten() {
+        for (key, value) in member.node.iter().flat_map(|node| &node.settings) {
             let values = settings.entry(key).or_default();
-            values.entry(value.as_str().unwrap_or_default()).or_default().push(str_field(member, "name"));
+            values.entry(value).or_default().push(&member.name);
         }
     }
     let line = |(key, values): (&str, BTreeMap<&str, Vec<&str>>)| {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_server::observe::health::Verdict;
 
 use super::query::{AdminArgs, AdminClient};
 use super::report::text;
@@ -30,10 +31,10 @@ impl Status {
         let merged = runtime.block_on(self.admins.client()?.survey(None))?;
         let output = match console.format {
             Format::Text => text(&merged, console),
-            Format::Json | Format::Jsonl => format!("{}\n", merged.value),
+            Format::Json | Format::Jsonl => format!("{}\n", merged.received.0),
         };
         console.print(&self.file, &output)?;
-        Ok(if merged.text("verdict") == "fail" { Exit::Temporary } else { Exit::Ok })
+        Ok(if merged.status.verdict == Verdict::Fail.label() { Exit::Temporary } else { Exit::Ok })
     }
 }
 

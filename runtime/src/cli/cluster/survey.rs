@@ -1,24 +1,25 @@
 //! Converts the documents of the admin endpoint into the core's types. Fields that release 0.1.0 lacks get defaults.
 
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterRow, ClusterState, ClusterVersion};
 use quorate_node::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
 use quorate_node::types::config::BootstrapConfig;
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_node::types::time::Duration;
+use quorate_server::internal::status::{MemberStatus, NodeDetails, StatusDocument};
+use quorate_server::observe::metrics::NodeState;
+use quorate_server::peer::PeerState;
 use serde_json::Value;
 
-use super::replica_status::{str_field, u64_field};
-
 /// Reads one node's `/v1/status`.
-pub(super) fn read_status(status: &Value) -> Survey {
-    let list = |key: &str| status[key].as_array().into_iter().flatten();
+pub(super) fn read_status(status: &StatusDocument) -> Survey {
     let mut survey = Survey::default();
-    survey.seen_by = str_field(status, "seen_by").to_owned();
-    survey.epoch = Epoch(u64_field(status, "epoch"));
-    survey.members = list("members").map(|member| read_member(member, survey.epoch)).collect();
-    let newcomer = |entry| Newcomer::new(str_field(entry, "name").to_owned(), str_field(entry, "peer").to_owned());
-    survey.newcomers = list("newcomers").map(newcomer).collect();
-    survey.partitions_without_quorum = status["partitions"]["lost"].as_u64().unwrap_or(u64::MAX);
+    survey.seen_by = status.seen_by.clone();
+    survey.epoch = Epoch(status.epoch);
+    survey.members = status.members.iter().map(|member| read_member(member, survey.epoch)).collect();
+    survey.newcomers =
+        status.newcomers.iter().map(|entry| Newcomer::new(entry.name.clone(), entry.peer.clone())).collect();
+    survey.partitions_without_quorum = status.partitions.lost;
     survey
 }
 
@@ -31,52 +32,49 @@ pub(super) fn read_metadata(body: &[u8]) -> Option<ClusterState> {
     let (members, keyspaces) = (raw.members().to_vec(), raw.keyspaces().to_vec());
     let bootstrap = BootstrapConfig::checked(raw.cluster(), members, raw.partitions(), raw.rf(), keyspaces).ok()?;
     let mut state = ClusterState::bootstrapped(bootstrap);
-    rows.into_iter().for_each(|row| state.learn(row));
+    rows.into_iter().for_each(|row| state.merge_row(row));
     let is_valid = state.changed_partitions().all(|(group, partition)| state.has_partition(group, partition));
     is_valid.then_some(state)
 }
 
-/// Reads a cluster version.
-pub(super) fn read_version(value: &Value) -> ClusterVersion {
-    read_u32(value).map_or(ClusterVersion::INITIAL, ClusterVersion)
+/// Reads a cluster version, which release 0.1.0 does not report.
+pub(super) fn read_version(version: Option<ClusterVersion>) -> ClusterVersion {
+    version.unwrap_or(ClusterVersion::INITIAL)
 }
 
-fn read_u32(value: &Value) -> Option<u32> {
-    value.as_u64()?.try_into().ok()
-}
-
-fn read_member(entry: &Value, epoch: Epoch) -> MemberReport {
-    let link = match str_field(entry, "state") {
-        "up" => Link::Up,
-        "blank" => Link::Rejoining,
-        _ => Link::Down,
+fn read_member(entry: &MemberStatus, epoch: Epoch) -> MemberReport {
+    let link = match entry.peer_state() {
+        Some(PeerState::Up) => Link::Up,
+        Some(PeerState::Blank) => Link::Rejoining,
+        Some(PeerState::Silent | PeerState::Down) | None => Link::Down,
     };
-    let [name, address] = ["name", "peer"].map(|key| str_field(entry, key).to_owned());
-    let mut member = MemberReport::new(NodeId(read_u32(&entry["id"]).unwrap_or_default()), name, address, link);
-    [member.is_voter, member.is_leaving, member.is_lost] = ["votes", "leaving", "lost"].map(|key| entry[key] == true);
-    member.partitions = u64_field(entry, "partitions");
-    member.rebuilding = entry["rebuilding"].as_u64();
-    member.node = read_node(&entry["node"], epoch);
+    let mut member = MemberReport::new(NodeId(entry.id), entry.name.clone(), entry.peer.clone(), link);
+    member.is_voter = entry.is_voter;
+    member.is_leaving = entry.is_leaving;
+    member.is_lost = entry.is_lost;
+    member.partitions = entry.partitions;
+    member.rebuilding = entry.rebuilding;
+    member.node = entry.node.as_ref().and_then(|node| read_node(node, epoch));
     member
 }
 
-fn read_node(entry: &Value, epoch: Epoch) -> Option<NodeReport> {
-    let condition = match str_field(entry, "state") {
-        _ if entry["refused"] == true => Condition::Refused,
-        "ready" => Condition::Serving,
-        "blank" => Condition::Joining,
-        "starting" if entry["bootstrapping"] == true => Condition::Bootstrapping,
-        "starting" => Condition::Starting,
+fn read_node(entry: &NodeDetails, epoch: Epoch) -> Option<NodeReport> {
+    let condition = match entry.node_state() {
+        _ if entry.is_refused => Condition::Refused,
+        Some(NodeState::Ready) => Condition::Serving,
+        Some(NodeState::Blank) => Condition::Joining,
+        Some(NodeState::Starting) if entry.is_bootstrapping => Condition::Bootstrapping,
+        Some(NodeState::Starting) => Condition::Starting,
         // A node that is shutting down counts as one that does not answer.
-        _ => return None,
+        Some(NodeState::Draining) | None => return None,
     };
     let mut node = NodeReport::new(condition, epoch);
-    node.leader = entry["leader"].as_str().map(str::to_owned);
-    [node.pending_voters, node.serving_peers] = ["pending_voters", "serving_peers"]
-        .map(|key| entry[key].as_array().into_iter().flatten().filter_map(read_u32).map(NodeId).collect());
-    node.rebuilding = u64_field(entry, "refilling");
-    node.uptime = Duration::from_micros(u64_field(entry, "uptime_us"));
-    node.supported_version = read_version(&entry["supported_version"]);
-    node.disk_version = read_version(&entry["disk_version"]);
+    node.leader = entry.leader.clone();
+    node.pending_voters = entry.pending_voters.iter().copied().map(NodeId).collect();
+    node.serving_peers = entry.serving_peers.iter().copied().map(NodeId).collect();
+    node.rebuilding = entry.rebuilding;
+    node.uptime = Duration::from_micros(entry.uptime_us);
+    node.supported_version = read_version(entry.supported_version);
+    node.disk_version = read_version(entry.disk_version);
     Some(node)
 }

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, select_all};
 use rand::RngExt;
-use serde_json::Value;
 use tokio::task::spawn_local;
 
 use super::super::availability::KeyImpact;
@@ -22,6 +21,8 @@ use super::impact::FaultCost;
 use super::{Chaos, Kind, Undo};
 use crate::cli::http;
 use quorate_server::client::Reply;
+use quorate_server::internal::status::{MemberStatus, StatusDocument};
+use quorate_server::observe::metrics::NodeState;
 
 /// Time within which a running node is expected to reply.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -161,12 +162,10 @@ async fn agreed_leader_and_epoch(cluster: &Cluster) -> Option<(usize, u64)> {
 
 /// Returns the leader's name and the epoch from one node's status report, if the node is ready and reports all members
 /// as up.
-fn leader_and_epoch_if_healthy(report: &Value) -> Option<(String, u64)> {
-    let members = report["members"].as_array()?;
-    let node = members.iter().map(|member| &member["node"]).find(|node| node.is_object())?;
-    let is_healthy = node["state"] == "ready" && members.iter().all(|member| member["state"] == "up");
-    let leader = node["leader"].as_str().filter(|_| is_healthy)?;
-    Some((leader.to_owned(), report["epoch"].as_u64()?))
+fn leader_and_epoch_if_healthy(report: &StatusDocument) -> Option<(String, u64)> {
+    let node = report.own_details()?;
+    let is_healthy = node.node_state() == Some(NodeState::Ready) && report.members.iter().all(MemberStatus::is_up);
+    Some((node.leader.clone().filter(|_| is_healthy)?, report.epoch))
 }
 
 /// Asks a node repeatedly for a no-op configuration change until it reports an epoch greater than `known`.
@@ -197,7 +196,8 @@ mod tests {
         let report = |state: &str, other: &str, leader: Option<&str>| {
             let node = json!({ "state": state, "leader": leader });
             let members = json!([{ "state": other, "node": null }, { "state": "up", "node": node }]);
-            leader_and_epoch_if_healthy(&json!({ "epoch": 7, "members": members }))
+            let members = serde_json::from_value(members).unwrap();
+            leader_and_epoch_if_healthy(&StatusDocument { epoch: 7, members, ..StatusDocument::default() })
         };
         assert_eq!(report("ready", "up", Some("n1")), Some(("n1".to_owned(), 7)));
         assert_eq!(report("ready", "down", Some("n1")), None);

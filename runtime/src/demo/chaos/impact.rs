@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use quorate_checker::internal::{Rank, percentile};
 use serde_json::{Value, json};
 
 use super::super::availability::{FaultImpact, KeyImpact};
@@ -23,11 +24,6 @@ pub(super) struct FaultCost {
 pub(in super::super) struct FaultCosts(Vec<FaultCost>);
 
 const PERCENTILES: [(&str, usize); 3] = [("p50", 50), ("p99", 99), ("max", 100)];
-
-/// Returns the given percentile of a sorted, non-empty list.
-fn percentile(sorted: &[Duration], percent: usize) -> Duration {
-    sorted[(sorted.len() * percent).div_ceil(100).saturating_sub(1)]
-}
 
 /// The measurements for one kind of fault.
 struct Row {
@@ -122,16 +118,19 @@ impl FaultCosts {
     }
 }
 
+/// Returns the reported percentiles of sorted times, with their labels.
+fn percentiles(times: &[Duration]) -> [(&'static str, Duration); 3] {
+    PERCENTILES.map(|(label, percent)| (label, percentile(times, percent, Rank::Nearest).expect("a row has a fault")))
+}
+
 fn format_percentiles(times: &[Duration]) -> String {
-    PERCENTILES.map(|(_, percent)| format!("{:<10}", format_duration(percentile(times, percent)))).concat()
+    percentiles(times).map(|(_, time)| format!("{:<10}", format_duration(time))).concat()
 }
 
 const STRING_WRITE_IS_INFALLIBLE: &str = "writing to a String cannot fail";
 
 fn percentiles_json(times: &[Duration]) -> Value {
-    let time =
-        |(name, percent): &(&str, usize)| ((*name).to_owned(), json!(percentile(times, *percent).as_micros() as u64));
-    PERCENTILES.iter().map(time).collect()
+    percentiles(times).into_iter().map(|(label, time)| (label, json!(time.as_micros() as u64))).collect()
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorate_checker::internal::{Rank, percentile};
+
 use super::super::cluster::Cluster;
 
 /// Warm-up period. A node's peak memory during this time is its baseline.
@@ -57,7 +59,7 @@ impl MemoryMonitor {
         let median = |last: &VecDeque<u64>| {
             let mut sorted = Vec::from(last.clone());
             sorted.sort_unstable();
-            sorted.get(sorted.len() / 2).copied().unwrap_or(0)
+            percentile(&sorted, 50, Rank::Above).unwrap_or(0)
         };
         self.recent_samples.iter().map(median).collect()
     }

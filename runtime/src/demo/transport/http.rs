@@ -4,26 +4,26 @@ use std::fmt::Write;
 use std::io;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full};
+use http_body_util::Full;
 use hyper::body::Bytes;
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{HeaderMap, Method, Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use quorate_server::client::{Answer, Connector, KeyRequest, KeyResponse, Verb};
 use serde_json::Value;
+
+use crate::cli::http::{self, SendError, Sender};
 
 const CONTEXT: &str = "x-quorate-context";
 const RETRY_TOKEN: &str = "x-quorate-retry-token";
 
 pub(super) struct HttpConnection {
-    sender: SendRequest<Full<Bytes>>,
+    sender: Sender,
     address: String,
 }
 
 impl HttpConnection {
     pub(super) async fn open(connector: &Connector, address: &str, timeout: Duration) -> io::Result<Self> {
         let socket = connector.connect(address, timeout).await?;
-        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await.map_err(io::Error::other)?;
+        let (sender, connection) = http::handshake(socket).await.map_err(io::Error::other)?;
         // An error of the connection also fails its request.
         tokio::spawn(connection);
         Ok(Self { sender, address: address.to_owned() })
@@ -52,9 +52,11 @@ impl HttpConnection {
         }
         let request = builder.body(Full::new(Bytes::copy_from_slice(value))).map_err(io::Error::other)?;
         self.sender.ready().await.map_err(io::Error::other)?;
-        let (head, body) = self.sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
-        Ok(interpret(verb, head.status, &head.headers, &body))
+        match http::send(&mut self.sender, request).await {
+            Ok(response) => Ok(interpret(verb, response.status(), response.headers(), response.body())),
+            Err(SendError::Head(error)) => Err(io::Error::other(error)),
+            Err(SendError::Body(error)) => Err(io::Error::other(error)),
+        }
     }
 }
 

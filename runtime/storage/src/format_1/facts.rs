@@ -2,6 +2,7 @@
 //!
 //! The types here mirror the postcard encoding of release 303aaef. Never reorder their fields or variants.
 
+use quorate_node::types::version::Hlc;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -143,12 +144,20 @@ fn placement_rows(bootstrap: &config::BootstrapConfig) -> Vec<ClusterRow> {
             if holders.iter().any(|node| !current_replicas.contains(node)) {
                 let replica = |&node| ReplicaSlot { node, life: ClusterState::BOOTSTRAP_EPOCH, counted: true };
                 let old = holders.iter().map(replica).collect();
-                rows.push(ClusterRow::Partition(PartitionConfig { group, partition, epoch, old, new: Vec::new() }));
+                rows.push(ClusterRow::Partition(PartitionConfig {
+                    group,
+                    partition,
+                    epoch,
+                    old,
+                    new: Vec::new(),
+                    gc_floor: Hlc::ZERO,
+                    recovered_at: None,
+                }));
             }
         }
     }
     if !rows.is_empty() {
-        rows.push(ClusterRow::Read(EntryId { term: Term(0), epoch }));
+        rows.push(ClusterRow::Applied(EntryId { term: Term(0), epoch }));
     }
     rows
 }

@@ -125,7 +125,7 @@ impl HandoffOracle {
                 key,
                 phase: PhaseKind::Store,
                 summary,
-                homes: acked,
+                replicas: acked,
                 ..
             }) if !acked.is_empty() => {
                 let key = check.keys.index_of(key.bytes());
@@ -150,7 +150,7 @@ impl HandoffOracle {
 
     fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
         match body {
-            Body::Hint(HintMessage::Keep { key, homes: targets }) => {
+            Body::Hint(HintMessage::Keep { key, replicas: targets }) => {
                 let key = check.keys.index_of(key.bytes());
                 self.missed.retain(|missed| {
                     !(missed.key == key

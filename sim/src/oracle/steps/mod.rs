@@ -36,7 +36,7 @@ mod swim;
 
 use super::durable::DurabilityOracle;
 use super::observation::{NodeEvent, NodeView};
-use super::property::{PendingViolation, Property, fail_check, node_id_at};
+use super::property::{Invariant, PendingViolation, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use quorate_node::cluster::{ClusterState, Replicas};
@@ -176,15 +176,17 @@ impl<'a> Check<'a> {
     /// Checks one rule. `problem` continues a sentence that starts with the node's name.
     fn require(
         &self,
-        property: Property,
+        invariant: impl Into<Invariant>,
         key: impl Into<Option<usize>>,
         holds: bool,
         problem: impl FnOnce() -> String,
     ) {
+        let invariant = invariant.into();
+        let property = invariant.property();
         let mut violations = self.violations.borrow_mut();
         violations.checked.insert(property);
         if !holds {
-            let result = fail_check(property, format!("{} {}", self.id, problem()));
+            let result = fail_check(invariant, format!("{} {}", self.id, problem()));
             // The rules of SWIM and of refusals compare only what one process has received and sent.
             let relies_on_disks =
                 !matches!(property, Property::Available | Property::DetectionBound | Property::NoFlapping)
@@ -194,9 +196,9 @@ impl<'a> Check<'a> {
     }
 
     /// Like [`Self::require`], for a rule that no loss of data excuses.
-    fn require_always(&self, property: Property, holds: bool, problem: impl FnOnce() -> String) {
+    fn require_always(&self, invariant: impl Into<Invariant>, holds: bool, problem: impl FnOnce() -> String) {
         if !holds {
-            let result = fail_check(property, format!("{} {}", self.id, problem()));
+            let result = fail_check(invariant, format!("{} {}", self.id, problem()));
             let unexcused = |found| PendingViolation { relies_on_disks: false, ..found };
             self.violations.borrow_mut().record(None, None, result.map_err(unexcused));
         }

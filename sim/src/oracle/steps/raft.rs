@@ -90,7 +90,9 @@ impl RaftOracle {
             let ballot = |candidate| Ballot { term: vote.term, candidate, voter: check.id, is_pre_vote: false };
             self.votes.extend(vote.given_to.map(ballot));
         }
-        if let Some(Fact::Cluster(ClusterRow::Read(applied))) = stored(Fact::Cluster(ClusterRow::Read(disk.applied))) {
+        if let Some(Fact::Cluster(ClusterRow::Applied(applied))) =
+            stored(Fact::Cluster(ClusterRow::Applied(disk.applied)))
+        {
             disk.applied = applied;
         }
         for fact in check.view.tree.of_kind(RowKind::Config).filter_map(|(.., value)| fact_in(value)) {
@@ -116,8 +118,10 @@ impl RaftOracle {
         if let Some(Input::Propose { change: Change::Alone(_) }) = check.input {
             self.forced.insert(check.id);
         }
-        if let Some((candidate, &Body::ConfigLog(ConfigLogMessage::RequestVote { term, last, is_trial, .. }))) =
-            check.received()
+        if let Some((
+            candidate,
+            &Body::ConfigLog(ConfigLogMessage::RequestVote { term, last, pre_vote: is_trial, .. }),
+        )) = check.received()
         {
             let ballot = Ballot { term, candidate, voter: check.id, is_pre_vote: is_trial };
             self.requests.insert((ballot, Some(last) >= check.view.node.last_entry()));
@@ -255,7 +259,7 @@ impl RaftOracle {
     fn check_election_message(&mut self, check: &Check<'_>, to: NodeId, message: &ConfigLogMessage) {
         let disk = &self.disks[&check.id];
         match *message {
-            ConfigLogMessage::RequestVote { term, last, is_trial: false, is_called: is_transfer } => {
+            ConfigLogMessage::RequestVote { term, last, pre_vote: false, is_called: is_transfer } => {
                 check.require(OneOrder, None, disk.vote == Vote { term, given_to: Some(check.id) }, || {
                     format!("is a candidate in term {term}, but its disk has {:?}", disk.vote)
                 });
@@ -269,7 +273,7 @@ impl RaftOracle {
                     });
                 }
             }
-            ConfigLogMessage::Vote { term, asked, is_trial: is_pre_vote, is_given } => {
+            ConfigLogMessage::Vote { term, asked, pre_vote: is_pre_vote, is_given } => {
                 let ballot = Ballot { term: asked, candidate: to, voter: check.id, is_pre_vote };
                 if is_given {
                     check.require(OneOrder, None, self.requests.contains(&(ballot, true)) && asked >= term, || {

@@ -49,7 +49,7 @@ impl RaftTimingOracle {
                     (peer.replied_at, peer.acknowledged) = (now, peer.acknowledged.max(Some(sent.as_micros())));
                 }
                 ConfigLogMessage::Appended { .. } => peer.replied_at = now,
-                ConfigLogMessage::RequestVote { is_trial: true, .. } => {}
+                ConfigLogMessage::RequestVote { pre_vote: true, .. } => {}
                 _ => self.postponed_at = now,
             }
         }

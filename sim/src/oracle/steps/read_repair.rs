@@ -54,7 +54,7 @@ impl ReadRepairOracle {
                     key,
                     phase,
                     summary,
-                    homes: repliers,
+                    replicas: repliers,
                 })) => {
                     completed = (*phase == PhaseKind::Query).then(|| AnsweredRead {
                         request: *request,

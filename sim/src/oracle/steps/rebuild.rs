@@ -16,7 +16,9 @@ pub(super) struct RebuildOracle {
 
 impl RebuildOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
-        if let Some((source, &Body::Hint(HintMessage::Filled { group, partition, life }))) = check.received() {
+        if let Some((source, &Body::Hint(HintMessage::Filled { group, partition, generation: life }))) =
+            check.received()
+        {
             self.finished.insert((group, partition, life, source));
         }
         // A proposal that follows any other input is a peer's or an operator's.

@@ -8,6 +8,7 @@ use super::raft_timing::LeaseOracle;
 use super::{Check, is_in_sync};
 use crate::oracle::property::Property::{OneOrder, QuorumsMeet, WholeCopies};
 use quorate_node::Effect;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_node::io::effect::{ConfigurationNotice, Notice};
 use quorate_node::io::message::{Body, HintMessage};
@@ -48,7 +49,7 @@ impl ReconfigurationOracle {
             after.is_lost(node) && !before.is_lost(node) || incarnation.is_some_and(|new| new.admitted == after.epoch())
         };
         for (group, partition) in before.all_partitions() {
-            let [old, new] = [&before, after].map(|state| state.partition_config(group, partition));
+            let [old, new] = [&before, after].map(|state| state.config_of(group, partition));
             let is_empty = |slot: &ReplicaSlot| !slot.counted && slot.life == after.epoch();
             let is_possible =
                 |slot: &ReplicaSlot| after.is_member(slot.node) && (is_empty(slot) || !has_lost_disk(slot.node));

@@ -5,7 +5,7 @@
 //! of the operator's command. Accepting data loss waives neither rule.
 
 use super::Check;
-use crate::oracle::property::Property::OneOrder;
+use crate::oracle::property::Guarantee::RecoveryIsolation;
 use quorate_node::Input;
 use quorate_node::cluster::{Change, ClusterState};
 use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
@@ -53,7 +53,7 @@ impl RecoveryOracle {
         let is_new = fork_of(after).is_none();
         match self.survivors.remove(&check.id).filter(|_| is_new) {
             Some(fork) => drop(self.forks.insert(after, fork)),
-            None => check.require_always(OneOrder, is_kept || before == ClusterState::BOOTSTRAP_EPOCH, || {
+            None => check.require_always(RecoveryIsolation, is_kept || before == ClusterState::BOOTSTRAP_EPOCH, || {
                 format!("follows a forced recovery to {after}, which has given up its changes up to {before}")
             }),
         }
@@ -74,7 +74,7 @@ pub(super) fn check_foreign_message(check: &Check<'_>, input: &Input) {
     };
     let answer = check.sent().find(|(to, body)| to == from && !is_catch_up(body));
     let is_join_request = matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }));
-    check.require_always(OneOrder, answer.is_none() || is_join_request, || {
+    check.require_always(RecoveryIsolation, answer.is_none() || is_join_request, || {
         format!("answers {from}, although a forced recovery separates their logs: {answer:?}")
     });
 }

@@ -4,9 +4,10 @@
 //! would look like the effect of a fault in all others.
 
 use super::Check;
-use crate::oracle::property::Property::Available;
+use crate::oracle::property::Guarantee::JustifiedRefusal;
 use quorate_node::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
 use quorate_node::io::input::Command;
+use quorate_node::io::input::Request;
 use quorate_node::types::id::NodeId;
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
@@ -40,10 +41,12 @@ impl RefusalOracle {
     }
 
     fn check_outcome(&self, check: &Check<'_>, outcome: &Outcome) {
-        let (Some(Input::Client { request, .. }), Outcome::Unavailable(reason)) = (check.input, outcome) else {
+        let (Some(Input::Client { request: Request::Key(request), .. }), Outcome::Unavailable(reason)) =
+            (check.input, outcome)
+        else {
             return;
         };
-        // A scan has no key of its own, and a retry may be given the outcome of its first attempt.
+        // A retry may be given the outcome of its first attempt.
         let key = check.keys.iter().position(|info| info.key == request.key).filter(|_| request.id.is_none());
         let Some(replicas) = key.and_then(|key| check.replicas(key)) else { return };
         let is_true = match *reason {
@@ -57,6 +60,8 @@ impl RefusalOracle {
             }
             _ => return,
         };
-        check.require(Available, key, is_true, || format!("refuses a request as {reason:?}, which is not the case"));
+        check.require(JustifiedRefusal, key, is_true, || {
+            format!("refuses a request as {reason:?}, which is not the case")
+        });
     }
 }

@@ -4,7 +4,7 @@
 //! A node that renews again instead never catches up with its clock, and its writes time out as if the disk were to blame.
 
 use super::Check;
-use crate::oracle::property::Property::Available;
+use crate::oracle::property::Guarantee::TimestampRenewal;
 use quorate_node::io::effect::{ClockNotice, CoordinatorNotice, Notice};
 use quorate_node::io::storage_op::{Fact, Step};
 use quorate_node::types::id::{CallId, RequestId};
@@ -40,7 +40,7 @@ impl RenewalOracle {
                 Effect::Notice(Notice::Coordinator(CoordinatorNotice::Begun { call, request })) => {
                     begun = Some(WaitingWrite { call: *call, request: *request, renewals: 0 });
                 }
-                Effect::Notice(Notice::Mark(point)) if begun.is_some() && point == WAITS => {
+                Effect::Notice(Notice::CoveragePoint(point)) if begun.is_some() && point == WAITS => {
                     self.waiting.extend(begun.take());
                 }
                 Effect::Notice(Notice::Coordinator(CoordinatorNotice::Chosen { request, .. })) => {
@@ -63,7 +63,7 @@ impl RenewalOracle {
         for write in &mut self.waiting {
             let begun_now = u32::from(check.storage_steps().any(is_renewal));
             write.renewals = if has_assigned { 0 } else { write.renewals + begun_now };
-            check.require(Available, None, write.renewals <= 1, || {
+            check.require(TimestampRenewal, None, write.renewals <= 1, || {
                 format!(
                     "renews its timestamp lease again for request {}, which is still waiting",
                     write.request.counter

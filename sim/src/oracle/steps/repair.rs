@@ -96,7 +96,7 @@ impl RepairOracle {
                 continue;
             };
             let is_requested = check.sent().any(|(to, body)| {
-                matches!(body, Body::Hint(HintMessage::Keep { key: named, homes: targets })
+                matches!(body, Body::Hint(HintMessage::Keep { key: named, replicas: targets })
                     if to == initiator && *named == check.keys[key].key && targets.contains(&check.id))
             });
             let is_hinted = check.storage_steps().any(|step| {

@@ -52,7 +52,7 @@ impl SwimOracle {
         for effect in check.effects {
             match effect {
                 Effect::Notice(Notice::Membership(notice)) => self.on_notice(check, notice),
-                Effect::Notice(Notice::Mark(point)) if *point == HEALTH_WORSENS => {
+                Effect::Notice(Notice::CoveragePoint(point)) if *point == HEALTH_WORSENS => {
                     self.health = check.view.config.local_health_max.min(self.health + 1);
                     self.health_max = self.health_max.max(self.health);
                     self.probe.iter_mut().for_each(|(_, until)| *until += check.view.config.probe_interval.as_micros());

@@ -27,7 +27,8 @@ use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::types::id::{CallId, NodeId};
 use quorate_node::types::keyspace::Versions;
 use quorate_node::types::version::{CausalContext, Summary, Version};
-use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts, TransactionPlan, WorkloadStep};
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{FaultKind, Latency, Level, Op, OpKind, Plan, Retry, Timeouts, TransactionPlan};
 use request_ids::SentId;
 use requests::forged_version;
 use scans::Scans;
@@ -51,7 +52,7 @@ pub(crate) struct Clients {
     /// The plan's transactions, by operation number.
     #[serde(with = "crate::as_json")]
     transactions: Arc<BTreeMap<u32, TransactionPlan>>,
-    /// See [`WorkloadStep::WrongIds`].
+    /// See [`quorate_traces::WorkloadStep::WrongIds`].
     wrong_ids_every: Option<u32>,
     /// The time at which a planned operation last ended.
     pub(crate) last_planned_end: u64,
@@ -132,17 +133,15 @@ struct Progress {
 }
 
 impl Clients {
-    pub(crate) fn new(cx: &Context) -> Self {
+    pub(crate) fn new(cx: &Context, steps: &PlanSteps) -> Self {
         let plan: &Plan = &cx.plan;
         let count = plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0);
         let mut clients = vec![Client::default(); count as usize];
         plan.ops.iter().filter(|op| op.context).for_each(|op| clients[op.client as usize].sends_context = true);
-        let by_op = |step| if let WorkloadStep::Transaction(plan) = step { Some((plan.of, plan)) } else { None };
-        let every = |step| if let WorkloadStep::WrongIds { every } = step { Some(every) } else { None };
         Self {
             clients,
-            wrong_ids_every: plan.workload_steps().find_map(every),
-            transactions: Arc::new(plan.workload_steps().filter_map(by_op).collect()),
+            wrong_ids_every: steps.wrong_ids_every,
+            transactions: Arc::new(steps.transactions.iter().map(|it| (it.of, it.clone())).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
             timeout: plan.shape.patience.clone(),
@@ -153,7 +152,7 @@ impl Clients {
             op_keys: plan.ops.iter().map(|op| cx.keys.index_of(&op.key.0) as u32).collect(),
             progress: Table::filled(Progress::default(), plan.ops.len()),
             calls: Table::default(),
-            scans: Scans::new(plan),
+            scans: Scans::new(plan, steps),
         }
     }
 
@@ -301,7 +300,7 @@ impl Clients {
         let request = self.request(cx, op, call);
         self.calls[call as usize].open = true;
         cx.observe(Observation::CallArrived { call: call as usize });
-        Some(Input::Client { call: self.id_of(call), request })
+        Some(Input::Client { call: self.id_of(call), request: request.into() })
     }
 
     fn id_of(&self, call: u32) -> CallId {
@@ -348,7 +347,7 @@ impl Clients {
             CallResult::Reset => progress.may_have_effect = true,
             CallResult::NoConnection => {}
             CallResult::Response(response) => {
-                let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, lasts: _ } =
+                let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, ttl: _ } =
                     *response;
                 let refused = matches!(outcome, Outcome::Refused(_));
                 if self.ops[op as usize].forged.is_some_and(|ahead| refused || version > forged_version(cx.now, ahead))
@@ -365,17 +364,18 @@ impl Clients {
                         progress.values = values.iter().cloned().collect();
                         return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
                     }
-                    Outcome::Unmet { held } => {
-                        self.progress[op as usize].found = self.previous_value(op, Err(held));
+                    Outcome::Unmet { .. } | Outcome::Evaluated { is_applied: false, .. } => {
+                        self.progress[op as usize].found = self.previous_value(op, &outcome);
                         return self.finish(cx, hosts, op, Ending::Failed, None);
                     }
-                    Outcome::Changed { before } => {
-                        self.progress[op as usize].replaced = self.previous_value(op, Ok(before));
+                    Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. } => {
+                        self.progress[op as usize].replaced = self.previous_value(op, &outcome);
                         return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
                     }
                     Outcome::Missing | Outcome::Stored => {
                         return self.finish(cx, hosts, op, Ending::Ok, Some((version, context)));
                     }
+                    Outcome::Page(_) => unreachable!("scans have their own calls"),
                     Outcome::Unknown => {
                         progress.may_have_effect = true;
                         progress.named_version =

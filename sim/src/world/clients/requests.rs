@@ -3,7 +3,7 @@
 use super::Clients;
 use crate::world::context::Context;
 use crate::world::machine::clock::WALL_CLOCK_START;
-use quorate_node::io::input::{ClientRequest, Command, Lifetime};
+use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::keyspace::{Consistency, Need, Regional};
 use quorate_node::types::time::{Duration, WallTime};
@@ -48,7 +48,7 @@ impl Clients {
         planned_op.context.then(seen).flatten()
     }
 
-    pub(super) fn request(&self, cx: &Context, op: u32, call: u32) -> ClientRequest {
+    pub(super) fn request(&self, cx: &Context, op: u32, call: u32) -> KeyRequest {
         let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
         let context = progress.context.as_ref().map(|(_, context)| context.clone());
         // Only a retry presents the version assigned to the first attempt, even if the client has timed out in the
@@ -64,7 +64,7 @@ impl Clients {
                     Some(Ttl::For(micros)) => Lifetime::For(Duration::from_micros(micros)),
                     Some(Ttl::AsBefore) => Lifetime::AsBefore,
                 };
-                Command::Put { value, lasts: ttl, context, presented }
+                Command::Put { value, ttl, context, presented }
             }
             OpKind::Delete => Command::Delete { context, presented },
             OpKind::Swap => {
@@ -72,7 +72,7 @@ impl Clients {
                 let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
                 // Request the previous value only without a request ID, because a retry could not return it.
                 let swap = Attempt { when, then: Edit::Put(value), tells: !planned_op.id };
-                Command::Attempt(transaction.map_or(swap, |transaction| transaction.to_attempt()))
+                transaction.map_or(Command::Attempt(swap), Command::from)
             }
             OpKind::Expire => {
                 let after = planned_op.lasts.and_then(|ttl| match ttl {
@@ -86,7 +86,7 @@ impl Clients {
         let info = &cx.keys[self.op_keys[op as usize] as usize];
         let id = self.request_id(cx, op);
         let key = info.key.clone();
-        ClientRequest { id, key, timeout: None, consistency, command }
+        KeyRequest { id, key, timeout: None, consistency, command }
     }
 }
 

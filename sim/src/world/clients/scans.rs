@@ -10,9 +10,11 @@ use crate::world::machine::hosts::Hosts;
 use bytes::Bytes;
 use quorate_node::Input;
 use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::scan::{ScanCursor, ScanPage, ScanQuery};
+use quorate_node::io::input::Request;
+use quorate_node::io::scan::{ScanCursor, ScanQuery};
 use quorate_node::types::id::{CallId, PartitionId};
-use quorate_traces::{Plan, ScanPlan, WorkloadStep};
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{Plan, ScanPlan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -42,11 +44,9 @@ struct Scan {
 }
 
 impl Scans {
-    pub(super) fn new(plan: &Plan) -> Self {
-        let scan_of =
-            |step| if let WorkloadStep::Scan(scan) = step { Some(Scan::new(scan, Some(FAILURES_MAX))) } else { None };
+    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
         let seed = Stream::new(plan.shape.seed, Purpose::Client, 1).next_u64();
-        Self { all: plan.workload_steps().filter_map(scan_of).collect(), seed }
+        Self { all: steps.scans.iter().map(|scan| Scan::new(scan.clone(), Some(FAILURES_MAX))).collect(), seed }
     }
 
     /// Rejects scans that the plan's cluster cannot run.
@@ -105,7 +105,7 @@ impl Scans {
                     CallId { connection: u64::from(scan), sequence: Context::FIRST_SCAN_CALL + u64::from(request) };
                 return Some((
                     node as usize,
-                    Input::Client { call, request: query.into_request(consistency(level), None) },
+                    Input::Client { call, request: Request::scan(query, consistency(level), None) },
                 ));
             }
             ScanStep::Arrive { .. } | ScanStep::Timeout => self.on_failure(cx, index),
@@ -120,7 +120,7 @@ impl Scans {
         let is_current = call.sequence == Context::FIRST_SCAN_CALL + u64::from(state.request);
         // The client has timed out.
         let Some(cursor) = state.cursor.as_ref().filter(|_| is_current) else { return };
-        let Ok(page) = ScanPage::from_response(response) else { return self.on_failure(cx, index) };
+        let Ok(page) = response.outcome.page().cloned() else { return self.on_failure(cx, index) };
         let ScanPlan { limit, values: has_values, partition, .. } = *state.plan;
         let (coordinator, prefix) = (state.coordinator(), &state.prefix());
         let answer = AnsweredPage { coordinator, cursor, limit, has_values, partition, prefix, page: &page };

@@ -5,7 +5,8 @@ use crate::oracle::ChainRequest;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use bytes::Bytes;
-use quorate_node::internal::ChainPosition;
+use quorate_node::io::effect::Outcome;
+use quorate_node::types::chain_position::ChainPosition;
 use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::operation::{self, Operation, TtlCondition};
 use quorate_node::types::time::Duration;
@@ -67,15 +68,14 @@ impl Clients {
         Some(if plan.results { transaction.with_results() } else { transaction })
     }
 
-    /// Returns the key's earlier value, if a response shows it. `outcome` is `Ok` if the operation wrote.
-    pub(super) fn previous_value(
-        &self,
-        op: u32,
-        outcome: Result<Option<Bytes>, Option<Bytes>>,
-    ) -> Option<Option<Bytes>> {
-        match self.transaction(op) {
-            Some(transaction) => Some(transaction.results(outcome)?.next()?.before.value),
-            None => (!self.ops[op as usize].id).then(|| outcome.unwrap_or_else(|held| held)),
+    /// Returns the key's earlier value, if a response shows it.
+    pub(super) fn previous_value(&self, op: u32, outcome: &Outcome) -> Option<Option<Bytes>> {
+        match (self.transaction(op), outcome) {
+            (Some(transaction), _) => Some(outcome.results(&transaction)?.next()?.before.value),
+            (None, Outcome::Changed { before: previous } | Outcome::Unmet { held: previous }) => {
+                (!self.ops[op as usize].id).then(|| previous.clone())
+            }
+            (None, _) => None,
         }
     }
 

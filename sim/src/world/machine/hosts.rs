@@ -15,7 +15,8 @@ use quorate_node::types::id::{Epoch, NodeId, Term};
 use quorate_node::types::row::{Row, RowKind, RowRange};
 use quorate_node::types::version::Hlc;
 use quorate_node::{Effects, IdentityStatus};
-use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, Plan, TriggerPlan, WorkloadStep};
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, TriggerPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -86,34 +87,24 @@ fn may_roll_back(faults: &[FaultRecord]) -> bool {
     faults.iter().any(|record| matches!(record.fault, Fault::Rot { .. } | Fault::Restore { marked: false, .. }))
 }
 
-/// Returns the GC delay, if the plan has tombstone GC and the Raft log that it needs.
-fn gc_delay(plan: &Plan) -> Option<u64> {
-    let delay_of = |step| if let WorkloadStep::Gc { delay } = step { Some(delay) } else { None };
-    plan.workload_steps().find_map(delay_of).filter(|delay| *delay > 0 && plan.shape.patience.election > 0)
-}
-
-/// Returns the latency of a read that misses the cache, if the plan has slow reads.
-fn miss_latency(plan: &Plan) -> Option<Latency> {
-    plan.workload_steps()
-        .find_map(|step| if let WorkloadStep::SlowReads(latency) = step { Some(latency) } else { None })
-}
-
-fn read_errors(plan: &Plan) -> u32 {
-    let share_of = |step| if let WorkloadStep::ReadErrors { per_million } = step { Some(per_million) } else { None };
-    plan.workload_steps().find_map(share_of).unwrap_or(0)
-}
-
 impl Hosts {
     /// Creates the machines, all of them down, and a fault-free network.
-    pub(crate) fn new(cx: &Context, bootstrap: BootstrapConfig, config: Config) -> Self {
+    pub(crate) fn new(cx: &Context, steps: &PlanSteps, bootstrap: BootstrapConfig, config: Config) -> Self {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
-        let gc_delay = gc_delay(&cx.plan);
-        let trigger_of = |step| if let WorkloadStep::Trigger(trigger) = step { Some(trigger) } else { None };
+        // GC needs the Raft log.
+        let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
         let failure_domains = (shape.cluster.racks, shape.cluster.regions);
         Self {
             all: (0..nodes).map(|node| Host::new(shape, node, gc_delay)).collect(),
-            network: Network::new(seed, nodes, failure_domains, &shape.net, &shape.scheduler, &cx.plan.directives),
+            network: Network::new(
+                seed,
+                nodes,
+                failure_domains,
+                &shape.net,
+                &shape.scheduler,
+                &steps.message_directives,
+            ),
             bootstrap,
             config,
             in_flight: InFlightCounts::default(),
@@ -126,10 +117,10 @@ impl Hosts {
             last_delayed_arrival: 0,
             effects: Effects::default(),
             admits_joiners: shape.service.is_some(),
-            miss_latency: miss_latency(&cx.plan),
-            read_errors: read_errors(&cx.plan),
+            miss_latency: steps.slow_reads,
+            read_errors: steps.read_errors_per_million.unwrap_or(0),
             gc_delay,
-            triggers: cx.plan.workload_steps().filter_map(trigger_of).collect(),
+            triggers: steps.triggers.clone(),
             recording: None,
         }
     }

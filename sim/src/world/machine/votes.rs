@@ -17,7 +17,7 @@ impl RaftPromise {
     pub(in crate::world) fn of(effect: &Effect) -> Option<Self> {
         let Effect::Send { to, message } = effect else { return None };
         match message.body {
-            Body::ConfigLog(ConfigLogMessage::Vote { asked: term, is_trial: false, is_given: true, .. }) => {
+            Body::ConfigLog(ConfigLogMessage::Vote { asked: term, pre_vote: false, is_given: true, .. }) => {
                 Some(Self::Vote { term, to: *to })
             }
             Body::ConfigLog(ConfigLogMessage::Appended { is_fitting: true, up_to, .. }) => {

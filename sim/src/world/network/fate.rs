@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The names of the message kinds, indexed by [`Kind::index`].
 pub(crate) const KINDS: [&str; Kind::COUNT] = Kind::NAMES;
 
-/// Returns the index of a message's kind.
+/// Returns the index of the kind by which traces address a message.
 pub(crate) fn kind_of(body: &Body) -> u8 {
-    body.kind().index() as u8
+    body.kind().in_frames().index() as u8
 }
 
 /// The stable identifier of a message: its link, its kind, and its number among that kind on that link.

@@ -1,10 +1,11 @@
 //! The oracles for operator commands. They judge by the committed metadata and the disks, never by a node's report.
 
 use super::fleet::{Fleet, index};
-use crate::oracle::{Observation, Property};
+use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_node::IdentityStatus;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion, PartitionConfig, ReplicaSlot};
 use quorate_node::operator::Command;
 use quorate_node::types::id::NodeId;
@@ -73,13 +74,13 @@ pub(super) fn check_change(
     after: &ClusterState,
 ) {
     let problems = [
-        (Property::SoundFrames, unprepared_member(hosts, before, after)),
-        (Property::OneOrder, duplicate_name(fleet, after)),
-        (Property::Available, lost_quorum(hosts, fleet, before, after)),
-        (Property::NoLostAck, regrouped_key(cx, hosts, before, after)),
+        (Guarantee::VersionGate, unprepared_member(hosts, before, after)),
+        (Guarantee::UniqueNames, duplicate_name(fleet, after)),
+        (Guarantee::QuorumPreserved, lost_quorum(hosts, fleet, before, after)),
+        (Guarantee::KeyspaceIsolation, regrouped_key(cx, hosts, before, after)),
     ];
-    for (property, reason) in problems.into_iter().filter_map(|(property, reason)| Some((property, reason?))) {
-        cx.observe(Observation::OperationFailed { property, reason });
+    for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
+        cx.observe(Observation::OperationFailed { guarantee, reason });
     }
     if after.keyspaces().len() > before.keyspaces().len() {
         cx.keys.update(|info| info.partition.0 = after.locate(&info.key).expect("keyspaces are never removed").group);
@@ -120,8 +121,7 @@ fn lost_quorum(hosts: &Hosts, fleet: &Fleet, before: &ClusterState, after: &Clus
     let is_intact = |slot: &ReplicaSlot| slot.counted && !hosts.all[index(slot.node)].is_disk_damaged;
     let changed =
         before.all_partitions().filter(|&(group, partition)| after.partition_epoch(group, partition) > before.epoch());
-    let mut pairs =
-        changed.map(|(group, partition)| [before, after].map(|state| state.partition_config(group, partition)));
+    let mut pairs = changed.map(|(group, partition)| [before, after].map(|state| state.config_of(group, partition)));
     let [old, new] = pairs.find(|[old, new]| has_quorum(old, &is_intact) && !has_quorum(new, &|slot| slot.counted))?;
     Some(format!("a change has cost a partition its quorum: {old:?} became {new:?}"))
 }
@@ -149,7 +149,7 @@ fn regrouped_key(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &Clu
 }
 
 fn configs(cluster: &ClusterState) -> impl Iterator<Item = PartitionConfig> + '_ {
-    cluster.all_partitions().map(|(group, partition)| cluster.partition_config(group, partition))
+    cluster.all_partitions().map(|(group, partition)| cluster.config_of(group, partition))
 }
 
 fn holds_replicas(cluster: &ClusterState, node: NodeId) -> bool {

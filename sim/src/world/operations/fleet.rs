@@ -6,7 +6,9 @@ use crate::world::bootstrap::member;
 use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
+use quorate_node::cluster::Change;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::operator::decide;
 use quorate_node::operator::{
     Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
     Survey,
@@ -128,7 +130,7 @@ impl Fleet {
             return Reply::Unreachable;
         };
         let view = self.view(cx, hosts, at, node);
-        let action = match view.decide(&order.instruction) {
+        let action = match decide(&view, &order.instruction) {
             Ok(action) => action,
             Err(refusal) => return Reply::Refused(refusal.to_string()),
         };
@@ -153,7 +155,6 @@ impl Fleet {
                 self.has_begun_upgrade = true;
                 self.raising.insert((at, hosts.generation(at)), version);
             }
-            other => unreachable!("the simulated host cannot carry out {other:?}"),
         }
         Reply::Accepted
     }
@@ -174,13 +175,13 @@ impl Fleet {
             if node.leader().1 == Some(node_id_at(at)) {
                 let announced =
                     |id| (link(hosts, &state, at, id) == Link::Up).then(|| hosts.all[index(id)].versions.disk_at_start);
-                let change = state.finalization(announced).map(|amendment| amendment.into_change(state.epoch()));
+                let change = state.finalization(announced).map(|amendment| Change::amend(amendment, state.epoch()));
                 inputs.extend(change.map(|change| Input::Propose { change }));
             }
             let wanted = node.wanted_disk_version();
             if let Some(version) = self.raising.remove(&process) {
                 hosts.all[at].versions.disk = version;
-                inputs.push(Input::disk_version_raised(version));
+                inputs.push(Input::DiskVersionRaised(version));
             } else {
                 self.raising.extend(wanted.map(|version| (process, version)));
             }

@@ -16,7 +16,7 @@ mod steps;
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use crate::oracle::{Observation, Property};
+use crate::oracle::{Guarantee, Observation};
 use crate::rng::{Purpose, Stream};
 use fleet::Fleet;
 use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
@@ -62,18 +62,17 @@ struct RunningCommand {
 
 impl Operations {
     /// Returns the operator of a plan, if it has steps, and installs each machine's first build.
-    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts) -> Result<Option<Self>, String> {
-        let steps = cx.plan.operator_steps();
+    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts, steps: &[OperatorStep]) -> Result<Option<Self>, String> {
         if steps.is_empty() {
             return Ok(None);
         }
-        steps::prepare(cx, &steps)?;
+        steps::prepare(cx, steps)?;
         let shape = &cx.plan.shape;
         let percent = (100 * shape.patience.election).div_ceil(Config::default().election_timeout.as_micros());
         let mut rng = Stream::new(shape.seed, Purpose::Operations, 2);
         Ok(Some(Self {
-            fleet: Fleet::new(hosts, &steps),
-            steps: Arc::new(steps),
+            fleet: Fleet::new(hosts, steps),
+            steps: Arc::new(steps.to_vec()),
             next_step: 0,
             timeouts: Timeouts::default().scaled(percent),
             running: Vec::new(),
@@ -174,7 +173,7 @@ impl Operations {
                 "following the advice of cluster status has not ended: {}; the advice is {advised:?}, and the waiting commands are {waiting:?}",
                 problem.as_deref().unwrap_or("the cluster is healthy")
             );
-            cx.observe(Observation::OperationFailed { property: Property::Liveness, reason });
+            cx.observe(Observation::OperationFailed { guarantee: Guarantee::AdviceCompletes, reason });
         }
     }
 
@@ -223,7 +222,7 @@ impl RunningCommand {
             outcome => {
                 let reason =
                     format!("{:?} ended as {outcome:?}, but the cluster was never in that state", self.command);
-                cx.observe(Observation::OperationFailed { property: Property::OneOrder, reason });
+                cx.observe(Observation::OperationFailed { guarantee: Guarantee::CommandOutcome, reason });
             }
         }
         false

@@ -1,6 +1,6 @@
 //! Tombstone GC probes: report purges, the records that could undo them, and the tombstones that must still go.
 
-use crate::oracle::{KeyWrite, Leftover, Observation, Property};
+use crate::oracle::{Guarantee, KeyWrite, Leftover, Observation};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
@@ -36,9 +36,8 @@ impl Hosts {
         if let Step::Merge { row, record } = step {
             self.report_record(cx, node, cx.keys.index_of(&row.key), record);
         }
-        let (row, Step::Put { value, .. }) = (step.purged_row()?, step) else { return None };
-        let (key, record) =
-            (cx.keys.index_of(&row.key), Record::decode(value.clone()).expect("a purge holds a record"));
+        let Step::Purge { row, expected: record } = step else { return None };
+        let key = cx.keys.index_of(&row.key);
         let RowRange { group, partition, .. } = row.range;
         let (replicas, floor) = (cluster.replicas(group, partition), cluster.gc_floor(group, partition));
         let is_allowed = match record.value_versions().min() {
@@ -48,13 +47,13 @@ impl Hosts {
         if !is_allowed {
             let reason =
                 format!("{} purges {record:?} of {} at the GC floor {floor:?}", self.all[node].id, cx.keys[key].name);
-            cx.observe(Observation::OperationFailed { property: Property::NothingVanishes, reason });
+            cx.observe(Observation::OperationFailed { guarantee: Guarantee::SafePurge, reason });
         }
         if !record.is_deleted() {
             return Some((key as u32, KeyWrite::ReplicaDropped));
         }
         let epoch = replicas.epoch;
-        cx.observe(Observation::Purging { key, epoch, tombstone: &record });
+        cx.observe(Observation::Purging { key, epoch, tombstone: record });
         let fallback_row = RowRange { kind: RowKind::Hint, ..row.range }.row(row.key.clone());
         // A chain member may not have applied the deletion to its rows yet.
         for other in (0..self.len()).filter(|other| self.is_member(*other) && !cluster.is_chain(group)) {

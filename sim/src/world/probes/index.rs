@@ -1,6 +1,6 @@
 //! Index probes: compare the stored Merkle leaves, hash entries and tombstone entries of a disk with its data rows.
 
-use crate::oracle::{Observation, Property};
+use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use quorate_node::cluster::ClusterVersion;
@@ -16,14 +16,14 @@ impl Host {
             IndexStatus::Wrong(key) => {
                 let (node, (group, partition)) = (self.id, partition);
                 let reason = format!("index row {key:?} of partition {partition} of group {group} on {node} is wrong");
-                Some((Property::HonestSums, reason))
+                Some((Guarantee::IndexConsistency, reason))
             }
             _ => (self.cluster()?.version() == ClusterVersion::INITIAL)
-                .then(|| (Property::SoundFrames, format!("{} stored an index row at cluster version 1", self.id))),
+                .then(|| (Guarantee::VersionGate, format!("{} stored an index row at cluster version 1", self.id))),
         };
         let found = cx.keys.partitions(from).take(count).find_map(violation);
-        if let Some((property, reason)) = found {
-            cx.observe(Observation::OperationFailed { property, reason });
+        if let Some((guarantee, reason)) = found {
+            cx.observe(Observation::OperationFailed { guarantee, reason });
         }
     }
 
@@ -41,6 +41,6 @@ impl Host {
 
     fn index_status(&self, partition: (GroupId, PartitionId)) -> IndexStatus {
         let data = RowRange::data(partition.0, partition.1);
-        check_index(partition, self.tree().rows(RowRange { kind: RowKind::Floor, ..data }), self.tree().rows(data))
+        check_index(partition, self.tree().rows(RowRange { kind: RowKind::Index, ..data }), self.tree().rows(data))
     }
 }

@@ -127,7 +127,7 @@ impl Hosts {
 pub(in crate::world) fn hashes_in_request(input: &Input) -> Option<(usize, Vec<u64>)> {
     match input {
         Input::Message { from, message } => match &message.body {
-            Body::Repair(RepairMessage::Compare { sums: hashes }) => Some((from.0 as usize - 1, hashes.clone())),
+            Body::Repair(RepairMessage::Compare { hashes }) => Some((from.0 as usize - 1, hashes.clone())),
             _ => None,
         },
         _ => None,

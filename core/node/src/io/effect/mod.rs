@@ -10,6 +10,8 @@
 
 mod notice;
 
+use crate::io::scan::{ScanError, ScanPage};
+use crate::types::transaction::{Observation, OperationResult, Transaction};
 pub use notice::{
     ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, FenceReason, HintNotice,
     IdentityNotice, MembershipNotice, Notice, PhaseKind, RepairNotice,
@@ -21,6 +23,7 @@ use crate::types::id::{CallId, NodeId, StoreToken};
 use crate::types::keyspace::NoSuchLevel;
 use crate::types::time::Duration;
 use crate::types::version::{CausalContext, ClockAhead, Values, Version};
+use alloc::boxed::Box;
 use alloc::vec::{Drain, Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -75,14 +78,14 @@ pub struct ClientResponse {
     /// write may not be visible. This node's next write to the key supersedes that version.
     pub superseded: Option<ClockAhead>,
     /// For a read, the remaining TTL of the newest value, if it has one.
-    pub lasts: Option<Duration>,
+    pub ttl: Option<Duration>,
 }
 
 impl ClientResponse {
     /// Creates a response with only an outcome and a version.
     pub fn of(outcome: Outcome, version: Version) -> Self {
         let context = CausalContext::EMPTY;
-        Self { outcome, version, context, acks: 0, via: Vec::new(), hints: 0, superseded: None, lasts: None }
+        Self { outcome, version, context, acks: 0, via: Vec::new(), hints: 0, superseded: None, ttl: None }
     }
 }
 
@@ -117,6 +120,44 @@ pub enum Outcome {
     /// The write may have taken effect, or may still do so. A retry that presents the response's version counts as the
     /// same write.
     Unknown,
+    /// One page of a scan.
+    Page(ScanPage),
+    /// A transaction that asked for its results has been evaluated, and its update is durable on all chain members.
+    Evaluated {
+        /// Whether an operation wrote.
+        is_applied: bool,
+        /// The input of the evaluation, from which [`Self::results`] repeats it.
+        observation: Box<Observation>,
+    },
+}
+
+impl Outcome {
+    /// Returns the page of a scan.
+    ///
+    /// # Errors
+    /// The reason why there is none.
+    pub fn page(&self) -> Result<&ScanPage, ScanError> {
+        match self {
+            Self::Page(page) => Ok(page),
+            Self::Refused(RequestRefusal::ScanNeedsUpgrade) => Err(ScanError::NeedsUpgrade),
+            Self::Refused(RequestRefusal::InvalidCursor) => Err(ScanError::InvalidCursor),
+            _ => Err(ScanError::Failed),
+        }
+    }
+
+    /// Returns the result of each operation of the transaction that had this outcome. Returns `None` if its watched
+    /// version has changed, or if the outcome has no results.
+    pub fn results<'a>(&self, transaction: &'a Transaction) -> Option<impl Iterator<Item = OperationResult> + use<'a>> {
+        transaction.evaluate(match self {
+            _ if !transaction.returns_results() => return None,
+            Self::Evaluated { observation, .. } => Observation::clone(observation),
+            Self::Changed { before } => Observation::of_plain_attempt(before.clone(), true),
+            Self::Unmet { held } if transaction.as_plain().is_some() => {
+                Observation::of_plain_attempt(held.clone(), false)
+            }
+            _ => return None,
+        })
+    }
 }
 
 /// The reason why a request was unavailable.
@@ -204,6 +245,10 @@ pub enum RequestRefusal {
     /// The operation id is at or below this coordinator's eviction watermark, so the operation may already have been
     /// executed.
     IdTooOld,
+    /// A scan needs cluster version 2.
+    ScanNeedsUpgrade,
+    /// The cursor names a partition that this cluster does not have, or that the query excludes.
+    InvalidCursor,
 }
 
 impl From<NoSuchLevel> for RequestRefusal {

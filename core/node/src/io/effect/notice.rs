@@ -38,7 +38,7 @@ pub enum Notice {
         by_micros: u64,
     },
     /// A coverage point was reached. For coverage reports only; no code may act on its name.
-    Mark(Cow<'static, str>),
+    CoveragePoint(Cow<'static, str>),
 }
 
 /// Events of the identity protocol.
@@ -72,12 +72,12 @@ pub enum ChainNotice {
         /// The call.
         call: CallId,
         /// The id by which all chain members know the request.
-        once: RequestId,
+        request_id: RequestId,
     },
     /// The head assigned a request its sequence number.
     Ordered {
         /// The request.
-        once: RequestId,
+        request_id: RequestId,
         /// The key.
         key: Key,
         /// The version of the request's update.
@@ -188,12 +188,12 @@ pub enum CoordinatorNotice {
         /// The request.
         request: RequestId,
         /// The id under which the other node knows the write.
-        once: RequestId,
+        request_id: RequestId,
     },
     /// A write forwarded by another node was accepted as a local request.
     TakenOver {
         /// The forwarding node's id for the write.
-        once: RequestId,
+        request_id: RequestId,
         /// The id of the local request.
         request: RequestId,
     },
@@ -224,7 +224,7 @@ pub enum CoordinatorNotice {
         /// The summary of the records found (query) or sent (store).
         summary: Summary,
         /// The replicas that acked.
-        homes: Vec<NodeId>,
+        replicas: Vec<NodeId>,
     },
     /// A read sent its result to a lagging replica without waiting for an ack.
     RepairedInBackground,
@@ -236,25 +236,25 @@ pub enum HintNotice {
     /// A hint was recorded here for a replica that missed a write.
     Kept {
         /// The target replica.
-        home: NodeId,
+        replica: NodeId,
     },
     /// Key-only hints are no longer recorded for a replica and partition. When the replica returns, anti-entropy finds
     /// what it lacks, or it is sent the whole partition.
     Everything {
         /// The target replica.
-        home: NodeId,
+        replica: NodeId,
         /// True if the replica was down for too long; false if the hints had no space left.
         is_late: bool,
     },
     /// A replica has durably stored a write that it had missed.
     Taken {
         /// The target replica.
-        home: NodeId,
+        replica: NodeId,
     },
     /// No hints are left for a replica.
     Drained {
         /// The target replica.
-        home: NodeId,
+        replica: NodeId,
     },
 }
 

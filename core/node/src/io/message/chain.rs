@@ -1,10 +1,12 @@
 //! Messages of chain replication.
 
 use super::kind::kinds;
-use crate::types::chain_update::{Attempt, Forgotten, Update};
+use crate::cluster::ClusterVersion;
+use crate::types::chain_update::{Forgotten, Update};
 use crate::types::dedup::Results;
 use crate::types::id::{ClientId, Epoch, GroupId, Key, NamedRequest, PartitionId, RequestId};
 use crate::types::time::Duration;
+use crate::types::transaction::{ChainWrite, Observation};
 use crate::types::version::{Record, Version};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -34,7 +36,7 @@ pub enum ChainMessage {
         /// The chain.
         of: ChainId,
         /// The deduplication ID. Retries use the same one.
-        once: RequestId,
+        request_id: RequestId,
         /// The client's own request ID, if it supplied one.
         named: Option<NamedRequest>,
         /// The time remaining until the request's deadline.
@@ -42,7 +44,7 @@ pub enum ChainMessage {
         /// The key.
         key: Key,
         /// The write to apply.
-        attempt: Attempt,
+        write: ChainWrite,
     },
     /// Asks a serving member for the current value of a key.
     Read {
@@ -160,6 +162,24 @@ pub struct ChainId {
 }
 
 impl ChainMessage {
+    /// Returns the lowest cluster version that understands this message.
+    pub fn min_version(&self) -> ClusterVersion {
+        ClusterVersion::needed_if(match self {
+            Self::Order { write, .. } => !matches!(write, ChainWrite::Attempt(_)),
+            Self::Answer { answer, .. } => matches!(answer, ChainAnswer::Expiring(_)),
+            Self::Append { update, .. } => update.expiry.is_some(),
+            Self::Rows { rows, .. } => rows.iter().any(|(_, record)| record.earliest_expiry().is_some()),
+            Self::Read { .. }
+            | Self::Committed { .. }
+            | Self::Ready { .. }
+            | Self::Confirm { .. }
+            | Self::Confirmed { .. }
+            | Self::Knock { .. }
+            | Self::Fetch { .. }
+            | Self::Behind { .. } => false,
+        })
+    }
+
     /// Returns whether the message shows that its sender receives messages. Other messages may come from a node that
     /// can send but not receive.
     pub fn proves_sender_receives(&self) -> bool {
@@ -240,6 +260,8 @@ pub enum ChainAnswer {
     Elsewhere,
     /// The outcome is indeterminate: the write may have been applied.
     Unknown,
+    /// The result of a read that found a value with a TTL. The coordinator decides whether to ask the head.
+    Expiring(Observation),
 }
 
 /// The contents of a key when the head read it.
@@ -247,6 +269,6 @@ pub enum ChainAnswer {
 pub struct ObservedValue {
     /// The version of the last write.
     pub version: Version,
-    /// The value, if there was one.
+    /// The value, if there was one. For a transaction, the encoded observation of the head.
     pub value: Option<Bytes>,
 }

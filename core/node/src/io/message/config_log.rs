@@ -33,7 +33,7 @@ pub enum ConfigLogMessage {
         /// The candidate's last log entry.
         last: EntryId,
         /// Whether this is a pre-vote, which casts no vote and changes no term.
-        is_trial: bool,
+        pre_vote: bool,
         /// Whether the leader requested this election (leadership transfer). A live leader is then no reason to refuse.
         is_called: bool,
     },
@@ -49,7 +49,7 @@ pub enum ConfigLogMessage {
         /// The term for which the vote was requested.
         asked: Term,
         /// Echoed from the request.
-        is_trial: bool,
+        pre_vote: bool,
         /// Whether the vote is granted.
         is_given: bool,
     },
@@ -134,13 +134,13 @@ pub enum ConfigLogMessage {
 
 impl ConfigLogMessage {
     /// Returns the lowest cluster version that understands the changes and rows in this message.
-    pub fn version(&self) -> ClusterVersion {
+    pub fn min_version(&self) -> ClusterVersion {
         let highest = match self {
             Self::Append { entries, .. } | Self::Entries { entries, .. } => {
-                entries.iter().map(|entry| entry.change.version()).max()
+                entries.iter().map(|entry| entry.change.min_version()).max()
             }
-            Self::Propose { change, .. } => Some(change.version()),
-            Self::State { rows, .. } => rows.iter().map(ClusterRow::version).max(),
+            Self::Propose { change, .. } => Some(change.min_version()),
+            Self::State { rows, .. } => rows.iter().map(ClusterRow::min_version).max(),
             Self::RequestVote { .. }
             | Self::TimeoutNow { .. }
             | Self::Vote { .. }

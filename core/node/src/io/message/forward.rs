@@ -1,8 +1,8 @@
 //! Messages for forwarding a write to another node, which then coordinates it.
 
 use super::kind::kinds;
+use crate::cluster::ForwardedLevel;
 use crate::types::id::{Boot, Incarnation, Key, RequestId};
-use crate::types::keyspace::Need;
 use crate::types::time::Duration;
 use crate::types::version::{Content, Summary, Version};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ pub enum ForwardMessage {
         /// The sender's request that is waiting for the outcome.
         request: RequestId,
         /// The deduplication ID of the write: the first request that forwarded it.
-        once: RequestId,
+        request_id: RequestId,
         /// The recipient's expected incarnation. No other may execute the write, because only this one knows whether it
         /// already has.
         incarnation: Incarnation,
@@ -33,11 +33,11 @@ pub enum ForwardMessage {
         /// The content to write.
         content: Content,
         /// The TTL of the value, or `None` if it never expires.
-        lasts: Option<Duration>,
+        ttl: Option<Duration>,
         /// The writer's causal context, which the write supersedes.
         seen: Summary,
         /// The replicas on which the write must be durable.
-        need: Need,
+        need: ForwardedLevel,
         /// Whether fallback replicas may be used (sloppy quorum).
         is_sloppy: bool,
     },

@@ -32,7 +32,7 @@ pub enum HintMessage {
         /// The key.
         key: Key,
         /// The replicas that may have missed the write.
-        homes: Vec<NodeId>,
+        replicas: Vec<NodeId>,
     },
     /// Announces that the sender holds hints for the recipient.
     Offer,
@@ -53,7 +53,7 @@ pub enum HintMessage {
         /// Bitmap of the non-empty leaves, out of 256.
         leaves: [u64; 4],
         /// The hash of each non-empty leaf, in order.
-        sums: Vec<u64>,
+        hashes: Vec<u64>,
     },
     /// Delivers the sender's current record for a key.
     Bring {
@@ -82,7 +82,7 @@ pub enum HintMessage {
         /// The partition within the group.
         partition: PartitionId,
         /// The replica's generation: the epoch in which it was created.
-        life: Epoch,
+        generation: Epoch,
     },
     /// Reports that everything the sender held at the time of `Fill` has been delivered.
     Filled {
@@ -91,7 +91,7 @@ pub enum HintMessage {
         /// Echoed from `Fill`.
         partition: PartitionId,
         /// Echoed from `Fill`.
-        life: Epoch,
+        generation: Epoch,
     },
     /// Reports that the partition's replica set has changed.
     Moved {

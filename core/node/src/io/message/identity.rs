@@ -26,7 +26,7 @@ pub enum IdentityMessage {
         /// position lower than a peer has seen means that state was lost.
         recovered: LogPosition,
         /// Hash of the bootstrap configuration. Its members and keyspaces must be equal on all nodes.
-        founding: u64,
+        bootstrap: u64,
     },
     /// Accepts an introduction.
     Known {
@@ -47,7 +47,7 @@ pub enum IdentityMessage {
     /// Requests admission to the cluster. The requesting incarnation is in the message's `Sender`.
     AskIn {
         /// Hash of the bootstrap configuration of the cluster to join.
-        founding: u64,
+        bootstrap: u64,
     },
     /// Reports that the recipient's boot is unknown and must introduce itself. The message that caused this was
     /// dropped.

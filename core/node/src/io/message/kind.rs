@@ -66,7 +66,7 @@ macro_rules! kinds {
         }
     };
 }
-pub(super) use kinds;
+pub(crate) use kinds;
 
 macro_rules! is_background {
     () => {
@@ -76,7 +76,7 @@ macro_rules! is_background {
         true
     };
 }
-pub(super) use is_background;
+pub(crate) use is_background;
 
 /// Defines `Body` and `Kind` over all protocols, with one `Protocol(Message, Kinds)` line per protocol.
 macro_rules! protocols {
@@ -166,4 +166,4 @@ macro_rules! protocols {
         }
     };
 }
-pub(super) use protocols;
+pub(crate) use protocols;

@@ -11,18 +11,21 @@ mod chain;
 mod config_log;
 mod configuration;
 mod forward;
+pub mod gc;
 mod hint;
 mod identity;
-mod kind;
+pub(crate) mod kind;
 mod membership;
 mod repair;
 mod replica;
-mod tunnel;
+pub mod scan;
+pub mod stream;
 
 pub use chain::{ChainAnswer, ChainId, ChainKind, ChainMessage, JoinBase, ObservedValue};
 pub use config_log::{ConfigLogKind, ConfigLogMessage};
 pub use configuration::{ConfigurationKind, ConfigurationMessage};
 pub use forward::{ForwardKind, ForwardMessage, ForwardOutcome};
+pub use gc::{GcKind, GcMessage};
 pub use hint::{HintKind, HintMessage};
 pub use identity::{IdentityKind, IdentityMessage, IdentityRefusal};
 pub use kind::Class;
@@ -32,8 +35,10 @@ pub use replica::{
     Found, QueryDetail, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round, Route,
     TimestampRule,
 };
-pub(crate) use tunnel::Tunnel;
+pub use scan::{ScanKind, ScanMessage};
+pub use stream::{StreamKind, StreamMessage};
 
+use crate::cluster::{ClusterVersion, ForwardedLevel};
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition};
 use crate::types::version::Hlc;
 use kind::protocols;
@@ -85,4 +90,37 @@ protocols! {
     Membership(MembershipMessage, MembershipKind),
     /// Chain replication: see [`ChainMessage`].
     Chain(ChainMessage, ChainKind),
+    /// Quorum scans: see [`ScanMessage`].
+    Scan(ScanMessage, ScanKind),
+    /// Tombstone GC: see [`GcMessage`].
+    Gc(GcMessage, GcKind),
+    /// The bulk copy of a partition: see [`StreamMessage`].
+    Stream(StreamMessage, StreamKind),
+}
+
+impl Body {
+    /// Returns the lowest cluster version that understands this message.
+    pub fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
+            Self::Chain(message) => message.min_version(),
+            Self::ConfigLog(message) => message.min_version(),
+            Self::Configuration(ConfigurationMessage::Newer { config })
+            | Self::Hint(HintMessage::Moved { config })
+            | Self::ReplicaReply(ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. }) => {
+                config.min_version()
+            }
+            Self::Forward(ForwardMessage::Write { need, .. }) => {
+                ClusterVersion::needed_if(!matches!(need, ForwardedLevel::Fixed(_)))
+            }
+            Self::Identity(_)
+            | Self::Configuration(_)
+            | Self::Replica(_)
+            | Self::ReplicaReply(_)
+            | Self::Forward(_)
+            | Self::Hint(_)
+            | Self::Repair(_)
+            | Self::Membership(_) => ClusterVersion::INITIAL,
+        }
+    }
 }

@@ -21,7 +21,7 @@ pub enum RepairMessage {
     /// Starts a comparison of all partitions that both nodes replicate.
     Compare {
         /// The roots of the shared partitions, combined into 16 bucket hashes by partition number modulo 16.
-        sums: Vec<u64>,
+        hashes: Vec<u64>,
     },
     /// Reports that all bucket hashes match.
     Equal,
@@ -37,7 +37,7 @@ pub enum RepairMessage {
         /// The partition and its epoch.
         of: PartitionAtEpoch,
         /// The hashes of the partition's 16 *branches*, each of which covers 16 consecutive leaves of the 256.
-        sums: Vec<u64>,
+        hashes: Vec<u64>,
     },
     /// The leaves of the branches that differ.
     Leaves {
@@ -46,7 +46,7 @@ pub enum RepairMessage {
         /// Bitmap of the branches that differ.
         branches: u16,
         /// The leaf hashes of those branches, in order.
-        sums: Vec<u64>,
+        hashes: Vec<u64>,
     },
     /// Lists the sender's keys in some leaves, within a key range.
     List {

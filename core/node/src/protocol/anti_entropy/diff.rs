@@ -154,7 +154,7 @@ impl Repair {
             && let Some(tree) = comparable_tree(cx, *with, of)
         {
             let hashes = tree.branches();
-            cx.send(*with, Body::Repair(RepairMessage::Ask { of, sums: hashes }));
+            cx.send(*with, Body::Repair(RepairMessage::Ask { of, hashes }));
         }
     }
 
@@ -379,7 +379,7 @@ fn hint_differing_keys(cx: &mut Context<'_>, comparison: KeyListComparison) {
     let me = cx.shared.me;
     for (holder, target, keys) in [(from, me, missing_locally), (me, from, missing_remotely)] {
         for key in keys {
-            cx.send(holder, Body::Hint(HintMessage::Keep { key, homes: Vec::from([target]) }));
+            cx.send(holder, Body::Hint(HintMessage::Keep { key, replicas: Vec::from([target]) }));
         }
     }
     cx.send(from, Body::Repair(RepairMessage::Listed { of }));

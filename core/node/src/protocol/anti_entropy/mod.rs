@@ -160,7 +160,7 @@ impl Repair {
         }
         let hashes = bucket_hashes(cx, peer);
         self.current_diff = Some(MerkleDiff::new(peer, now));
-        cx.send(peer, Body::Repair(RepairMessage::Compare { sums: hashes }));
+        cx.send(peer, Body::Repair(RepairMessage::Compare { hashes }));
     }
 
     /// Returns a reachable requested peer, or else the co-replica after the peer of the last round.
@@ -277,7 +277,7 @@ impl Repair {
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: RepairMessage) {
         match message {
-            RepairMessage::Compare { sums: remote_hashes } => {
+            RepairMessage::Compare { hashes: remote_hashes } => {
                 let local_hashes = bucket_hashes(cx, from);
                 // A partition without hashes might differ, and the peer may lack its hashes too, so matching buckets
                 // are not enough.
@@ -300,17 +300,17 @@ impl Repair {
                 }
             }
             RepairMessage::Roots { roots, is_whole: is_complete } => self.on_roots(cx, from, &roots, is_complete),
-            RepairMessage::Ask { of, sums: hashes } => {
+            RepairMessage::Ask { of, hashes } => {
                 if let Some(tree) = comparable_tree(cx, from, of) {
                     let local_hashes = tree.branches();
                     let differing: Vec<usize> =
                         (0..BRANCHES).filter(|&at| hashes.get(at) != Some(&local_hashes[at])).collect();
                     let branches = differing.iter().fold(0, |bits, at| bits | 1 << at);
                     let hashes = differing.into_iter().flat_map(|at| tree.branch(at)).collect();
-                    cx.send(from, Body::Repair(RepairMessage::Leaves { of, branches, sums: hashes }));
+                    cx.send(from, Body::Repair(RepairMessage::Leaves { of, branches, hashes }));
                 }
             }
-            RepairMessage::Leaves { of, branches, sums: hashes } => self.on_leaves(cx, from, of, branches, &hashes),
+            RepairMessage::Leaves { of, branches, hashes } => self.on_leaves(cx, from, of, branches, &hashes),
             RepairMessage::List { of, leaves, after, until, keys } => {
                 if comparable_tree(cx, from, of).is_some() {
                     let comparison = KeyListComparison::new(from, of, leaves, until, keys);

@@ -162,7 +162,7 @@ impl Chain {
             return None;
         }
         let others = replicas.old_replicas().map(|replica| replica.node).filter(|replica| *replica != node);
-        Some(ClusterStep::WriteBoth { homes: others.chain([node]).collect() })
+        Some(ClusterStep::WriteBoth { replicas: others.chain([node]).collect() })
     }
 }
 

@@ -15,11 +15,11 @@ use super::link::{LinkState, WriteRequest};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
-use crate::types::chain_update::{Attempt, Edit, Update};
+use crate::types::chain_update::Update;
 use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Boot, Incarnation, Key, NodeId, RequestId};
+use crate::types::id::{Boot, Incarnation, Key, RequestId};
 use crate::types::operation::{Environment, KeyState};
-use crate::types::transaction::Observation;
+use crate::types::transaction::{ChainWrite, Observation};
 use crate::types::version::{Content, Expiry, Hlc, Version, VersionedValue};
 use alloc::vec::Vec;
 
@@ -42,8 +42,8 @@ impl Chain {
         let link = &self.links[&partition];
         let sequence = link.last_sequence() + 1;
         let version = Update::version_at(sequence, cx.actor(), link.chain.epoch);
-        let (once, content) = (request_id(sequence), Some(Content::Tombstone));
-        let update = Update { version, once, named: None, key: key.clone(), content, is_met: true };
+        let (request_id, content) = (request_id(sequence), Some(Content::Tombstone));
+        let update = Update { version, request_id, named: None, key: key.clone(), content, expiry: None, is_met: true };
         let deleted = update.written();
         self.accept_update(cx, partition, update, None);
         deleted
@@ -81,9 +81,7 @@ impl Chain {
             let open = self.links.get(&partition).filter(|link| link.stage == LinkState::Open);
             if open.is_some_and(|link| link.members.head() == Some(me) && !link.awaiting_read.contains_key(&key)) {
                 sometimes!(cx, "chain expiry: a sweep checks a key");
-                // Asking for the previous value makes the head read the key. The edit is never evaluated.
-                let attempt = Attempt { tells: true, ..Attempt::unconditional(Edit::Delete) };
-                let check = WriteRequest { from: me, request_id: request_id(0), named: None, attempt };
+                let check = WriteRequest { from: me, request_id: request_id(0), named: None, write: ChainWrite::Read };
                 self.enqueue(cx, partition, key, check);
             }
         }
@@ -110,25 +108,14 @@ fn request_id(counter: u64) -> RequestId {
 
 /// Returns whether this node, as the head, must delete a value.
 fn is_overdue(cx: &mut Context<'_>, current: &VersionedValue) -> bool {
-    let Some(&Expiry { said: setter, ends: Some(expires_at) }) = current.expiry.as_deref() else { return false };
+    let Some(&expiry @ Expiry { ends: Some(expires_at), .. }) = current.expiry.as_deref() else { return false };
     let now = Hlc::of_wall_clock(cx.now.wall);
     if now < expires_at || cx.wall_clock_trust() != Trust::Trusted {
         return false;
     }
-    let is_own = setter == setter_field(cx.shared.me);
+    let is_own = expiry.was_set_by(cx.shared.me);
     sometimes!(cx, !is_own, "chain expiry: another head set the expiry time");
     is_own || now >= expires_at.later_by(cx.shared.config.clock_drift_max)
-}
-
-/// Returns the expiry of a value whose expiry time this node sets.
-pub(super) fn own_expiry(cx: &Context<'_>, expires_at: Hlc) -> Expiry {
-    Expiry { said: setter_field(cx.shared.me), ends: Some(expires_at) }
-}
-
-/// Encodes the head that set an expiry time. Each TTL change on a chain is a new version, so the timestamp that orders
-/// the changes of one version is free to hold it.
-fn setter_field(node: NodeId) -> Hlc {
-    Hlc::from_ticks(u64::from(node.0)).expect("a node id has 32 bits")
 }
 
 /// Returns a key's state as this node sees it now.

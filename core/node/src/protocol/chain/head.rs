@@ -7,7 +7,7 @@
 //! A retry is matched to its earlier update, on this head or any later one, because updates propagate down the chain. A
 //! request that is older than the retained stubs may have been applied, and is not applied again.
 
-use super::expiry::{observe, own_expiry};
+use super::expiry::observe;
 use super::link::{Link, LinkState, PendingUpdate, WriteRequest};
 use super::read::stored_state;
 use super::retries::RequestStatus;
@@ -22,11 +22,10 @@ use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
 use crate::types::coverage::{coverage_points, sometimes};
 use crate::types::dedup::Verdict;
-use crate::types::envelope::Envelope;
 use crate::types::id::{Key, NodeId, Owner};
 use crate::types::row::Row;
-use crate::types::transaction::{Transaction, Written};
-use crate::types::version::{Content, VersionedValue};
+use crate::types::transaction::{ChainWrite, Transaction, Written};
+use crate::types::version::{Content, Expiry, VersionedValue};
 
 impl Chain {
     /// Handles a write request from a coordinator.
@@ -47,7 +46,7 @@ impl Chain {
         if Self::answer_if_known(cx, link, &order, status) {
             return;
         }
-        let bytes = order.attempt.bytes() + key.bytes().len();
+        let bytes = order.write.bytes() + key.bytes().len();
         if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max {
             // The coordinator retries, and by then there may be space.
             return Self::send_keepalive(cx, partition, order.from);
@@ -92,7 +91,7 @@ impl Chain {
         }
         let entry = link.updates.get_mut(&sequence).expect("an uncommitted update is still in memory");
         let requester = (order.from, order.request_id);
-        if entry.update.once != order.request_id {
+        if entry.update.request_id != order.request_id {
             if !entry.other_requesters.contains(&requester) {
                 entry.other_requesters.push(requester);
             }
@@ -141,7 +140,7 @@ impl Chain {
                 link.awaiting_read.remove(&key);
                 return;
             };
-            let (born, transaction) = (link.instance, Transaction::of_attempt(&order.attempt));
+            let (born, transaction) = (link.instance, order.write.to_transaction());
             // A request for another key may have taken the id while this one waited.
             let mut status = link.client_id_status(order, &key, cx.now.wall);
             let current = link.newest(&key).map(Update::written).or(found.take());
@@ -186,26 +185,27 @@ impl Chain {
     ) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let version = Update::version_at(link.last_sequence() + 1, cx.actor(), link.chain.epoch);
-        let WriteRequest { from, request_id, named, attempt } = order;
+        let WriteRequest { from, request_id, named, write } = order;
         let mut observation = observe(cx, current);
         if current.is_none() {
             observation.env.version = version_without_record(&cx.shared.cluster, partition, &transaction);
         }
-        let previous = attempt.tells.then(|| ObservedValue {
+        let previous = write.returns_previous().then(|| ObservedValue {
             version: observation.env.version,
-            value: match Envelope::Transaction.is(&attempt) {
-                true => Some(observation.encode()),
-                false => observation.state.value.clone(),
+            value: match write {
+                ChainWrite::Transaction(_) | ChainWrite::Read => Some(observation.encode()),
+                ChainWrite::Attempt(_) => observation.state.value.clone(),
             },
         });
         let written = transaction.written(observation);
         let is_met = written.is_some();
         sometimes!(cx, !is_met, "chain: a condition fails");
-        cx.trace_request(|| ChainNotice::Ordered { once: request_id, key: key.clone(), version, is_met });
-        let mut update = Update { version, once: request_id, named, key: key.clone(), content: None, is_met: false };
+        cx.trace_request(|| ChainNotice::Ordered { request_id, key: key.clone(), version, is_met });
+        let mut update =
+            Update { version, request_id, named, key: key.clone(), content: None, expiry: None, is_met: false };
         if let Some(Written { state, is_expiry_new }) = written {
             let expiry = match state.expires_at {
-                Some(expires_at) if is_expiry_new => Some(own_expiry(cx, expires_at)),
+                Some(expires_at) if is_expiry_new => Some(Expiry::set_by(cx.shared.me, expires_at)),
                 Some(_) => current.and_then(|current| current.expiry.as_deref().copied()),
                 None => None,
             };
@@ -216,9 +216,9 @@ impl Chain {
 
     /// Sends a committed update's result to all coordinators waiting for it.
     pub(super) fn reply_committed(cx: &mut Context<'_>, entry: &mut PendingUpdate) {
-        let verdict = Verdict::of(&entry.update);
+        let verdict = Verdict::of_update(&entry.update);
         if let Some((to, previous)) = entry.requester.take() {
-            Self::answer(cx, to, entry.update.once, to_answer(verdict, previous));
+            Self::answer(cx, to, entry.update.request_id, to_answer(verdict, previous));
         }
         for (to, request_id) in core::mem::take(&mut entry.other_requesters) {
             Self::answer(cx, to, request_id, to_answer(verdict, None));

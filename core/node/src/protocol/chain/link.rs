@@ -3,10 +3,11 @@
 use super::read_queue::PendingReads;
 use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
-use crate::types::chain_update::{Attempt, ChainCheckpoint, STUBS, Update, forget};
+use crate::types::chain_update::{ChainCheckpoint, STUBS, Update, forget};
 use crate::types::dedup::{ClientChanges, Clients, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
 use crate::types::time::{Duration, Instant};
+use crate::types::transaction::ChainWrite;
 use crate::types::version::Content;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -155,7 +156,7 @@ pub(super) struct WriteRequest {
     pub(super) from: NodeId,
     pub(super) request_id: RequestId,
     pub(super) named: Option<NamedRequest>,
-    pub(super) attempt: Attempt,
+    pub(super) write: ChainWrite,
 }
 
 impl Link {
@@ -203,7 +204,7 @@ impl Link {
         let sequence = update.sequence();
         assert!(sequence == self.last_sequence() + 1, "updates must be consecutive");
         self.record_result(&update);
-        self.client_requests.extend(update.named.map(|named| (named, Verdict::of(&update))));
+        self.client_requests.extend(update.named.map(|named| (named, Verdict::of_update(&update))));
         if update.content.is_some() {
             self.newest.insert(update.key.clone(), sequence);
         }
@@ -216,8 +217,8 @@ impl Link {
 
     /// Records a request's result for deduplication.
     fn record_result(&mut self, update: &Update) {
-        self.requests.insert(update.once, Verdict::of(update));
-        self.requests_by_sequence.insert(update.sequence(), update.once);
+        self.requests.insert(update.request_id, Verdict::of_update(update));
+        self.requests_by_sequence.insert(update.sequence(), update.request_id);
     }
 
     /// Loads an update that has been applied. Its client's row may lack the fingerprint.
@@ -307,7 +308,7 @@ impl Link {
         let evicted = self.requests_by_sequence.range(..=settled.saturating_sub(STUBS));
         evicted.for_each(|(_, request_id)| forget(&mut checkpoint.forgotten, request_id));
         let applied = self.updates.range(..=settled).map(|(_, entry)| &entry.update);
-        let mut clients = self.clients.changes_for(applied.clone(), &mut checkpoint.strangers);
+        let mut clients = self.clients.plan_changes(applied.clone(), &mut checkpoint.strangers);
         for update in applied {
             if let Some(Some(results)) = update.named.and_then(|named| clients.get_mut(&named.client)) {
                 results.add_fingerprint(update);

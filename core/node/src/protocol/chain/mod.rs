@@ -249,8 +249,8 @@ impl Chain {
             {
                 Self::send_keepalive(cx, partition_ref, from)
             }
-            ChainMessage::Order { once: request_id, named, key, attempt, .. } => {
-                self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, attempt });
+            ChainMessage::Order { request_id, named, key, write, .. } => {
+                self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, write });
             }
             ChainMessage::Read { request, key, .. } => {
                 self.on_read_request(cx, partition_ref, ReadRequest { from, request, key })
@@ -284,7 +284,7 @@ impl Chain {
         let current = chain_id(cluster, (chain.group, chain.partition));
         if chain.epoch < current.epoch {
             sometimes!(cx, "chain: a message has a stale epoch");
-            let config = cx.shared.cluster.config_for_peer(chain.group, chain.partition);
+            let config = cx.shared.cluster.config_of(chain.group, chain.partition);
             cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
         } else if chain.epoch > current.epoch && !matches!(message, ChainMessage::Behind { .. }) {
             sometimes!(cx, "chain: a message has an epoch that is not known yet");
@@ -550,11 +550,8 @@ impl Chain {
         self.last_instance += 1;
         (link.instance, link.stage) = (self.last_instance, LinkState::Damaged);
         (link.pending_checkpoint, link.failing_since) = (None, Some(cx.instant()));
-        let readers: Vec<ReadRequest> = link.pending_reads.take_readers().collect();
         link.awaiting_read.clear();
-        for reader in readers {
-            Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
-        }
+        link.pending_reads.refuse_all().for_each(|(to, refusal)| cx.send(to, refusal));
     }
 
     /// Schedules a check after a peer became unreachable, since it may have to be removed from a chain.

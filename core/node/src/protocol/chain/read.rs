@@ -15,7 +15,7 @@
 
 use super::expiry::observe;
 use super::link::{Link, LinkState};
-use super::read_queue::{PendingReads, ReadRequest};
+use super::read_queue::{PendingReads, ReadRequest, ReadResult, UnconfirmedRead};
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage};
@@ -24,7 +24,6 @@ use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
 use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::envelope::Envelope;
 use crate::types::id::NodeId;
 use crate::types::row::{Row, RowValue};
 use crate::types::version::{Content, Record, VersionedValue};
@@ -88,12 +87,10 @@ impl Chain {
         let observation = observe(cx, current.as_ref());
         let answer = match observation.state.expires_at {
             None => ChainAnswer::Found { version: observation.env.version, value: observation.state.value },
-            // The released answer has no field for an expiry time. The coordinator decides whether to ask the head.
-            Some(_) => {
-                ChainAnswer::Found { version: Envelope::Transaction.marker(), value: Some(observation.encode()) }
-            }
+            Some(_) => ChainAnswer::Expiring(observation),
         };
-        self.answer_when_confirmed(cx, partition, reader, answer);
+        let read = UnconfirmedRead { from: reader.from, request: reader.request, result: ReadResult::Key(answer) };
+        self.answer_when_confirmed(cx, partition, read);
     }
 
     /// Sends an answer at once under a lease, and otherwise after a confirmation round.
@@ -101,8 +98,7 @@ impl Chain {
         &mut self,
         cx: &mut Context<'_>,
         partition: PartitionRef,
-        reader: ReadRequest,
-        answer: ChainAnswer,
+        read: UnconfirmedRead,
     ) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         self.last_read_at = Some(cx.instant());
@@ -111,9 +107,9 @@ impl Chain {
         if has_lease || link.members.all().count() == 1 {
             let chain = link.chain;
             cx.trace_request(|| ChainNotice::AnsweredAlone { of: chain });
-            return Self::answer(cx, reader.from, reader.request, answer);
+            return cx.send(read.from, read.into_reply());
         }
-        link.pending_reads.unconfirmed.push((reader, answer));
+        link.pending_reads.unconfirmed.push(read);
         Self::start_confirmation(cx, link);
     }
 
@@ -145,8 +141,8 @@ impl Chain {
         missing.remove(&from);
         if missing.is_empty() {
             let (_, answers) = link.pending_reads.confirming.take().expect("checked above");
-            for (reader, answer) in answers {
-                Self::answer(cx, reader.from, reader.request, answer);
+            for read in answers {
+                cx.send(read.from, read.into_reply());
             }
             Self::start_confirmation(cx, link);
         }

@@ -1,6 +1,7 @@
 //! The pending reads of one chain partition. The protocol is described in the `read` module.
 
-use crate::io::message::ChainAnswer;
+use crate::io::message::scan::RowsReply;
+use crate::io::message::{Body, ChainAnswer, ChainMessage, ScanMessage};
 use crate::types::id::{Key, NodeId, RequestId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -15,7 +16,39 @@ pub(super) struct ReadRequest {
 }
 
 /// A read result that is valid only if this node is still a chain member.
-type UnconfirmedRead = (ReadRequest, ChainAnswer);
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct UnconfirmedRead {
+    pub(super) from: NodeId,
+    pub(super) request: RequestId,
+    pub(super) result: ReadResult,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum ReadResult {
+    Key(ChainAnswer),
+    Page(RowsReply),
+}
+
+impl UnconfirmedRead {
+    /// Returns the reply to send once the result is confirmed.
+    pub(super) fn into_reply(self) -> Body {
+        match self.result {
+            ReadResult::Key(answer) => Body::Chain(ChainMessage::Answer { request: self.request, answer }),
+            ReadResult::Page(reply) => Body::Scan(ScanMessage::Reply(self.request, reply)),
+        }
+    }
+
+    fn refusal(&self) -> Body {
+        match self.result {
+            ReadResult::Key(_) => elsewhere(self.request),
+            ReadResult::Page(_) => Body::Scan(ScanMessage::Abandoned(self.request)),
+        }
+    }
+}
+
+fn elsewhere(request: RequestId) -> Body {
+    Body::Chain(ChainMessage::Answer { request, answer: ChainAnswer::Elsewhere })
+}
 
 /// The reads of one partition that cannot be answered yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,10 +73,11 @@ impl PendingReads {
         }
     }
 
-    /// Removes and returns all waiting reads.
-    pub(super) fn take_readers(&mut self) -> impl Iterator<Item = ReadRequest> + use<> {
+    /// Removes all waiting reads, and returns the refusal for each coordinator.
+    pub(super) fn refuse_all(&mut self) -> impl Iterator<Item = (NodeId, Body)> + use<> {
         self.restart_confirmation();
         let PendingReads { awaiting_commit, unconfirmed, .. } = core::mem::take(self);
-        awaiting_commit.into_iter().map(|(_, reader)| reader).chain(unconfirmed.into_iter().map(|(reader, _)| reader))
+        let waiting = awaiting_commit.into_iter().map(|(_, reader)| (reader.from, elsewhere(reader.request)));
+        waiting.chain(unconfirmed.into_iter().map(|read| (read.from, read.refusal())))
     }
 }

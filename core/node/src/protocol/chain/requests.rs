@@ -14,7 +14,7 @@ use super::retries::RequestStatus;
 use super::{Chain, chain_id};
 use crate::cluster::ClusterVersion;
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
-use crate::io::input::{ClientRequest, Command, Lifetime};
+use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue, Sender};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
@@ -22,13 +22,12 @@ use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::{Attempt, Condition, Edit};
 use crate::types::config::Config;
 use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::envelope::Envelope;
 use crate::types::id::{CallId, ClientId, Key, NamedRequest, NodeId, OperationId, RequestId};
 use crate::types::non_empty::NonEmpty;
 use crate::types::operation::{Operation, Ttl, TtlCondition};
 use crate::types::time::{Duration, Instant};
-use crate::types::transaction::{Observation, Transaction};
-use crate::types::version::Version;
+use crate::types::transaction::{ChainWrite, Observation, Transaction};
+use crate::types::version::{Hlc, Version};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +41,7 @@ const TRANSACTION_BYTES_MAX: usize = 2 * Config::VALUE_BYTES_LIMIT + (1 << 10);
 struct Admitted {
     key: Key,
     timeout: Duration,
-    attempt: Option<Attempt>,
+    write: Option<ChainWrite>,
     named: Option<NamedRequest>,
 }
 
@@ -53,7 +52,7 @@ pub(super) struct ChainRequest {
     partition: PartitionRef,
     pub(super) key: Key,
     /// The write, or `None` for a read.
-    attempt: Option<Attempt>,
+    write: Option<ChainWrite>,
     /// The client-chosen request id.
     named: Option<NamedRequest>,
     deadline: Instant,
@@ -68,21 +67,21 @@ impl Chain {
         &mut self,
         cx: &mut Context<'_>,
         call: CallId,
-        client_request: ClientRequest,
+        client_request: KeyRequest,
         allowed: Result<(), Unavailable>,
     ) {
         let validated = allowed.map_err(Outcome::Unavailable).and_then(|()| self.validate(cx, client_request));
-        let Admitted { key, timeout, attempt, named } = match validated {
+        let Admitted { key, timeout, write, named } = match validated {
             Ok(admitted) => admitted,
             Err(outcome) => return cx.reply(call, ClientResponse::of(outcome, Version::ABSENT)),
         };
         self.request_counter += 1;
         let request_id = self.request_id(cx, self.request_counter);
-        cx.trace_request(|| ChainNotice::Begun { call, once: request_id });
+        cx.trace_request(|| ChainNotice::Begun { call, request_id });
         let location = cx.shared.cluster.locate(&key).expect("the keyspace was checked during validation");
         let (partition, now) = ((location.group, location.partition), cx.instant());
         let request =
-            ChainRequest { call, partition, key, attempt, named, deadline: now + timeout, resend_at: now, tries: 0 };
+            ChainRequest { call, partition, key, write, named, deadline: now + timeout, resend_at: now, tries: 0 };
         self.request_bytes += request.bytes();
         self.requests.insert(self.request_counter, request);
         // A head of release 0.2.0 would take the request for a retry.
@@ -98,7 +97,7 @@ impl Chain {
         let request = self.requests.get(&counter).filter(|request| request.named.is_some())?;
         let link = self.links.get(&request.partition).filter(|link| link.stage == LinkState::Open)?;
         let (from, request_id) = (cx.shared.me, self.request_id(cx, counter));
-        let order = WriteRequest { from, request_id, named: request.named, attempt: request.attempt.clone()? };
+        let order = WriteRequest { from, request_id, named: request.named, write: request.write.clone()? };
         Some(link.request_status(&order, &request.key, cx.now.wall))
     }
 
@@ -113,19 +112,19 @@ impl Chain {
     }
 
     /// Validates a request and applies admission control.
-    fn validate(&self, cx: &mut Context<'_>, request: ClientRequest) -> Result<Admitted, Outcome> {
+    fn validate(&self, cx: &mut Context<'_>, request: KeyRequest) -> Result<Admitted, Outcome> {
         let refuse = |refused| Err(Outcome::Refused(refused));
-        let ClientRequest { id, key, timeout, consistency, command } = request;
+        let KeyRequest { id, key, timeout, consistency, command } = request;
         let location =
             cx.shared.cluster.locate(&key).expect("the router has checked that the key is in a chain keyspace");
         location.keyspace.need(consistency, true).map_err(|level| Outcome::Refused(level.into()))?;
-        let attempt = match command {
+        let write = match command {
             Command::Get { .. } => None,
             // Chains recognize retries by client-chosen id only, not by version.
             Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. } => {
                 return refuse(RequestRefusal::NotRegistered);
             }
-            Command::Put { value, lasts: lifetime, .. } => {
+            Command::Put { value, ttl: lifetime, .. } => {
                 let ttl = match lifetime {
                     Lifetime::Forever => Ttl::Clear,
                     Lifetime::For(ttl) => Ttl::After(ttl),
@@ -137,36 +136,43 @@ impl Chain {
                 let ttl = after.map_or(Ttl::Clear, Ttl::After);
                 Some(single(Operation::Expire { when: TtlCondition::default(), ttl }))
             }
-            Command::Delete { .. } => Some(Attempt::unconditional(Edit::Delete)),
-            Command::Attempt(attempt) => Some(attempt),
+            Command::Delete { .. } => Some(ChainWrite::Attempt(Attempt::unconditional(Edit::Delete))),
+            Command::Attempt(plain) => Some(ChainWrite::Attempt(plain)),
+            Command::Transaction(transaction) => Some(ChainWrite::of(transaction)),
         };
-        let named = match id.filter(|_| attempt.is_some()) {
+        let named = match id.filter(|_| write.is_some()) {
             None => None,
             Some(OperationId { client, sequence }) => match ClientId::parse(&client) {
                 Some(client) if !is_from_future_boot(cx, client) => Some(NamedRequest { client, sequence }),
                 Some(_) | None => return refuse(RequestRefusal::NotRegistered),
             },
         };
-        if let Some(attempt) = &attempt {
-            Self::validate_write(cx, &key, attempt)?;
+        if let Some(write) = &write {
+            Self::validate_write(cx, &key, write)?;
         }
-        let (config, bytes) = (&cx.shared.config, attempt.as_ref().map_or(0, Attempt::bytes));
+        let (config, bytes) = (&cx.shared.config, write.as_ref().map_or(0, ChainWrite::bytes));
         let is_full = self.requests.len() >= config.in_flight_max;
         if is_full || bytes > 0 && self.request_bytes + bytes > config.waiting_bytes_max / 2 {
             return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
         }
         let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
-        Ok(Admitted { key, timeout, attempt, named })
+        Ok(Admitted { key, timeout, write, named })
     }
 
-    fn validate_write(cx: &mut Context<'_>, key: &Key, attempt: &Attempt) -> Result<(), Outcome> {
-        if Envelope::Transaction.is(attempt) && cx.shared.cluster.version() == ClusterVersion::INITIAL {
-            return Err(Outcome::Refused(RequestRefusal::NoExpiry));
+    fn validate_write(cx: &mut Context<'_>, key: &Key, write: &ChainWrite) -> Result<(), Outcome> {
+        match write {
+            // No write has such a version, and peers would take the request for one of another kind.
+            ChainWrite::Attempt(Attempt { when: Condition::Version(version), .. }) if version.hlc > Hlc::MAX => {
+                return Err(Outcome::Refused(RequestRefusal::VersionAhead { by_micros: u64::MAX }));
+            }
+            ChainWrite::Transaction(_) | ChainWrite::Read if cx.shared.cluster.version() == ClusterVersion::INITIAL => {
+                return Err(Outcome::Refused(RequestRefusal::NoExpiry));
+            }
+            ChainWrite::Attempt(_) | ChainWrite::Transaction(_) | ChainWrite::Read => {}
         }
-        let transaction = Transaction::of_attempt(attempt);
+        let transaction = write.to_transaction();
         let longest = transaction.operations().iter().map(Operation::operand_bytes).max().unwrap_or(0);
-        for (bytes, bytes_max) in
-            [(longest, cx.shared.config.value_bytes_max), (attempt.bytes(), TRANSACTION_BYTES_MAX)]
+        for (bytes, bytes_max) in [(longest, cx.shared.config.value_bytes_max), (write.bytes(), TRANSACTION_BYTES_MAX)]
         {
             if bytes > bytes_max {
                 return Err(Outcome::Refused(RequestRefusal::ValueTooLarge { bytes, bytes_max }));
@@ -194,14 +200,14 @@ impl Chain {
         request.resend_at = now + cx.shared.config.resend_interval;
         let serving = cx.shared.cluster.replicas(request.partition.0, request.partition.1).chain().serving;
         let me = cx.shared.me;
-        let target = match request.attempt {
+        let target = match request.write {
             Some(_) => serving.first().copied(),
             None => Self::pick_read_target(cx, &serving, counter + u64::from(request.tries)),
         };
         let Some(target) = target.filter(|node| *node == me || cx.shared.reachability.is_reachable(*node)) else {
             return;
         };
-        if request.tries > 0 && request.attempt.is_some() && target != me {
+        if request.tries > 0 && request.write.is_some() && target != me {
             self.record_silent_head(cx, target);
             // A non-member cannot have the head excluded, so it asks the head's successor to probe it.
             let next = serving.get(1).filter(|_| !serving.contains(&me));
@@ -211,19 +217,12 @@ impl Chain {
         }
         let request = self.requests.get_mut(&counter).expect("checked above");
         request.tries += 1;
-        sometimes!(cx, request.tries > 1 && request.attempt.is_some(), "chain: a write is resent");
+        sometimes!(cx, request.tries > 1 && request.write.is_some(), "chain: a write is resent");
         let key = request.key.clone();
-        let message = match &request.attempt {
-            Some(attempt) => {
+        let message = match &request.write {
+            Some(write) => {
                 let within = request.deadline.since(now);
-                ChainMessage::Order {
-                    of: chain,
-                    once: request_id,
-                    named: request.named,
-                    within,
-                    key,
-                    attempt: attempt.clone(),
-                }
+                ChainMessage::Order { of: chain, request_id, named: request.named, within, key, write: write.clone() }
             }
             None => ChainMessage::Read { of: chain, request: request_id, key },
         };
@@ -289,17 +288,26 @@ impl Chain {
             return;
         }
         let Some(request) = self.requests.get_mut(&request_id.counter) else { return };
-        let returns_previous = request.attempt.as_ref().is_some_and(|attempt| attempt.tells);
+        let returns_previous = request.write.as_ref().is_some_and(|write| write.returns_previous());
         let (outcome, version) = match answer {
-            ChainAnswer::Found { version, value: Some(encoded) } if version == Envelope::Transaction.marker() => {
-                return self.on_expiring_value(cx, request_id.counter, &encoded, false);
+            ChainAnswer::Expiring(observation) => {
+                return self.on_expiring_value(cx, request_id.counter, observation, false);
             }
-            ChainAnswer::Unmet { held: Some(ObservedValue { value: Some(encoded), .. }) } if request.is_read() => {
-                return self.on_expiring_value(cx, request_id.counter, &encoded, true);
+            ChainAnswer::Done { version, before: Some(previous) } if request.is_transaction() => {
+                let Some(observation) = observation_in(&previous) else { return };
+                (Outcome::Evaluated { is_applied: true, observation: observation.into() }, version)
+            }
+            ChainAnswer::Unmet { held: Some(previous) } if request.is_transaction() => {
+                let Some(observation) = observation_in(&previous) else { return };
+                (Outcome::Evaluated { is_applied: false, observation: observation.into() }, previous.version)
+            }
+            ChainAnswer::Unmet { held: Some(previous) } if request.is_read() => {
+                let Some(observation) = observation_in(&previous) else { return };
+                return self.on_expiring_value(cx, request_id.counter, observation, true);
             }
             // The head's answer was lost. The value is probably deleted by now, so read again.
             ChainAnswer::Unmet { .. } | ChainAnswer::Unknown if request.is_read() => {
-                request.attempt = None;
+                request.write = None;
                 return;
             }
             ChainAnswer::Unmet { .. } if request.is_expire() => (Outcome::Missing, Version::ABSENT),
@@ -337,50 +345,56 @@ impl Chain {
     }
 
     /// Handles a read's answer for a key that has, or just had, a value with a TTL.
-    fn on_expiring_value(&mut self, cx: &mut Context<'_>, counter: u64, encoded: &[u8], is_from_head: bool) {
-        // No correct peer sends a malformed answer. The request is resent as if it had been lost.
-        let Some(Observation { state, env }) = Observation::decode(encoded) else { return };
+    fn on_expiring_value(&mut self, cx: &mut Context<'_>, counter: u64, observation: Observation, is_from_head: bool) {
+        let Observation { state, env } = observation;
         let now = cx.ttl_now();
         if !is_from_head && state.expires_at.is_some_and(|expires_at| expires_at <= now) {
             let request = self.requests.get_mut(&counter).expect("the caller has checked that the request exists");
-            if request.attempt.is_none() {
+            if request.write.is_none() {
                 sometimes!(cx, "chain: a read of an overdue value goes to the head");
-                (request.attempt, request.tries) = (Some(head_read()), 0);
+                (request.write, request.tries) = (Some(ChainWrite::Read), 0);
                 self.send_request(cx, counter);
             }
             return;
         }
         let outcome = state.value.map_or(Outcome::Missing, |value| Outcome::Values(NonEmpty::one(value)));
-        let lasts = state.expires_at.map(|expires_at| expires_at.ttl_at(now));
-        self.finish(cx, counter, ClientResponse { lasts, ..ClientResponse::of(outcome, env.version) });
+        let ttl = state.expires_at.map(|expires_at| expires_at.ttl_at(now));
+        self.finish(cx, counter, ClientResponse { ttl, ..ClientResponse::of(outcome, env.version) });
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, counter: u64, response: ClientResponse) {
         let request = self.requests.remove(&counter).expect("the caller has checked that the request exists");
         self.request_bytes -= request.bytes();
         let member_count = cx.shared.cluster.replicas(request.partition.0, request.partition.1).chain().all().count();
-        let is_done = matches!(response.outcome, Outcome::Stored | Outcome::Changed { .. });
+        let is_done = matches!(
+            response.outcome,
+            Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. }
+        );
         cx.reply(request.call, ClientResponse { acks: if is_done { member_count as u8 } else { 1 }, ..response });
     }
 }
 
 impl ChainRequest {
     fn bytes(&self) -> usize {
-        self.attempt.as_ref().filter(|_| !self.is_read()).map_or(0, |attempt| attempt.bytes() + self.key.bytes().len())
+        self.write.as_ref().filter(|_| !self.is_read()).map_or(0, |write| write.bytes() + self.key.bytes().len())
     }
 
     fn is_read(&self) -> bool {
-        self.attempt.as_ref().is_none_or(|attempt| Envelope::Transaction.is(attempt) && *attempt == head_read())
+        matches!(self.write, None | Some(ChainWrite::Read))
+    }
+
+    fn is_transaction(&self) -> bool {
+        matches!(self.write, Some(ChainWrite::Transaction(_)))
     }
 
     fn is_unconditional(&self) -> bool {
-        self.attempt.as_ref().is_some_and(|attempt| Transaction::of_attempt(attempt).is_unconditional())
+        self.write.as_ref().is_some_and(|write| write.to_transaction().is_unconditional())
     }
 
     /// Returns whether this is the transaction of a `Command::Expire`.
     fn is_expire(&self) -> bool {
-        let Some(attempt) = self.attempt.as_ref().filter(|attempt| !attempt.tells) else { return false };
-        let transaction = Transaction::of_attempt(attempt);
+        let Some(write) = self.write.as_ref().filter(|write| !write.returns_previous()) else { return false };
+        let transaction = write.to_transaction();
         matches!(transaction.operations(), [Operation::Expire { when, .. }] if *when == TtlCondition::default())
     }
 }
@@ -393,13 +407,14 @@ fn is_from_future_boot(cx: &Context<'_>, client: ClientId) -> bool {
     boots.any(|(incarnation, boot)| incarnation == client.incarnation && boot < client.boot)
 }
 
-fn single(operation: Operation) -> Attempt {
-    Transaction::new(Vec::from([operation])).to_attempt()
+fn single(operation: Operation) -> ChainWrite {
+    ChainWrite::of(Transaction::new(Vec::from([operation])))
 }
 
-/// Returns the transaction that reads a key at the head.
-fn head_read() -> Attempt {
-    Transaction::default().with_results().to_attempt()
+/// Returns the head's observation in its answer to a transaction. No correct peer sends a malformed one; the request is
+/// then resent as if the answer had been lost.
+fn observation_in(previous: &ObservedValue) -> Option<Observation> {
+    Observation::decode(previous.value.as_ref()?)
 }
 
 coverage_points! {

@@ -42,7 +42,7 @@ impl Chain {
     pub(super) fn on_cursor_read(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         // A join that was complete before a restart can be committed meanwhile.
         let Some(link) = self.links.get(&partition).filter(|link| link.stage != LinkState::Open) else { return };
-        if link.checkpoint.joined < cx.shared.cluster.replicas(partition.0, partition.1).recovered_at() {
+        if Some(link.checkpoint.joined) < cx.shared.cluster.replicas(partition.0, partition.1).recovered_at() {
             self.joining(partition).above = 0;
             return self.drop_rows(cx, partition, None);
         }
@@ -130,7 +130,7 @@ impl Joining {
 }
 
 fn cursor_row((group, partition): PartitionRef) -> Row {
-    RowRange { kind: RowKind::Session, group, partition }.row(Bytes::from_static(b"fetched"))
+    RowRange { kind: RowKind::Progress, group, partition }.row(Bytes::from_static(b"fetched"))
 }
 
 coverage_points! {

@@ -12,7 +12,6 @@ use crate::types::dedup::{RecordedResult, Remembered, Verdict};
 use crate::types::fingerprint::Fingerprint;
 use crate::types::id::Key;
 use crate::types::time::WallTime;
-use crate::types::transaction::Transaction;
 use crate::types::version::VersionedValue;
 
 /// The status of an incoming request.
@@ -90,7 +89,7 @@ impl Link {
         (verdict, fingerprint): (Verdict, Fingerprint),
         now: WallTime,
     ) -> RequestStatus {
-        match fingerprint.matches(verdict.is_met, key, &Transaction::of_attempt(&order.attempt), now) {
+        match fingerprint.matches(verdict.is_met, key, &order.write.to_transaction(), now) {
             true => RequestStatus::Sequenced(verdict),
             false => RequestStatus::Reused { is_committed: verdict.sequence() <= self.committed },
         }

@@ -4,9 +4,9 @@
 
 use super::Chain;
 use super::link::{Link, LinkState};
-use super::read_queue::ReadRequest;
-use crate::io::message::ChainAnswer;
-use crate::io::scan::placeholder_key;
+use super::read_queue::{ReadResult, UnconfirmedRead};
+use crate::io::message::scan::RowsReply;
+use crate::io::message::{Body, ScanMessage};
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
 use crate::types::id::{NodeId, RequestId};
@@ -44,22 +44,23 @@ impl Chain {
         &mut self,
         cx: &mut Context<'_>,
         partition: PartitionRef,
-        (from, request): (NodeId, RequestId),
-        answer: ChainAnswer,
+        from: NodeId,
+        request: RequestId,
+        reply: RowsReply,
     ) {
         if self.progress(cx, partition).is_none() {
-            return Self::answer(cx, from, request, ChainAnswer::Elsewhere);
+            return cx.send(from, Body::Scan(ScanMessage::Abandoned(request)));
         }
         let link = self.links.get_mut(&partition).expect("checked above");
         let unconfirmed = &mut link.pending_reads.unconfirmed;
-        let mut pages = unconfirmed.iter().enumerate().filter(|(_, (reader, _))| reader.request.slot == request.slot);
+        let mut pages = unconfirmed.iter().enumerate().filter(|(_, read)| matches!(read.result, ReadResult::Page(_)));
         if let Some((oldest, _)) = pages.next()
             && pages.count() + 1 >= UNCONFIRMED_PAGES_MAX
         {
             // Its coordinator resends the request, if it still waits.
             unconfirmed.remove(oldest);
         }
-        self.answer_when_confirmed(cx, partition, ReadRequest { from, request, key: placeholder_key() }, answer);
+        self.answer_when_confirmed(cx, partition, UnconfirmedRead { from, request, result: ReadResult::Page(reply) });
         self.schedule_check_if_needed(cx);
     }
 }

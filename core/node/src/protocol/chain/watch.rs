@@ -33,7 +33,7 @@ pub(super) fn version_without_record(
 ) -> Version {
     let Some((watched, since)) = transaction.watched_absence() else { return Version::ABSENT };
     let floor = cluster.gc_floor(group, partition);
-    let is_same_log = since.group == group && cluster.replicas(group, partition).recovered_at() <= since.epoch;
+    let is_same_log = since.group == group && cluster.replicas(group, partition).recovered_at() <= Some(since.epoch);
     // The watched version is that of a tombstone if the read found one, and the position may lag behind it.
     let is_unchanged = is_same_log && floor.as_ticks() <= since.sequence.max(watched.hlc.as_ticks());
     match is_unchanged {

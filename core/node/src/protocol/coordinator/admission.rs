@@ -5,7 +5,7 @@ use super::{RequestKind, Write};
 use crate::cluster::KeyLocation;
 use crate::cluster::Scaling;
 use crate::io::effect::{ClientResponse, Notice, Outcome, RequestRefusal, Unavailable};
-use crate::io::input::{ClientRequest, Command, Lifetime};
+use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::TimestampRule;
 use crate::state::context::Context;
 use crate::types::config::Config;
@@ -58,7 +58,7 @@ const OVERLOAD_RETRY_AFTER: Duration = Duration::from_millis(50);
 #[allow(clippy::result_large_err, reason = "the error only lives on the stack for one call")]
 pub(super) fn admit(
     cx: &mut Context<'_>,
-    request: ClientRequest,
+    request: KeyRequest,
     earlier_attempt: Option<Version>,
     load: &Load,
 ) -> Result<Admitted, ClientResponse> {
@@ -78,15 +78,15 @@ pub(crate) fn rejection(outcome: Outcome, earlier_attempt: Option<Version>) -> C
 }
 
 /// Returns the bytes that a request adds to the waiting writes. Reads add none, so the byte limit never rejects them.
-fn write_bytes(request: &ClientRequest) -> usize {
+fn write_bytes(request: &KeyRequest) -> usize {
     match &request.command {
-        Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => 0,
+        Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => 0,
         Command::Put { value, .. } => request.key.bytes().len() + value.len(),
         Command::Delete { .. } => request.key.bytes().len(),
     }
 }
 
-fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result<Admitted, Outcome> {
+fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Admitted, Outcome> {
     let config = &cx.shared.config;
     let request_bytes = write_bytes(&request);
     if load.requests >= config.in_flight_max
@@ -96,7 +96,7 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
         return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
     }
     let refuse = |refused| Err(Outcome::Refused(refused));
-    let ClientRequest { id, key, timeout, consistency, command } = request;
+    let KeyRequest { id, key, timeout, consistency, command } = request;
     if cx.shared.cluster.is_fenced(&key) {
         return Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }));
     }
@@ -113,7 +113,11 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
     let need = match command {
         // An expire is a read followed by a write.
         Command::Expire { .. } => keyspace.need(consistency, true).and_then(|read_need| Ok(read_need.max(own_need?))),
-        Command::Get { .. } | Command::Put { .. } | Command::Delete { .. } | Command::Attempt(_) => own_need,
+        Command::Get { .. }
+        | Command::Put { .. }
+        | Command::Delete { .. }
+        | Command::Attempt(_)
+        | Command::Transaction(_) => own_need,
     };
     let blocking_repair = need.is_ok_and(|need| keyspace.read_blocks_on_repair(need));
     let is_sloppy = keyspace.is_sloppy(consistency);
@@ -158,13 +162,13 @@ fn validate(cx: &mut Context<'_>, request: ClientRequest, load: &Load) -> Result
                 is_local_only: consistency == Consistency::Own,
             });
         }
-        Command::Attempt(_) => return refuse(RequestRefusal::NotAChain),
+        Command::Attempt(_) | Command::Transaction(_) => return refuse(RequestRefusal::NotAChain),
         Command::Expire { .. } if !expires => return refuse(RequestRefusal::NoExpiry),
         Command::Expire { after } => return without_write(RequestKind::Expire { after }),
-        Command::Put { lasts: lifetime, .. } if !expires && lifetime != Lifetime::Forever => {
+        Command::Put { ttl: lifetime, .. } if !expires && lifetime != Lifetime::Forever => {
             return refuse(RequestRefusal::NoExpiry);
         }
-        Command::Put { value, lasts: lifetime, context, presented } => {
+        Command::Put { value, ttl: lifetime, context, presented } => {
             (Content::Value(value), lifetime, context, presented)
         }
         Command::Delete { context, presented } => (Content::Tombstone, Lifetime::Forever, context, presented),

@@ -97,7 +97,7 @@ impl Coordinator {
         let kind = if is_replica { RowKind::Data } else { RowKind::Hint };
         let (group, partition) = (pending.group, pending.partition);
         let row = RowRange { kind, group, partition }.row(pending.key.bytes().clone());
-        let steps = NonEmpty { first: Step::Mint { row, put: Box::new(put) }, more };
+        let steps = NonEmpty { first: Step::AssignDot { row, put: Box::new(put) }, more };
         let token = cx.store(Owner::Coordinator, StoreOp::Apply { steps });
         self.assigning_dots.insert(token, (request, version));
     }

@@ -21,9 +21,8 @@
 use super::forwarded::ForwardStatus;
 use super::{Coordinator, Phase, RequestKind, Write, sloppy};
 use crate::cluster::ReplicaSlot;
-use crate::cluster::Scaling;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
-use crate::io::input::{ClientRequest, Command, Lifetime};
+use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
 use crate::state::context::Context;
 use crate::types::coverage::{coverage_points, sometimes};
@@ -136,7 +135,7 @@ impl Coordinator {
     pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, request: RequestId, delegate: Delegate) {
         let pending = self.pending(request).expect("only a request in flight can be forwarded");
         pending.phase = Phase::Forwarded(delegate);
-        cx.trace_request(|| CoordinatorNotice::Forwarded { request, once: delegate.origin });
+        cx.trace_request(|| CoordinatorNotice::Forwarded { request, request_id: delegate.origin });
         self.send_to_delegate(cx, request);
     }
 
@@ -149,13 +148,13 @@ impl Coordinator {
         let Delegate { replica, incarnation, boot, origin } = *delegate;
         let message = ForwardMessage::Write {
             request,
-            once: origin,
+            request_id: origin,
             incarnation,
             boot,
             within: pending.deadline.since(cx.instant()),
             key: pending.key.clone(),
             content: write.content.clone(),
-            lasts: match write.lifetime {
+            ttl: match write.lifetime {
                 Lifetime::For(ttl) => Some(ttl),
                 Lifetime::Forever | Lifetime::AsBefore => None,
             },
@@ -170,13 +169,13 @@ impl Coordinator {
         match message {
             ForwardMessage::Write {
                 request,
-                once: origin,
+                request_id: origin,
                 incarnation,
                 boot,
                 within,
                 key,
                 content,
-                lasts: lifetime,
+                ttl: lifetime,
                 seen,
                 need,
                 is_sloppy,
@@ -193,13 +192,13 @@ impl Coordinator {
                         let command = match content {
                             Content::Value(value) => {
                                 let lifetime = lifetime.map_or(Lifetime::Forever, Lifetime::For);
-                                Command::Put { value, lasts: lifetime, context, presented: None }
+                                Command::Put { value, ttl: lifetime, context, presented: None }
                             }
                             Content::Tombstone => Command::Delete { context, presented: None },
                         };
-                        let consistency = Scaling::level_of_forwarded(need, is_sloppy);
+                        let consistency = need.consistency(is_sloppy);
                         let timeout = Some(within);
-                        let client_request = ClientRequest { id: None, key, timeout, consistency, command };
+                        let client_request = KeyRequest { id: None, key, timeout, consistency, command };
                         self.start(cx, Caller::Node { node: from, origin }, client_request);
                     }
                     ForwardStatus::InProgress => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
@@ -256,7 +255,7 @@ impl Coordinator {
             Caller::Client(call) => return cx.reply(call, response),
             Caller::Node { node, origin } => (node, origin),
         };
-        let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, lasts: _ } = response;
+        let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, ttl: _ } = response;
         let end = match outcome {
             Outcome::Stored => ForwardOutcome::Stored { held: context.summary().clone(), acks, hints },
             Outcome::Unknown => ForwardOutcome::Unknown { version },
@@ -264,7 +263,12 @@ impl Coordinator {
                 ForwardOutcome::TooManySiblings { values: values as u32 }
             }
             Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => ForwardOutcome::NotDone,
-            Outcome::Values(_) | Outcome::Missing | Outcome::Changed { .. } | Outcome::Unmet { .. } => {
+            Outcome::Values(_)
+            | Outcome::Missing
+            | Outcome::Changed { .. }
+            | Outcome::Page(_)
+            | Outcome::Evaluated { .. }
+            | Outcome::Unmet { .. } => {
                 unreachable!("only puts and deletes are forwarded")
             }
         };

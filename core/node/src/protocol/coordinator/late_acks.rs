@@ -88,7 +88,7 @@ fn request_hints(cx: &mut Context<'_>, key: Key, tally: &Tally) {
         tally.acked().min_by_key(|&replica| (replica != me, !cx.shared.reachability.is_reachable(replica)))
     {
         sometimes!(cx, hint_holder != me, "late acks: another node is asked to hold the hint");
-        cx.send(hint_holder, Body::Hint(HintMessage::Keep { key, homes: replicas }));
+        cx.send(hint_holder, Body::Hint(HintMessage::Keep { key, replicas }));
     }
 }
 

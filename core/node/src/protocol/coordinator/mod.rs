@@ -51,7 +51,7 @@ mod write;
 use crate::cluster::PartitionConfig;
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind, Unavailable};
-use crate::io::input::{ClientRequest, Command, Lifetime};
+use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{QueryDetail, ReplicaRefusal, ReplicaReply, Round, Sender};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::{Context, NodeState};
@@ -123,7 +123,7 @@ impl Coordinator {
         &mut self,
         cx: &mut Context<'_>,
         call: Caller,
-        client_request: ClientRequest,
+        client_request: KeyRequest,
         allowed: Result<(), Unavailable>,
     ) {
         match allowed {
@@ -137,13 +137,13 @@ impl Coordinator {
         Load { requests: self.len(), bytes: self.write_bytes + shared.store_bytes_waiting }
     }
 
-    fn reject(&mut self, cx: &mut Context<'_>, call: Caller, client_request: &ClientRequest, reason: Unavailable) {
+    fn reject(&mut self, cx: &mut Context<'_>, call: Caller, client_request: &KeyRequest, reason: Unavailable) {
         let attempted = self.earlier_attempt_version(client_request);
         sometimes!(cx, attempted.is_some(), "coordinator: a rejected retry is reported as unknown");
         self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
     }
 
-    fn start(&mut self, cx: &mut Context<'_>, call: Caller, client_request: ClientRequest) {
+    fn start(&mut self, cx: &mut Context<'_>, call: Caller, client_request: KeyRequest) {
         let attempted = self.earlier_attempt_version(&client_request);
         let admitted = match admission::admit(cx, client_request, attempted, &self.load(cx.shared)) {
             Ok(admitted) => admitted,
@@ -183,7 +183,7 @@ impl Coordinator {
         let request = RequestId { incarnation, boot, counter: self.request_counter, slot: slot as u32 };
         cx.trace_request(|| match call {
             Caller::Client(call) => CoordinatorNotice::Begun { call, request },
-            Caller::Node { origin, .. } => CoordinatorNotice::TakenOver { once: origin, request },
+            Caller::Node { origin, .. } => CoordinatorNotice::TakenOver { request_id: origin, request },
         });
         if let Some(id) = &admitted.id {
             self.operations.begin(id.clone(), request, &admitted.key, admitted.goal.write_hash());
@@ -244,11 +244,13 @@ impl Coordinator {
 
     /// Returns the version chosen by an earlier attempt of the same operation that may have taken effect. If there is
     /// one, rejecting the retry does not mean that the operation failed.
-    pub(crate) fn earlier_attempt_version(&self, client_request: &ClientRequest) -> Option<Version> {
-        let ClientRequest { id, key, command, .. } = client_request;
+    pub(crate) fn earlier_attempt_version(&self, client_request: &KeyRequest) -> Option<Version> {
+        let KeyRequest { id, key, command, .. } = client_request;
         let (presented, value, lifetime) = match command {
-            Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) => return None,
-            Command::Put { presented, value, lasts, .. } => (*presented, Some(&value[..]), *lasts),
+            Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
+                return None;
+            }
+            Command::Put { presented, value, ttl: lasts, .. } => (*presented, Some(&value[..]), *lasts),
             Command::Delete { presented, .. } => (*presented, None, Lifetime::Forever),
         };
         presented
@@ -540,7 +542,7 @@ impl Coordinator {
     ) {
         let notice = || {
             let (request, key) = (pending.request, pending.key.clone());
-            CoordinatorNotice::PhaseDone { request, key, phase, summary, homes: tally.acked().collect() }
+            CoordinatorNotice::PhaseDone { request, key, phase, summary, replicas: tally.acked().collect() }
         };
         match phase {
             // Read repairs are reported even when request tracing is off.

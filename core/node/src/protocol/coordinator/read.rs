@@ -386,7 +386,7 @@ pub(super) fn read_response(
     let ttl = record.and_then(|record| record.newest_value_expiry(now)).map(|expires_at| expires_at.ttl_at(now));
     let outcome = values.map_or(Outcome::Missing, Outcome::Values);
     let via = tally.acked().collect();
-    ClientResponse { outcome, version, context, acks: tally.acks(), via, hints, superseded: None, lasts: ttl }
+    ClientResponse { outcome, version, context, acks: tally.acks(), via, hints, superseded: None, ttl }
 }
 
 impl Query {

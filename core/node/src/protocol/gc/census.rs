@@ -29,12 +29,11 @@ impl Census {
     }
 
     fn read_next(&mut self, cx: &mut Context<'_>) {
-        let read =
-            |partition| (cx.store(Owner::Vacate, StoreOp::Read { row: tombstone_count_row(partition) }), partition);
+        let read = |partition| (cx.store(Owner::Gc, StoreOp::Read { row: tombstone_count_row(partition) }), partition);
         self.in_flight = self.unread.pop().map(read);
     }
 
-    pub(super) fn owns(&self, token: StoreToken) -> bool {
+    pub(super) fn awaits(&self, token: StoreToken) -> bool {
         self.in_flight.is_some_and(|(issued, _)| issued == token)
     }
 

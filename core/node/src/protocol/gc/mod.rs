@@ -29,12 +29,10 @@
 //! | pacing | the size of pages, and the pauses between them |
 //! | participant | the side of the other nodes |
 //! | screening | the deletion of old values by a new generation of a replica |
-//! | message | the peer messages |
 //!
 //! State: the pass in progress. A crash abandons it. A tombstone that repair brings back is purged in a later pass.
 
 mod census;
-mod message;
 mod pacing;
 mod participant;
 mod round;
@@ -42,6 +40,7 @@ mod screening;
 mod selection;
 
 use crate::cluster::{Change, ClusterVersion};
+use crate::io::message::gc::GcMessage;
 use crate::io::storage_op::StoreOutcome;
 use crate::protocol::chain::Chain;
 use crate::protocol::hints::Hints;
@@ -53,7 +52,6 @@ use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use census::Census;
-use message::GcMessage;
 use participant::Participant;
 use round::Rounds;
 use screening::Screening;
@@ -107,7 +105,7 @@ impl Gc {
         self.delay > Duration::ZERO && shared.cluster.version() > ClusterVersion::INITIAL
     }
 
-    /// Returns when [`Self::on_tick`] has work. `Timer` is a released enum, so the deadlines are kept here.
+    /// Returns when [`Self::on_timeout`] has work.
     pub(crate) fn deadline(&self, shared: &NodeState) -> Option<Instant> {
         let census = self.is_enabled(shared).then_some(self.next_census_at);
         [census, self.selection.deadline(), self.rounds.deadline(), self.screening.deadline()]
@@ -121,15 +119,15 @@ impl Gc {
     }
 
     /// Does the work that is due. Returns the fence to propose, if any.
-    pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) -> Option<Change> {
-        self.screening.on_tick(cx, is_serving);
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) -> Option<Change> {
+        self.screening.on_timeout(cx, is_serving);
         if self.is_enabled(cx.shared) && cx.instant() >= self.next_census_at {
             self.next_census_at = cx.instant() + self.pass_interval(cx.shared).min(CENSUS_INTERVAL_MAX);
             if is_serving {
                 self.census.begin(cx);
             }
         }
-        let fence = self.rounds.on_tick(cx, is_serving);
+        let fence = self.rounds.on_timeout(cx, is_serving);
         self.continue_pass(cx);
         fence
     }
@@ -155,11 +153,16 @@ impl Gc {
         self.rounds.on_reconfigured(cx);
     }
 
-    pub(crate) fn owns(&self, token: StoreToken) -> bool {
-        self.participant.owns(token)
-            || self.selection.owns(token)
-            || self.census.owns(token)
-            || self.screening.owns(token)
+    pub(crate) fn check_invariants(&self) {
+        self.rounds.check_invariants();
+        self.participant.check_invariants();
+    }
+
+    pub(crate) fn awaits(&self, token: StoreToken) -> bool {
+        self.participant.awaits(token)
+            || self.selection.awaits(token)
+            || self.census.awaits(token)
+            || self.screening.awaits(token)
     }
 
     pub(crate) fn on_stored(
@@ -169,13 +172,13 @@ impl Gc {
         token: StoreToken,
         outcome: StoreOutcome,
     ) {
-        if self.participant.owns(token) {
+        if self.participant.awaits(token) {
             return self.participant.on_stored(cx, hints, token, outcome);
         }
-        if self.screening.owns(token) {
+        if self.screening.awaits(token) {
             return self.screening.on_stored(cx, token, outcome);
         }
-        if self.selection.owns(token) {
+        if self.selection.awaits(token) {
             self.selection.on_stored(cx, token, outcome);
         } else if self.census.on_stored(cx, outcome) && self.is_pass_due(cx) {
             self.next_pass_at = cx.instant() + self.pass_interval(cx.shared);

@@ -2,7 +2,8 @@
 //!
 //! State: at most one request per collector. The collector repeats a request that gets no reply.
 
-use super::message::{Action, GcMessage, Page, Request};
+use crate::io::message::Body;
+use crate::io::message::gc::{Action, GcMessage, Page, Request};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::protocol::hints::Hints;
 use crate::state::context::{Context, NodeState};
@@ -37,6 +38,14 @@ impl Participant {
         self.purged
     }
 
+    pub(super) fn check_invariants(&self) {
+        for (collector, job) in &self.jobs {
+            let in_flight = self.in_flight.values().filter(|node| *node == collector).count();
+            assert!(in_flight > 0 && in_flight == job.operations_left, "a job ends with its last storage operation");
+        }
+        assert!(self.in_flight.values().all(|node| self.jobs.contains_key(node)), "every operation belongs to a job");
+    }
+
     pub(super) fn on_request(
         &mut self,
         cx: &mut Context<'_>,
@@ -57,7 +66,7 @@ impl Participant {
         }
         let operations = match action {
             Action::Confirm(page) => steps(cx.shared, partition, page, |row, record| Step::Merge { row, record }),
-            Action::Purge(page) => steps(cx.shared, partition, page, Step::purge),
+            Action::Purge(page) => steps(cx.shared, partition, page, |row, expected| Step::Purge { row, expected }),
             Action::Drain if hints.has_hints_for(partition) => return sometimes!(cx, "gc: a round waits for hints"),
             Action::Drain => {
                 Some([StoreOp::Scan { range: fallback_rows(partition), after: None, bytes_max: 1 }].into())
@@ -67,11 +76,11 @@ impl Participant {
         let Some(operations) = operations.filter(|operations| !operations.is_empty()) else { return };
         self.jobs.insert(from, Job { id, partition, operations_left: operations.len(), has_failed: false });
         // The owner decides whether the Merkle hashes follow a write, and chains have none.
-        let owner = if cx.shared.cluster.is_chain(partition.0) { Owner::Chain } else { Owner::Vacate };
+        let owner = if cx.shared.cluster.is_chain(partition.0) { Owner::ChainGc } else { Owner::Gc };
         self.in_flight.extend(operations.into_iter().map(|operation| (cx.store(owner, operation), from)));
     }
 
-    pub(super) fn owns(&self, token: StoreToken) -> bool {
+    pub(super) fn awaits(&self, token: StoreToken) -> bool {
         self.in_flight.contains_key(&token)
     }
 
@@ -90,7 +99,7 @@ impl Participant {
             StoreOutcome::Scanned { .. } if !hints.has_hints_for(job.partition) => {
                 let step =
                     Step::DeleteRange { range: fallback_rows(job.partition), after: None, bytes_max: SCAN_BYTES_MAX };
-                self.in_flight.insert(cx.store(Owner::Vacate, StoreOp::step(step)), from);
+                self.in_flight.insert(cx.store(Owner::Gc, StoreOp::step(step)), from);
                 (job.operations_left, job.has_failed) = (job.operations_left + 1, true);
             }
             StoreOutcome::Scanned { .. } | StoreOutcome::Failed { .. } => job.has_failed = true,
@@ -99,7 +108,7 @@ impl Participant {
         job.operations_left -= 1;
         if job.operations_left == 0 {
             if !job.has_failed {
-                cx.send(from, GcMessage::Done(job.id).into_body());
+                cx.send(from, Body::Gc(GcMessage::Done(job.id)));
             }
             self.jobs.remove(&from);
         }

@@ -3,10 +3,11 @@
 //! The partitions of a round share its fences. A partition leaves the round if a member does not answer in time, or if
 //! its epoch changes other than by a fence.
 
-use super::message::{Action, GcMessage, Request};
 use super::pacing;
 use super::selection::{Batch, is_sloppy};
-use crate::cluster::{Change, Extension, Fence, ReplicaSlot};
+use crate::cluster::{Change, Fence, ReplicaSlot};
+use crate::io::message::Body;
+use crate::io::message::gc::{Action, GcMessage, Request};
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::PartitionRef;
 use crate::types::coverage::{coverage_points, sometimes};
@@ -72,6 +73,15 @@ impl Rounds {
         self.wake_at
     }
 
+    pub(super) fn check_invariants(&self) {
+        let is_empty = self.tasks.is_empty() && self.partitions.is_empty();
+        assert!(is_empty || !self.is_idle(), "a round with work left keeps its timer");
+        assert!(self.attempt.is_none() || !self.tasks.is_empty(), "an attempt belongs to the first task");
+        for Progress { batch, .. } in self.partitions.values() {
+            assert!(!batch.pages.is_empty(), "a partition without tombstones is not fenced");
+        }
+    }
+
     pub(super) fn on_new_pass(&mut self) {
         self.silent[1] = core::mem::take(&mut self.silent[0]);
     }
@@ -109,7 +119,7 @@ impl Rounds {
     }
 
     /// Starts or repeats the first unfinished task. Returns the fence to propose, if that is the task.
-    pub(super) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) -> Option<Change> {
+    pub(super) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) -> Option<Change> {
         let now = cx.instant();
         self.wake_at.take_if(|at| *at <= now)?;
         if !is_serving {
@@ -140,8 +150,8 @@ impl Rounds {
                     Question::Confirm(page) => Action::Confirm(batch.pages[page].clone()),
                     Question::PurgeOthers(page) | Question::PurgeOwn(page) => Action::Purge(batch.pages[page].clone()),
                 };
-                let body = GcMessage::Request(attempt.id, Request { partition: *partition, epoch: *epoch, action })
-                    .into_body();
+                let body =
+                    Body::Gc(GcMessage::Request(attempt.id, Request { partition: *partition, epoch: *epoch, action }));
                 attempt.awaited.iter().for_each(|node| cx.send(*node, body.clone()));
                 None
             }
@@ -150,7 +160,7 @@ impl Rounds {
                     let Progress { batch, epoch, .. } = &self.partitions[&partition];
                     Fence { partition, epoch: *epoch, floor: batch.newest }
                 };
-                Some(Extension::Fence(partitions.iter().map(fence).collect()).into_change())
+                Some(Change::RaiseFloors(partitions.iter().map(fence).collect()))
             }
         }
     }

@@ -70,7 +70,7 @@ impl Screening {
         self.waiting.extend(partitions.iter().filter(|partition| !cx.is_screened(**partition)));
     }
 
-    pub(super) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+    pub(super) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) {
         if self.deadline().is_none_or(|at| at > cx.instant()) {
             return;
         }
@@ -82,11 +82,11 @@ impl Screening {
             return;
         };
         let generation = cx.shared.generation_to_screen(partition).expect("the partition is not screened");
-        let token = cx.store(Owner::Vacate, StoreOp::Read { row: marker_row(partition) });
+        let token = cx.store(Owner::Gc, StoreOp::Read { row: marker_row(partition) });
         self.current = Some(Job { partition, generation, next: Next::Barrier, in_flight: [token].into() });
     }
 
-    pub(super) fn owns(&self, token: StoreToken) -> bool {
+    pub(super) fn awaits(&self, token: StoreToken) -> bool {
         self.current.as_ref().is_some_and(|job| job.in_flight.contains(&token))
     }
 
@@ -121,7 +121,7 @@ impl Screening {
                     return self.waiting.push_back(partition);
                 }
             };
-            job.in_flight.insert(cx.store(Owner::Vacate, operation));
+            job.in_flight.insert(cx.store(Owner::Gc, operation));
         }
         self.current = Some(job);
     }
@@ -135,11 +135,11 @@ fn delete_old_values(
     let (floor, range) = (cx.shared.cluster.gc_floor(group, partition), RowRange::data(group, partition));
     let records = rows.into_iter().filter_map(|(key, value)| Some((range.row(key), value.into_record()?)));
     let old = records.filter(|(_, record)| record.has_value_up_to(floor));
-    old.map(|(row, record)| cx.store(Owner::Vacate, StoreOp::step(Step::purge(row, record)))).collect()
+    old.map(|(row, record)| cx.store(Owner::Gc, StoreOp::step(Step::Purge { row, expected: record }))).collect()
 }
 
 fn marker_row((group, partition): PartitionRef) -> Row {
-    RowRange { kind: RowKind::Session, group, partition }.row(Bytes::from_static(b"screened"))
+    RowRange { kind: RowKind::Progress, group, partition }.row(Bytes::from_static(b"screened"))
 }
 
 coverage_points! {

@@ -2,8 +2,8 @@
 //!
 //! The pass pauses whenever it has enough tombstones for a round, so memory does not grow with the backlog.
 
-use super::message::Page;
 use super::pacing;
+use crate::io::message::gc::Page;
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::state::clock_skew::Trust;
@@ -119,7 +119,7 @@ impl Selection {
         if let Some(cursor) = self.remaining.pop_if(|_| has_room) {
             let bytes_max = pacing::page_bytes(cx);
             self.page_started_at = cx.instant();
-            let token = cx.store(Owner::Vacate, tombstone_scan(cursor.partition, cursor.after.clone(), bytes_max));
+            let token = cx.store(Owner::Gc, tombstone_scan(cursor.partition, cursor.after.clone(), bytes_max));
             self.scan = Some((token, cursor));
             return None;
         }
@@ -127,7 +127,7 @@ impl Selection {
         (!self.batches.is_empty()).then(|| core::mem::take(&mut self.batches))
     }
 
-    pub(super) fn owns(&self, token: StoreToken) -> bool {
+    pub(super) fn awaits(&self, token: StoreToken) -> bool {
         self.scan.as_ref().is_some_and(|(issued, _)| *issued == token) || self.reads.contains_key(&token)
     }
 
@@ -157,7 +157,7 @@ impl Selection {
                 return;
             }
             let row = Row::data(cursor.partition.0, cursor.partition.1, key.clone());
-            self.reads.insert(cx.store(Owner::Vacate, StoreOp::Read { row }), (cursor.clone(), key));
+            self.reads.insert(cx.store(Owner::Gc, StoreOp::Read { row }), (cursor.clone(), key));
         }
         self.remaining.extend(resume.map(|after| Cursor { after: Some(after), ..cursor }));
     }

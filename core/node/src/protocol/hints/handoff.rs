@@ -368,7 +368,7 @@ impl Hints {
         let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
         let Some(InFlightRecord { hint, is_stale, .. }) = handoff.in_flight.remove(&number) else { return };
         handoff.last_progress = cx.instant();
-        cx.notice(HintNotice::Taken { home: replica });
+        cx.notice(HintNotice::Taken { replica });
         sometimes!(cx, is_stale, "handoff: key is hinted again during replay");
         let transfer = handoff.transfer.as_mut().expect("a record in flight belongs to a transfer");
         if !is_stale && transfer.phase == TransferPhase::HintedKeys {
@@ -532,7 +532,7 @@ impl Hints {
         let handoff = self.handoffs.remove(&replica).expect("the caller checked that the handoff has a transfer");
         self.stalled_at.remove(&replica);
         if !self.has_backlog_for(replica) {
-            cx.notice(HintNotice::Drained { home: replica });
+            cx.notice(HintNotice::Drained { replica });
         }
         if handoff.window > 0 {
             cx.send(replica, Body::Hint(HintMessage::Done));

@@ -95,7 +95,7 @@ pub(super) fn send_leaf_hashes(cx: &mut Context<'_>, to: NodeId, compared: Parti
         && cx.shared.cluster.partition_epoch(group, partition) == epoch;
     let tree = if is_known { cx.shared.merkle.tree((group, partition)) } else { None };
     let (leaves, hashes) = tree.map(HashTree::non_empty_leaves).unwrap_or_default();
-    cx.send(to, Body::Hint(HintMessage::Weighed { of: compared, leaves, sums: hashes }));
+    cx.send(to, Body::Hint(HintMessage::Weighed { of: compared, leaves, hashes }));
 }
 
 /// Returns whether this node is the source that starts with this partition. Partitions are assigned round-robin to the

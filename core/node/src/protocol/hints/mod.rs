@@ -150,7 +150,7 @@ impl Hints {
     /// Handles a hint message and returns what other protocols need to know of it.
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: HintMessage) -> HintEvent {
         match message {
-            HintMessage::Keep { key, homes: replicas } => self.record_missed_write(cx, &key, &replicas),
+            HintMessage::Keep { key, replicas } => self.record_missed_write(cx, &key, &replicas),
             HintMessage::Offer => self.receiver.on_offer(cx, from),
             HintMessage::Bring { number, epoch, key, record, route } => {
                 self.on_replayed_record(cx, from, number, ReplayedRecord { epoch, key, record }, route);
@@ -161,16 +161,16 @@ impl Hints {
                     leaf_filter::send_leaf_hashes(cx, from, target);
                 }
             }
-            HintMessage::Weighed { of: target, leaves, sums: hashes } => {
+            HintMessage::Weighed { of: target, leaves, hashes } => {
                 self.on_leaf_hashes(cx, from, target, leaves, &hashes)
             }
             HintMessage::Grant { bytes } => self.on_grant(cx, from, bytes),
             HintMessage::Taken { number } => self.on_replay_ack(cx, from, number),
             HintMessage::Moved { config } => return HintEvent::NewerConfig(config),
-            HintMessage::Fill { group, partition, life: generation } => {
+            HintMessage::Fill { group, partition, generation } => {
                 self.on_rebuild_request(cx, HintTarget { home: from, group, partition }, generation)
             }
-            HintMessage::Filled { group, partition, life: generation } => {
+            HintMessage::Filled { group, partition, generation } => {
                 return HintEvent::RebuildSourceDone((group, partition), generation);
             }
         }
@@ -227,7 +227,7 @@ impl Hints {
         HintTarget { home: replica, group, partition }: HintTarget,
         generation: Epoch,
     ) {
-        cx.send(replica, Body::Hint(HintMessage::Filled { group, partition, life: generation }));
+        cx.send(replica, Body::Hint(HintMessage::Filled { group, partition, generation }));
     }
 
     /// Marks the backlogs of these partitions as overflowed, because some of their hints may have been lost. Returns
@@ -395,7 +395,7 @@ impl Hints {
         }
         let backlog = self.backlogs.entry(target).or_default();
         backlog.stands_in |= hint.location == RecordLocation::HintRows;
-        cx.notice(HintNotice::Kept { home: target.home });
+        cx.notice(HintNotice::Kept { replica: target.home });
         self.quota.charge(target, hint_bytes, cx.now.wall, steps);
         steps.push(Step::Put {
             row: hint.row(target),

@@ -59,7 +59,7 @@ impl Hints {
     pub(super) fn mark_overflow(&mut self, cx: &mut Context<'_>, target: HintTarget, is_too_old: bool) {
         let backlog = self.backlogs.entry(target).or_default();
         if !core::mem::replace(&mut backlog.everything, true) {
-            cx.notice(HintNotice::Everything { home: target.home, is_late: is_too_old });
+            cx.notice(HintNotice::Everything { replica: target.home, is_late: is_too_old });
         }
         if let Some(handoff) = self.handoffs.get_mut(&target.home) {
             handoff.on_hint_dropped(target);
@@ -110,7 +110,7 @@ impl Hints {
             sometimes!(cx, "hints: an overflowed replica is found equal");
             self.remove_partition_backlog(cx, target);
             if !self.has_backlog_for(target.home) {
-                cx.notice(HintNotice::Drained { home: target.home });
+                cx.notice(HintNotice::Drained { replica: target.home });
             }
         }
     }

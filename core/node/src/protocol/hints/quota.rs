@@ -70,7 +70,7 @@ impl HintQuota {
         steps.push(Step::Fact(Box::new(self.usage_fact(target))));
         if let Entry::Vacant(first) = self.backlog_since.entry(target.home) {
             let since = *first.insert(Hlc::of_wall_clock(wall_clock));
-            steps.push(Step::Fact(Box::new(Fact::HintsSince { home: target.home, since })));
+            steps.push(Step::Fact(Box::new(Fact::HintsSince { replica: target.home, since })));
         }
     }
 
@@ -116,7 +116,9 @@ impl HintQuota {
         if is_last {
             self.bytes_by_replica.remove(&target.home);
             let since = self.backlog_since.remove(&target.home);
-            steps.extend(since.map(|since| Step::Delete { row: Fact::HintsSince { home: target.home, since }.row() }));
+            steps.extend(
+                since.map(|since| Step::Delete { row: Fact::HintsSince { replica: target.home, since }.row() }),
+            );
         }
     }
 }

@@ -171,7 +171,7 @@ fn accepting_partition(
     if replayed.epoch < replicas.epoch {
         // The sender's epoch is stale. Other replicas may need the record too, or instead: a transfer from this node
         // may already have passed this key.
-        let config = cx.shared.cluster.config_for_peer(group, partition);
+        let config = cx.shared.cluster.config_of(group, partition);
         sometimes!(cx, "hint receiver: replica set has changed since the sender's epoch");
         cx.send(from, Body::Hint(HintMessage::Moved { config }));
         return None;

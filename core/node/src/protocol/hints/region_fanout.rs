@@ -159,7 +159,7 @@ impl Hints {
     /// quota is released only with the whole partition's.
     pub(super) fn on_forwarded_ack(&mut self, cx: &mut Context<'_>, replica: NodeId, number: u64) {
         if let Some((target, hint)) = self.relayed.on_ack(replica, number) {
-            cx.notice(HintNotice::Taken { home: replica });
+            cx.notice(HintNotice::Taken { replica });
             self.apply(cx, NonEmpty::one(Step::Delete { row: hint.row(target) }), StorePurpose::Delete(target));
         }
     }

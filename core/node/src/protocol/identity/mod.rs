@@ -138,8 +138,12 @@ impl Identity {
             Input::Message { message, .. } => matches!(message.body, Body::Identity(_)),
             Input::Stored { token, .. } => matches!(token.owner, Owner::Identity | Owner::Configuration),
             Input::Tick => true,
-            Input::Committed { .. } | Input::Propose { .. } | Input::Client { .. } | Input::ClientGone { .. } => false,
-            Input::PeerLost { .. } | Input::PeerBack { .. } | Input::PeerWall { .. } => false,
+            Input::Committed { .. }
+            | Input::Propose { .. }
+            | Input::DiskVersionRaised(_)
+            | Input::Client { .. }
+            | Input::ClientGone { .. } => false,
+            Input::PeerLost { .. } | Input::PeerBack { .. } | Input::PeerWallClock { .. } => false,
             Input::Compare | Input::HandOver => false,
         }
     }
@@ -272,7 +276,7 @@ impl Identity {
         let members: Vec<_> = self.peers(cx).collect();
         for peer in members {
             let fingerprint = cx.shared.fingerprint;
-            cx.send(peer, Body::Identity(IdentityMessage::AskIn { founding: fingerprint }));
+            cx.send(peer, Body::Identity(IdentityMessage::AskIn { bootstrap: fingerprint }));
         }
         self.introduce_later(cx);
         self.rounds = (self.rounds + 1).min(MAX_BACKOFF_DOUBLINGS);
@@ -377,7 +381,7 @@ impl Identity {
     fn introduce_to(&self, cx: &mut Context<'_>, peer: NodeId) {
         let fingerprint = cx.shared.fingerprint;
         let Self { nonce, lineage: Lineage { mark: lineage, since: recovered, .. }, .. } = *self;
-        let introduce = IdentityMessage::Introduce { nonce, lineage, recovered, founding: fingerprint };
+        let introduce = IdentityMessage::Introduce { nonce, lineage, recovered, bootstrap: fingerprint };
         cx.send(peer, Body::Identity(introduce));
     }
 
@@ -515,11 +519,11 @@ impl Identity {
         let boot = cx.shared.sender.boot;
         let is_this_boot = |about: Boot, nonce: u64| about == boot && nonce == self.nonce;
         match message {
-            IdentityMessage::Introduce { nonce, lineage, recovered, founding: fingerprint } => {
+            IdentityMessage::Introduce { nonce, lineage, recovered, bootstrap: fingerprint } => {
                 let introduced = KnownPeer { incarnation: sender.incarnation, boot: sender.boot, nonce };
                 self.on_introduce(cx, (from, epoch), introduced, (recovered, lineage), fingerprint);
             }
-            IdentityMessage::AskIn { founding: fingerprint } if fingerprint == cx.shared.fingerprint => {
+            IdentityMessage::AskIn { bootstrap: fingerprint } if fingerprint == cx.shared.fingerprint => {
                 if cx.shared.cluster.was_admitted(from, sender.incarnation) {
                     sometimes!(cx, "identity: join request from an already admitted node");
                     return true;

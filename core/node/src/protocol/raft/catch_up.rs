@@ -69,7 +69,7 @@ impl Raft {
     /// Sends a node a snapshot of the applied cluster metadata.
     pub(super) fn send_snapshot(&self, cx: &mut Context<'_>, to: NodeId) {
         sometimes!(cx, "catch-up: a snapshot is sent");
-        let (applied, rows) = (cx.shared.cluster.last_applied(), cx.shared.cluster.rows().all().collect());
+        let (applied, rows) = (cx.shared.cluster.last_applied(), cx.shared.cluster.snapshot().collect());
         cx.send(to, Body::ConfigLog(ConfigLogMessage::State { read: applied, rows }));
     }
 

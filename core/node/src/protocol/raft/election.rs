@@ -72,12 +72,12 @@ impl Raft {
                 self.send_when_durable(
                     cx,
                     voter.node,
-                    ConfigLogMessage::RequestVote { term, last, is_trial: is_pre_vote, is_called: is_transfer },
+                    ConfigLogMessage::RequestVote { term, last, pre_vote: is_pre_vote, is_called: is_transfer },
                 );
             }
         }
         // Like any other vote, the candidate's own counts only once it is durable.
-        let vote = ConfigLogMessage::Vote { term: self.term(), asked: term, is_trial: is_pre_vote, is_given: true };
+        let vote = ConfigLogMessage::Vote { term: self.term(), asked: term, pre_vote: is_pre_vote, is_given: true };
         self.send_when_durable(cx, me, vote);
     }
 
@@ -123,7 +123,7 @@ impl Raft {
         self.send_when_durable(
             cx,
             from,
-            ConfigLogMessage::Vote { term, asked: requested_term, is_trial: is_pre_vote, is_given: is_granted },
+            ConfigLogMessage::Vote { term, asked: requested_term, pre_vote: is_pre_vote, is_given: is_granted },
         );
     }
 

@@ -248,11 +248,11 @@ impl Raft {
         let is_quiescent = applied == last && first <= self.committed;
         let is_voter_change = matches!(entry.change, Change::Voters(_));
         // A finalization must be known to be valid, or a member that was just admitted might not be able to read it.
-        if entry.change.version() > cx.shared.cluster.version() && !is_quiescent {
+        if entry.change.min_version() > cx.shared.cluster.version() && !is_quiescent {
             return;
         }
         let next = EntryId { term: entry.term, epoch: last.next() };
-        let is_invalid = is_quiescent && cx.shared.cluster.rows_of(next, known, &entry.change).1.is_some();
+        let is_invalid = is_quiescent && cx.shared.cluster.rows_for(next, known, &entry.change).1.is_some();
         if is_invalid
             || is_voter_change && !is_quiescent
             || entry.bytes() > cx.shared.config.record_bytes_max as usize / 2

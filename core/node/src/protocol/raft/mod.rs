@@ -111,11 +111,11 @@ impl Raft {
             return;
         }
         match message {
-            ConfigLogMessage::RequestVote { term, last, is_trial: is_pre_vote, is_called: is_transfer } => {
+            ConfigLogMessage::RequestVote { term, last, pre_vote: is_pre_vote, is_called: is_transfer } => {
                 self.on_request_vote(cx, from, (term, last), (is_pre_vote, is_transfer));
             }
             ConfigLogMessage::TimeoutNow { term } => self.on_timeout_now(cx, from, term),
-            ConfigLogMessage::Vote { term, asked: requested_term, is_trial: is_pre_vote, is_given: is_granted } => {
+            ConfigLogMessage::Vote { term, asked: requested_term, pre_vote: is_pre_vote, is_given: is_granted } => {
                 self.on_vote(cx, from, term, (requested_term, is_pre_vote, is_granted));
             }
             ConfigLogMessage::Append { term, before, entries, committed } => {

@@ -49,7 +49,7 @@ impl Raft {
         let config = &cx.shared.config;
         let first = History::of(fork, config).successor(random).first_epoch(config);
         let recovery = Entry { term, known: fork, change };
-        state.learn(ClusterRow::Read(EntryId { term, epoch: Epoch(first.0 - 1) }));
+        state.merge_row(ClusterRow::Applied(EntryId { term, epoch: Epoch(first.0 - 1) }));
         apply_next(&mut state, &recovery);
         cx.recoveries.learn(first, &recovery, config);
         // A majority may have committed the remaining entries, so they are repeated under new epochs.
@@ -63,7 +63,7 @@ impl Raft {
                 apply_next(&mut state, &Entry { term, known, change: Change::Nothing });
             }
         }
-        self.change_history(cx, state.last_applied(), state.rows().all().collect());
+        self.change_history(cx, state.last_applied(), state.snapshot().collect());
     }
 
     fn entries_after(&self, epoch: Epoch) -> impl Iterator<Item = &Entry> {
@@ -134,8 +134,8 @@ impl Raft {
 /// Applies an entry at the next epoch. An invalid change only advances the epoch, as on every node.
 fn apply_next(state: &mut ClusterState, entry: &Entry) {
     let id = EntryId { term: entry.term, epoch: state.epoch().next() };
-    let (rows, _) = state.rows_of(id, entry.known, &entry.change);
-    rows.into_iter().for_each(|row| state.learn(row));
+    let (rows, _) = state.rows_for(id, entry.known, &entry.change);
+    rows.into_iter().for_each(|row| state.merge_row(row));
 }
 
 coverage_points! {

@@ -4,17 +4,17 @@
 //! starts again, because rows from the replicas of different epochs need not form a quorum of either.
 
 use super::merge::Merged;
-use super::message::{RowsReply, RowsRequest, SLOT, Selection};
 use super::plan::{self, Position};
-use super::{OVERLOAD_RETRY_AFTER, has_capacity};
+use super::{IN_FLIGHT_MAX, OVERLOAD_RETRY_AFTER, has_capacity};
 use crate::cluster::ClusterVersion;
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use crate::io::input::ClientRequest;
+use crate::io::input::ScanRequest;
+use crate::io::message::scan::{RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, ConfigurationMessage};
-use crate::io::scan::{INVALID_CURSOR, NEEDS_UPGRADE, ScanCursor, ScanPage, ScanQuery};
+use crate::io::scan::{ScanCursor, ScanPage, ScanQuery};
 use crate::protocol::config_apply::ReplicaConfigured;
-use crate::state::context::Context;
+use crate::state::context::{Context, NodeState};
 use crate::types::config::Config;
 use crate::types::id::{CallId, Epoch, Key, NodeId, RequestId};
 use crate::types::keyspace::Consistency;
@@ -57,9 +57,21 @@ struct Round {
 }
 
 impl ScanCoordinator {
-    /// Returns the time of the next resend or timeout. `Timer` is a released enum, so the times are kept here.
+    /// Returns the time of the next resend or timeout.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.scans.values().map(|scan| scan.resend_at.min(scan.deadline)).min()
+    }
+
+    pub(crate) fn check_invariants(&self, shared: &NodeState) {
+        assert!(self.scans.len() <= IN_FLIGHT_MAX, "admission bounds the scans in flight");
+        for (counter, Scan { id, query: ScanQuery { cursor, .. }, round, .. }) in &self.scans {
+            assert!(id.counter == *counter && *counter <= self.counter, "a scan is filed under an id that was issued");
+            assert!(round.sends > 0, "a scan in flight has asked its replicas");
+            let epoch = shared.cluster.partition_epoch(cursor.group, cursor.partition);
+            assert_eq!(round.epoch, epoch, "a page is read in its partition's current epoch");
+            let distinct: BTreeSet<&NodeId> = round.sources.iter().collect();
+            assert_eq!(distinct.len(), round.sources.len(), "a replica's rows are merged once");
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -71,7 +83,7 @@ impl ScanCoordinator {
         &mut self,
         cx: &mut Context<'_>,
         call: CallId,
-        request: &ClientRequest,
+        request: &ScanRequest,
         allowed: Result<(), Unavailable>,
     ) {
         let query = match allowed.map_err(Outcome::Unavailable).and_then(|()| self.admit(cx, request)) {
@@ -80,7 +92,7 @@ impl ScanCoordinator {
         };
         self.counter += 1;
         let (sender, now) = (cx.shared.sender, cx.instant());
-        let id = RequestId { incarnation: sender.incarnation, boot: sender.boot, counter: self.counter, slot: SLOT };
+        let id = RequestId { incarnation: sender.incarnation, boot: sender.boot, counter: self.counter, slot: 0 };
         let timeout = request.timeout.unwrap_or(cx.shared.config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
         let (level, round) = (request.consistency, Round::default());
         let mut scan = Scan { id, call, query, level, deadline: now + timeout, resend_at: now, round };
@@ -93,10 +105,10 @@ impl ScanCoordinator {
     ///
     /// # Errors
     /// The outcome of a request that needs no read.
-    fn admit(&self, cx: &Context<'_>, request: &ClientRequest) -> Result<ScanQuery, Outcome> {
+    fn admit(&self, cx: &Context<'_>, request: &ScanRequest) -> Result<ScanQuery, Outcome> {
         let cluster = &cx.shared.cluster;
         if cluster.version() == ClusterVersion::INITIAL {
-            return Err(NEEDS_UPGRADE);
+            return Err(Outcome::Refused(RequestRefusal::ScanNeedsUpgrade));
         }
         if request.consistency == Consistency::Linearizable {
             return Err(Outcome::Refused(RequestRefusal::NotLinearizable));
@@ -104,7 +116,7 @@ impl ScanCoordinator {
         if request.consistency == Consistency::Own {
             return Err(Outcome::Refused(RequestRefusal::LevelFixed));
         }
-        let query = ScanQuery::of_request(request).ok_or(INVALID_CURSOR)?;
+        let query = request.query.clone();
         if self.len() >= cx.shared.config.in_flight_max
             || !has_capacity(self.scans.values().map(|scan| scan.query.limit))
         {
@@ -112,9 +124,9 @@ impl ScanCoordinator {
         }
         match plan::resolve(cluster, &query) {
             Position::Page(cursor) => Ok(query.with_cursor(cursor)),
-            Position::Empty(next) => Err(ScanPage { entries: Vec::new(), next }.to_outcome()),
+            Position::Empty(next) => Err(Outcome::Page(ScanPage { entries: Vec::new(), next })),
             Position::Unknown => Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 })),
-            Position::Invalid => Err(INVALID_CURSOR),
+            Position::Invalid => Err(Outcome::Refused(RequestRefusal::InvalidCursor)),
         }
     }
 
@@ -142,13 +154,13 @@ impl ScanCoordinator {
             if (group, partition) == (configured.group, configured.partition)
                 && scan.recipients(cx, scan.round.sends - 1).contains(&configured.replica)
             {
-                cx.send(configured.replica, scan.request(cx).to_body());
+                cx.send(configured.replica, scan.request(cx));
             }
         }
     }
 
     /// Fails the scans whose deadline has passed, and resends those that are due if this node is serving.
-    pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) {
         self.scans.retain(|_, scan| {
             if cx.instant() >= scan.deadline {
                 let (have, need) = scan.round.progress(Verdict::Pending).unwrap_or((0, 1));
@@ -188,22 +200,22 @@ impl Scan {
     }
 
     fn send(&mut self, cx: &mut Context<'_>) {
-        let request = self.request(cx).to_body();
+        let request = self.request(cx);
         self.recipients(cx, self.round.sends).into_iter().for_each(|node| cx.send(node, request.clone()));
         let interval = cx.shared.config.resend_interval.as_micros() << self.round.sends.min(BACKOFF_STEPS);
         self.resend_at = cx.instant() + Duration::from_micros(interval);
         self.round.sends += 1;
     }
 
-    fn request(&self, cx: &Context<'_>) -> RowsRequest {
+    fn request(&self, cx: &Context<'_>) -> Body {
         let ScanQuery { cursor: ScanCursor { group, partition, after }, limit, has_values, prefix, .. } =
             self.query.clone();
-        RowsRequest {
+        Body::Scan(ScanMessage::Request(RowsRequest {
             id: self.id,
             of: ChainId { group, partition, epoch: self.round.epoch },
             within: self.deadline.since(cx.instant()),
             selection: Selection { after, prefix, limit, has_values },
-        }
+        }))
     }
 
     /// Returns the nodes to ask in the send with this number. The first goes only to this node if that is enough.
@@ -235,7 +247,7 @@ impl Scan {
             RowsReply::Rows(_, rows) => round.merged.add(rows),
             RowsReply::Refused(_) | RowsReply::Elsewhere => false,
             RowsReply::Behind => {
-                let config = cx.shared.cluster.config_for_peer(self.query.cursor.group, self.query.cursor.partition);
+                let config = cx.shared.cluster.config_of(self.query.cursor.group, self.query.cursor.partition);
                 cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
                 return true;
             }
@@ -275,7 +287,7 @@ impl Scan {
             Some(_) => Some(cursor.clone().with_after(resume)),
             None => plan::next_partition(cluster, &self.query),
         };
-        let response = ClientResponse::of(ScanPage { entries, next }.to_outcome(), Version::ABSENT);
+        let response = ClientResponse::of(Outcome::Page(ScanPage { entries, next }), Version::ABSENT);
         cx.reply(self.call, ClientResponse { acks: sources.len() as u8, via: sources, ..response });
         false
     }

@@ -1,7 +1,7 @@
 //! Merging the rows of several replicas into one page.
 
 use super::PAGE_BYTES_MAX;
-use super::message::Rows;
+use crate::io::message::scan::Rows;
 use crate::io::scan::{ScanEntry, ScanQuery, ScanValue};
 use crate::types::id::Key;
 use crate::types::version::{Content, Hlc, Record};

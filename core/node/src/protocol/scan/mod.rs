@@ -11,19 +11,16 @@
 //! | coordinator | client requests: admission, resends, timeouts |
 //! | replica | reads of the local rows |
 //! | merge | combining the replicas' rows into a page |
-//! | message | the peer messages, and their envelope |
 //!
 //! State: the requests in flight, which are bounded in number and bytes and lost in a crash. The cursor is the only
 //! state between pages. [`crate::io::scan`] has the host's interface and the guarantees.
 
 mod coordinator;
 mod merge;
-mod message;
 mod plan;
 mod replica;
 
 pub(crate) use coordinator::ScanCoordinator;
-pub(crate) use message::ScanMessage;
 pub(crate) use replica::ScanReplica;
 
 use crate::types::time::Duration;

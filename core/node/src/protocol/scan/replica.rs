@@ -4,19 +4,19 @@
 //! its knowledge. It waits until every update that it held on arrival is committed, and lays the committed updates over
 //! the rows. Like any chain read, the reply leaves only once the member is sure that it still is one.
 
-use super::message::{Rows, RowsReply, RowsRequest, Selection};
-use super::{PAGE_BYTES_MAX, has_capacity};
+use super::{IN_FLIGHT_MAX, PAGE_BYTES_MAX, chunk_bytes, has_capacity};
+use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, ConfigurationMessage};
-use crate::io::storage_op::StoreOutcome;
+use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::state::context::Context;
 use crate::state::merkle::PartitionRef;
 use crate::types::config::Config;
-use crate::types::id::{Key, NodeId, Owner, StoreToken};
-use crate::types::row::RowValue;
+use crate::types::id::{Key, NodeId, Owner, RequestId, StoreToken};
+use crate::types::row::{RowRange, RowValue, key_before};
 use crate::types::time::Instant;
 use crate::types::version::Record;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,7 @@ impl ScanReplica {
             (false, _) => read_rows(cx, &request, BTreeMap::new()),
             (true, Some((committed, last))) if committed < last => Stage::AwaitCommit(last),
             (true, Some(_)) => read_chain_rows(cx, chain, &request),
-            (true, None) => return cx.send(from, RowsReply::Elsewhere.to_body(request.id)),
+            (true, None) => return send_reply(cx, from, request.id, RowsReply::Elsewhere),
         };
         let deadline = cx.instant() + request.within.min(Config::REQUEST_TIMEOUT_LIMIT);
         self.reads.push(Read { from, request, deadline, stage });
@@ -71,7 +71,7 @@ impl ScanReplica {
                 return false;
             }
             let Some((committed, _)) = chain.progress(cx, partition_of(request)) else {
-                cx.send(*from, RowsReply::Elsewhere.to_body(request.id));
+                send_reply(cx, *from, request.id, RowsReply::Elsewhere);
                 return false;
             };
             if committed >= awaited {
@@ -81,7 +81,13 @@ impl ScanReplica {
         });
     }
 
-    pub(crate) fn owns(&self, token: StoreToken) -> bool {
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.reads.len() <= IN_FLIGHT_MAX, "admission bounds the reads in flight");
+        let distinct: BTreeSet<_> = self.reads.iter().map(|read| (read.request.id, read.request.of)).collect();
+        assert_eq!(distinct.len(), self.reads.len(), "a resent request is not read twice at once");
+    }
+
+    pub(crate) fn awaits(&self, token: StoreToken) -> bool {
         self.reads.iter().any(|read| read.has_token(token))
     }
 
@@ -92,7 +98,7 @@ impl ScanReplica {
         token: StoreToken,
         outcome: StoreOutcome,
     ) {
-        let at = self.reads.iter().position(|read| read.has_token(token)).expect("the router has checked the token");
+        let at = self.reads.iter().position(|read| read.has_token(token)).expect("every read in storage has an entry");
         let Read { from, request, deadline, stage: Stage::Reading { unapplied, .. } } = self.reads.remove(at) else {
             unreachable!("only a read that waits for storage has a token")
         };
@@ -103,7 +109,7 @@ impl ScanReplica {
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
             StoreOutcome::Failed { .. } => {
-                return cx.send(from, RowsReply::Refused(request.of.epoch).to_body(request.id));
+                return send_reply(cx, from, request.id, RowsReply::Refused(request.of.epoch));
             }
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
@@ -112,8 +118,8 @@ impl ScanReplica {
             None => RowsReply::Refused(request.of.epoch),
         };
         match cx.shared.cluster.is_chain(request.of.group) {
-            true => chain.answer_scan(cx, partition_of(&request), (from, request.id), reply.to_answer()),
-            false => cx.send(from, reply.to_body(request.id)),
+            true => chain.answer_scan(cx, partition_of(&request), from, request.id, reply),
+            false => send_reply(cx, from, request.id, reply),
         }
     }
 }
@@ -124,6 +130,18 @@ impl Read {
     }
 }
 
+fn send_reply(cx: &mut Context<'_>, to: NodeId, id: RequestId, reply: RowsReply) {
+    cx.send(to, Body::Scan(ScanMessage::Reply(id, reply)));
+}
+
+/// Returns the storage operation that reads the rows.
+fn store_op(request: &RowsRequest) -> StoreOp {
+    let Selection { after, prefix, limit, .. } = &request.selection;
+    let after = after.clone().map(Key::into_bytes).max(key_before(prefix));
+    let range = RowRange::data(request.of.group, request.of.partition);
+    StoreOp::Scan { range, after, bytes_max: chunk_bytes(*limit).max(1) as u32 }
+}
+
 fn partition_of(request: &RowsRequest) -> PartitionRef {
     (request.of.group, request.of.partition)
 }
@@ -132,14 +150,14 @@ fn partition_of(request: &RowsRequest) -> PartitionRef {
 fn admits(cx: &mut Context<'_>, from: NodeId, request: &RowsRequest) -> bool {
     let (ChainId { group, partition, epoch }, cluster) = (request.of, &cx.shared.cluster);
     let refusal = if !cluster.has_partition(group, partition) || epoch > cluster.partition_epoch(group, partition) {
-        RowsReply::Behind.to_body(request.id)
+        Body::Scan(ScanMessage::Reply(request.id, RowsReply::Behind))
     } else if epoch < cluster.partition_epoch(group, partition) {
-        Body::Configuration(ConfigurationMessage::Newer { config: cluster.config_for_peer(group, partition) })
+        Body::Configuration(ConfigurationMessage::Newer { config: cluster.config_of(group, partition) })
     } else if cluster.replicas(group, partition).replica_on(cx.shared.me).is_none()
         || cx.shared.damaged_partitions.contains_key(&(group, partition))
         || cx.shared.clearing == Some((group, partition))
     {
-        RowsReply::Refused(epoch).to_body(request.id)
+        Body::Scan(ScanMessage::Reply(request.id, RowsReply::Refused(epoch)))
     } else {
         return true;
     };
@@ -155,7 +173,7 @@ fn read_chain_rows(cx: &mut Context<'_>, chain: &Chain, request: &RowsRequest) -
 }
 
 fn read_rows(cx: &mut Context<'_>, request: &RowsRequest, unapplied: BTreeMap<Bytes, Record>) -> Stage {
-    Stage::Reading { token: cx.store(Owner::Replica, request.to_store_op()), unapplied }
+    Stage::Reading { token: cx.store(Owner::Scan, store_op(request)), unapplied }
 }
 
 /// Builds a reply from a chunk of stored rows and the unapplied updates. Returns `None` if a row is malformed.

@@ -7,15 +7,14 @@
 //! A stream only saves time. The replica is in sync once `rebuild` has reconciled it with every required source, which
 //! skips the Merkle leaves that already match. Chains have their own transfer (`chain/join.rs`).
 
-mod message;
 mod source;
 mod target;
 
+use crate::io::message::stream::StreamMessage;
 use crate::io::storage_op::StoreOutcome;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::CoverageTable;
 use crate::types::id::{NodeId, StoreToken};
-use message::StreamMessage;
 use serde::{Deserialize, Serialize};
 use source::StreamSource;
 use target::StreamTarget;
@@ -40,12 +39,17 @@ impl Streams {
         }
     }
 
-    pub(crate) fn owns(&self, token: StoreToken) -> bool {
-        self.source.owns(token) || self.target.owns(token)
+    pub(crate) fn check_invariants(&self) {
+        self.source.check_invariants();
+        self.target.check_invariants();
+    }
+
+    pub(crate) fn awaits(&self, token: StoreToken) -> bool {
+        self.source.awaits(token) || self.target.awaits(token)
     }
 
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
-        match self.source.owns(token) {
+        match self.source.awaits(token) {
             true => self.source.on_stored(cx, token, outcome),
             false => self.target.on_stored(cx, token, outcome),
         }

@@ -1,6 +1,7 @@
 //! The source of a stream: answers each pull with one scan.
 
-use super::message::{Batch, Pull, StreamMessage};
+use crate::io::message::Body;
+use crate::io::message::stream::{Batch, Pull, StreamMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::types::id::{Key, NodeId, Owner, StoreToken};
@@ -33,11 +34,15 @@ impl StreamSource {
         }
         let (after, bytes_max) = (request.1.after.clone().map(Key::into_bytes), request.1.bytes_max);
         let token =
-            cx.store(Owner::Vacate, StoreOp::Scan { range: RowRange::data(group, partition), after, bytes_max });
+            cx.store(Owner::Stream, StoreOp::Scan { range: RowRange::data(group, partition), after, bytes_max });
         self.scans.insert(token, request);
     }
 
-    pub(super) fn owns(&self, token: StoreToken) -> bool {
+    pub(super) fn check_invariants(&self) {
+        assert!(self.scans.len() <= SCANS_MAX, "a source drops the pulls beyond its limit");
+    }
+
+    pub(super) fn awaits(&self, token: StoreToken) -> bool {
         self.scans.contains_key(&token)
     }
 
@@ -46,11 +51,11 @@ impl StreamSource {
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
             // The stream ends, and the rebuild fetches the remaining rows from all sources.
-            StoreOutcome::Failed { .. } => return cx.send(to, StreamMessage::Batch(pull, None).into_body()),
+            StoreOutcome::Failed { .. } => return cx.send(to, Body::Stream(StreamMessage::Batch(pull, None))),
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         let records = rows.iter().filter_map(|(key, value)| Some((key, value.record()?)));
         self.sent_bytes += records.clone().map(|(key, record)| (key.len() + record.value_bytes()) as u64).sum::<u64>();
-        cx.send(to, StreamMessage::Batch(pull, Some(Batch::new(records, resume.is_none()))).into_body());
+        cx.send(to, Body::Stream(StreamMessage::Batch(pull, Some(Batch::new(records, resume.is_none())))));
     }
 }

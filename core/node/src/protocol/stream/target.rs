@@ -2,8 +2,9 @@
 //!
 //! State: one cursor row per partition, valid for one generation of the replica.
 
-use super::message::{Batch, Pull, StreamMessage};
 use crate::cluster::ClusterVersion;
+use crate::io::message::Body;
+use crate::io::message::stream::{Batch, Pull, StreamMessage};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::PartitionRef;
@@ -13,7 +14,7 @@ use crate::types::id::{Epoch, Key, NodeId, Owner, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -96,11 +97,21 @@ impl StreamTarget {
         self.replicas.get(&partition).is_some_and(|(_, has_ended)| !has_ended)
     }
 
+    pub(super) fn check_invariants(&self) {
+        assert!(self.streams.len() <= STREAMS_MAX, "further partitions wait for a place");
+        let streamed: BTreeSet<&PartitionRef> = self.streams.iter().map(|stream| &stream.partition).collect();
+        assert_eq!(streamed.len(), self.streams.len(), "a partition has one stream, and so one cursor");
+        let pending: BTreeSet<&PartitionRef> = streamed.into_iter().chain(&self.waiting).collect();
+        assert!(pending.is_empty() || self.wake_at.is_some(), "unfinished streams keep their timer");
+        let is_tracked = |partition| !self.is_streaming(partition) || pending.contains(&partition);
+        assert!(self.replicas.keys().copied().all(is_tracked), "a rebuild never waits for a stream that will not run");
+    }
+
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.wake_at
     }
 
-    pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) {
         let now = cx.instant();
         if self.wake_at.take_if(|at| *at <= now).is_none() {
             return;
@@ -144,7 +155,7 @@ impl StreamTarget {
         }
         sometimes!(cx, pulls > 0, "stream: a source does not answer");
         stream.source_turn += usize::from(pulls > 0);
-        cx.send(sources[stream.source_turn % sources.len()], StreamMessage::Pull(stream.pull(cx.shared)).into_body());
+        cx.send(sources[stream.source_turn % sources.len()], Body::Stream(StreamMessage::Pull(stream.pull(cx.shared))));
         let backoff = Duration::from_micros(cx.shared.config.resend_interval.as_micros() << pulls);
         stream.state =
             State::Pulling { at: cx.instant() + backoff.min(cx.shared.config.request_timeout), pulls: pulls + 1 };
@@ -167,7 +178,7 @@ impl StreamTarget {
                 self.waiting.push_back(partition);
                 continue;
             }
-            let state = State::Loading(cx.store(Owner::Vacate, StoreOp::Read { row: cursor_row(partition) }));
+            let state = State::Loading(cx.store(Owner::Stream, StoreOp::Read { row: cursor_row(partition) }));
             let cursor = Cursor { generation, after: None, is_complete: false };
             self.streams.push(Stream { partition, cursor, source_turn: partition.1.0.into(), state });
         }
@@ -199,10 +210,10 @@ impl StreamTarget {
         let save_cursor = Step::Put { row: cursor_row(pull.partition), value: codec::encode(&cursor) };
         let steps = NonEmpty::of(merges.chain([save_cursor]).collect()).expect("the cursor is a step");
         stream.state =
-            State::Storing { token: cx.store(Owner::Vacate, StoreOp::Apply { steps }), since: cx.instant(), cursor };
+            State::Storing { token: cx.store(Owner::Stream, StoreOp::Apply { steps }), since: cx.instant(), cursor };
     }
 
-    pub(super) fn owns(&self, token: StoreToken) -> bool {
+    pub(super) fn awaits(&self, token: StoreToken) -> bool {
         self.streams.iter().any(|stream| stream.awaits(token))
     }
 
@@ -264,7 +275,7 @@ fn sources(NodeState { cluster, reachability, me, .. }: &NodeState, (group, part
 }
 
 fn cursor_row((group, partition): PartitionRef) -> Row {
-    RowRange { kind: RowKind::Session, group, partition }.row(Bytes::from_static(b"streamed"))
+    RowRange { kind: RowKind::Progress, group, partition }.row(Bytes::from_static(b"streamed"))
 }
 
 coverage_points! {

@@ -1,6 +1,6 @@
 //! The partition index: rows that the store derives from a partition's data rows, from cluster version 2 on.
 //!
-//! All are of kind [`RowKind::Floor`], and their keys start with a tag. Numbers are big-endian `u64`.
+//! All are of kind [`RowKind::Index`], and their keys start with a tag. Numbers are big-endian `u64`.
 //!
 //! | row | key | value |
 //! |---|---|---|
@@ -13,7 +13,7 @@
 //! Leaves and the count are the *totals*. The header says which data rows the other rows describe. Without a header
 //! they mean nothing, so deleting it discards the index.
 
-use crate::io::storage_op::{Step, StoreOp};
+use crate::io::storage_op::StoreOp;
 use crate::types::codec;
 use crate::types::id::{GroupId, Key, PartitionId};
 use crate::types::key_hash::LEAVES;
@@ -27,8 +27,6 @@ const LEAF: u8 = 1;
 const TOMBSTONE_COUNT: u8 = 2;
 const HASH_ENTRY: u8 = 3;
 const TOMBSTONE_ENTRY: u8 = 4;
-/// Marks a [`backfill_step`]. No row has this tag.
-const BACKFILL: u8 = 0xff;
 
 pub(super) const HEADER_KEY: &[u8] = &[HEADER];
 /// Number of totals per partition.
@@ -82,34 +80,6 @@ impl IndexHeader {
             Progress::IndexedTo(last) => key <= last,
             Progress::Complete => true,
         }
-    }
-}
-
-/// Returns the step that indexes the next `bytes_max` bytes of a partition. It completes as
-/// [`crate::io::storage_op::StepOutcome::Cleared`], without a resume key once the index is complete.
-///
-/// [`Step`] is closed, so this is a range deletion that starts after every index row. Hosts already prepare for such a
-/// step to scan.
-pub(crate) fn backfill_step(partition: (GroupId, PartitionId), seed: Option<u64>, bytes_max: u32) -> Step {
-    Step::DeleteRange { range: index_range(partition), after: Some(codec::encode(&(BACKFILL, seed))), bytes_max }
-}
-
-/// The arguments of a [`backfill_step`].
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Backfill {
-    pub(super) partition: (GroupId, PartitionId),
-    pub(super) seed: Option<u64>,
-    pub(super) bytes_max: u32,
-}
-
-impl Backfill {
-    pub(super) fn of(step: &Step) -> Option<Self> {
-        let Step::DeleteRange { range: RowRange { kind: RowKind::Floor, group, partition }, after, bytes_max } = step
-        else {
-            return None;
-        };
-        let (tag, seed): (u8, _) = postcard::from_bytes(after.as_ref()?).ok()?;
-        (tag == BACKFILL).then_some(Self { partition: (*group, *partition), seed, bytes_max: *bytes_max })
     }
 }
 
@@ -171,7 +141,7 @@ pub(crate) fn decode_tombstone_count(value: &RowValue) -> u64 {
 }
 
 pub(super) fn index_range((group, partition): (GroupId, PartitionId)) -> RowRange {
-    RowRange { kind: RowKind::Floor, group, partition }
+    RowRange { kind: RowKind::Index, group, partition }
 }
 
 pub(super) fn header_row(partition: (GroupId, PartitionId)) -> Row {
@@ -215,6 +185,7 @@ pub(super) fn decode_number(value: &RowValue) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::storage_op::{Backfill, Step};
     use crate::storage::store::MapTree;
     use crate::tests::{PARTITION, VALUE, assert_golden, record, stored, tombstone};
 
@@ -225,7 +196,11 @@ mod tests {
             let row = RowRange::data(PARTITION.0, PARTITION.1).row(key.into());
             tree.execute(StoreOp::step(Step::Merge { row, record }));
         }
-        tree.execute(StoreOp::step(backfill_step(PARTITION, Some(300), 1 << 20)));
+        tree.execute(StoreOp::step(Step::Backfill(Backfill {
+            partition: PARTITION,
+            seed: Some(300),
+            bytes_max: 1 << 20,
+        })));
         let line = |name, key: &Bytes, value: &RowValue| {
             let RowValue::Bytes(value) = value else { panic!("an index row holds no record") };
             (name, stored(&index_range(PARTITION).row(key.clone()), value))

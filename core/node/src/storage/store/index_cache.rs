@@ -91,7 +91,7 @@ impl<T: Tree> CachedTree<T> {
 
 impl<T: Tree> Tree for CachedTree<T> {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        if row.range.kind != RowKind::Floor || self.unreadable.contains(&row.range) {
+        if row.range.kind != RowKind::Index || self.unreadable.contains(&row.range) {
             return self.inner.get(row);
         }
         let index = self.indexes.get(&row.range);
@@ -108,7 +108,7 @@ impl<T: Tree> Tree for CachedTree<T> {
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         // The rows are in order, so a new header precedes its totals.
-        for (row, value) in batch.rows.iter().filter(|(row, _)| row.range.kind == RowKind::Floor) {
+        for (row, value) in batch.rows.iter().filter(|(row, _)| row.range.kind == RowKind::Index) {
             self.on_written(row, value.as_ref());
         }
         self.inner.apply(batch)

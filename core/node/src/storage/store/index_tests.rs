@@ -2,6 +2,7 @@
 
 use super::index::index_range;
 use super::*;
+use crate::io::storage_op::Backfill;
 use crate::io::storage_op::WrittenOff;
 use crate::types::id::{GroupId, PartitionId};
 use crate::types::version::{Expiry, Hlc, Record, Version};
@@ -72,7 +73,7 @@ fn run(tree: &mut impl Tree, steps: impl IntoIterator<Item = Step>) {
 }
 
 fn backfill_all(tree: &mut impl Tree, seed: Option<u64>) {
-    run(tree, [backfill_step(PARTITION, seed, SCAN_BYTES_MAX)]);
+    run(tree, [Step::Backfill(Backfill { partition: PARTITION, seed, bytes_max: SCAN_BYTES_MAX })]);
 }
 
 fn status(tree: &MapTree) -> IndexStatus {
@@ -92,7 +93,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => (0..8u16).prop_map(|key| Step::Delete { row: row(key) }),
         1 => (1..50u64).prop_map(expire),
         1 => (1..100u32).prop_map(|bytes_max| Step::DeleteRange { range: DATA, after: None, bytes_max }),
-        3 => (1..100u32).prop_map(|bytes_max| backfill_step(PARTITION, SEED, bytes_max)),
+        3 => (1..100u32).prop_map(|bytes_max| Step::Backfill(Backfill { partition: PARTITION, seed: SEED, bytes_max })),
     ]
 }
 
@@ -114,7 +115,7 @@ proptest! {
         let mut tree = open(MapTree::default());
         for (mut steps, event, lost) in batches {
             if event == 0 {
-                let rows = tree.inner.of_kind(RowKind::Data).chain(tree.inner.of_kind(RowKind::Floor));
+                let rows = tree.inner.of_kind(RowKind::Data).chain(tree.inner.of_kind(RowKind::Index));
                 let rows = rows.skip(lost).take(2).map(|(range, key, _)| (range.row(key.clone()), None)).collect();
                 tree.inner.change(TreeBatch { rows, applied: tree.inner.applied(), keys_more: 0 });
                 let written_off = WrittenOff { up_to: 0, partitions: vec![PARTITION], is_all: true };
@@ -128,7 +129,7 @@ proptest! {
         backfill_all(&mut tree, SEED);
         prop_assert_eq!(status(&tree.inner), IndexStatus::Complete);
         run(&mut tree, [Step::DeleteRange { range: DATA, after: None, bytes_max: SCAN_BYTES_MAX }]);
-        prop_assert_eq!(tree.inner.count(RowKind::Floor), 1, "only the header outlives the data");
+        prop_assert_eq!(tree.inner.count(RowKind::Index), 1, "only the header outlives the data");
     }
 }
 
@@ -170,7 +171,7 @@ fn tombstones_are_counted_and_listed_oldest_first() {
 
 #[test]
 fn write_that_cannot_update_the_index_succeeds_and_discards_it() {
-    for (unreadable, step) in [(RowKind::Floor, put(1, 2)), (RowKind::Data, Step::Delete { row: row(1) })] {
+    for (unreadable, step) in [(RowKind::Index, put(1, 2)), (RowKind::Data, Step::Delete { row: row(1) })] {
         let mut tree = TestTree::default();
         run(&mut tree, [put(1, 1)]);
         backfill_all(&mut tree, SEED);

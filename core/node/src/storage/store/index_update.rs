@@ -4,10 +4,11 @@
 //! the index only if the backfill has passed its key; otherwise the backfill will find it. Each row thus counts once.
 
 use super::index::{
-    Backfill, HEADER_KEY, IndexHeader, Progress, decode_number, encode_number, encode_total, hash_entry_row,
-    header_row, index_range, leaf_row, tombstone_count_row, tombstone_entry_row,
+    HEADER_KEY, IndexHeader, Progress, decode_number, encode_number, encode_total, hash_entry_row, header_row,
+    index_range, leaf_row, tombstone_count_row, tombstone_entry_row,
 };
 use super::tree::Piece;
+use crate::io::storage_op::Backfill;
 use crate::io::storage_op::{SCAN_BYTES_MAX, StoreError};
 use crate::types::id::{GroupId, PartitionId};
 use crate::types::key_hash::KeyHash;

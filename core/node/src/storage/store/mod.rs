@@ -32,16 +32,16 @@ mod replay;
 mod step;
 mod tree;
 
-pub(crate) use index::{
-    backfill_step, decode_hash_entry, decode_leaf, hash_entry_scan, header_scan, is_index_complete, leaves_scan,
-};
+pub(crate) use index::{decode_hash_entry, decode_leaf, hash_entry_scan, header_scan, is_index_complete, leaves_scan};
 pub(crate) use index::{decode_tombstone_count, decode_tombstone_entry, tombstone_count_row, tombstone_scan};
 pub use index_check::{IndexStatus, check_index};
 pub use map::MapTree;
 pub(crate) use step::{decode_expiry_entry, decode_expiry_time};
 pub use tree::{Piece, Tree, TreeBatch};
 
-use crate::io::storage_op::{DurableState, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{
+    DurableState, Fact, LostRows, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome,
+};
 use crate::storage::wal::{self, Batch, BatchId, Committed, Disk, DiskError, Log, Lost, Prepare, Prepared, SegmentId};
 use crate::types::chain_update::Update;
 use crate::types::coverage::{Reached, coverage_points, sometimes};
@@ -53,7 +53,6 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
-use index::Backfill;
 use index_cache::CachedTree;
 use replay::Replay;
 use serde::{Deserialize, Serialize};
@@ -358,11 +357,22 @@ impl<T: Tree> Store<T> {
 /// # Errors
 /// Returns [`StoreError`] if a row cannot be read or does not contain a fact.
 pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
-    let mut facts = DurableState { lost: tree.lost(), ..DurableState::default() };
+    scan_facts(tree.lost(), &|range, after| tree.scan(range, after, SCAN_BYTES_MAX))
+}
+
+/// Reads the page of a range that follows a key.
+type PageReader<'a> = dyn Fn(RowRange, Option<&Bytes>) -> Result<Piece, StoreError> + 'a;
+
+/// Like [`facts`], for any source of rows.
+///
+/// # Errors
+/// As for [`facts`].
+pub fn scan_facts(lost: Vec<LostRows>, scan: &PageReader<'_>) -> Result<DurableState, StoreError> {
+    let mut facts = DurableState { lost, ..DurableState::default() };
     for kind in [RowKind::Fact, RowKind::Config] {
         let mut after = None;
         loop {
-            let piece = tree.scan(RowRange::own(kind), after.as_ref(), SCAN_BYTES_MAX)?;
+            let piece = scan(RowRange::own(kind), after.as_ref())?;
             for (_, value) in piece.rows {
                 let RowValue::Bytes(bytes) = value else { return Err(StoreError::Corrupt) };
                 facts.learn(Fact::decode(&bytes).ok_or(StoreError::Corrupt)?);
@@ -395,14 +405,20 @@ fn already_stored<T: Tree + ?Sized>(tree: &T, steps: &NonEmpty<Step>) -> Option<
 fn needs_space(step: &Step) -> bool {
     match step {
         Step::Merge { record, .. } => !record.is_deleted(),
-        Step::Mint { put, .. } => put.content != Content::Tombstone,
+        Step::AssignDot { put, .. } => put.content != Content::Tombstone,
         Step::Put { row, value } if row.range.kind == RowKind::Chain => {
             let content = Update::decode(value).and_then(|update| update.content);
             matches!(content, Some(Content::Value(_)))
         }
-        Step::Put { row, .. } => !row.range.kind.is_own() && step.purged_row().is_none(),
-        Step::DeleteRange { .. } => Backfill::of(step).is_some(),
-        Step::Delete { .. } | Step::Expire { .. } | Step::Settle { .. } | Step::Fact(_) | Step::WriteOff(_) => false,
+        Step::Put { row, .. } => !row.range.kind.is_own(),
+        Step::Backfill(_) => true,
+        Step::Purge { .. }
+        | Step::DeleteRange { .. }
+        | Step::Delete { .. }
+        | Step::Expire { .. }
+        | Step::Settle { .. }
+        | Step::Fact(_)
+        | Step::WriteOff(_) => false,
     }
 }
 

@@ -18,6 +18,8 @@
 //! key      length u16 | bytes
 //! ```
 //!
+//! A purge and a backfill are logged as a put and a range deletion; see `v2/storage.rs`.
+//!
 //! Each record is labelled with a row kind, group and partition, so that recovery can report what a corrupt record
 //! contained. A record that touches any node-local row is labelled as node-local, because that is the more serious
 //! loss.
@@ -71,16 +73,16 @@ fn label(steps: &NonEmpty<Step>) -> Label {
     let mut label = steps.first.range();
     for step in steps.iter() {
         match step {
-            Step::Merge { row, .. } | Step::Mint { row, .. } => {
+            Step::Merge { row, .. } | Step::AssignDot { row, .. } => {
                 assert!(row.range.kind.holds_records(), "merges apply only to rows that hold records");
             }
             Step::Put { row, .. } => {
-                let is_purge = step.purged_row().is_some();
-                assert!(is_purge || !row.range.kind.holds_records(), "a row that holds records must be merged, not put")
+                assert!(!row.range.kind.holds_records(), "a row that holds records must be merged, not put")
             }
+            Step::Purge { row, .. } => assert!(row.range.kind == RowKind::Data, "only data rows are purged"),
             Step::Expire { range, .. } => assert!(range.kind == RowKind::Data, "only data rows expire"),
             Step::Settle { range, .. } => assert!(range.kind == RowKind::Chain, "only chain rows hold updates"),
-            Step::Delete { .. } | Step::DeleteRange { .. } | Step::Fact(_) | Step::WriteOff(_) => {}
+            Step::Delete { .. } | Step::DeleteRange { .. } | Step::Fact(_) | Step::WriteOff(_) | Step::Backfill(_) => {}
         }
     }
     assert!(
@@ -102,12 +104,13 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
     let mut out = BytesMut::new();
     let mut tail = None;
     match step {
+        Step::Purge { .. } | Step::Backfill(_) => return encode(&step.sealed()),
         Step::Merge { row, record } => {
             put_step_header(&mut out, MERGE, row);
             out.put_u32_le(record.encoded_bytes() as u32);
             tail = record.put_head(&mut out).cloned();
         }
-        Step::Mint { row, put } => {
+        Step::AssignDot { row, put } => {
             let Put { version, content, ends, seen, values_max, bytes_max, is_alone } = &**put;
             put_step_header(&mut out, if *is_alone { MINT_ALONE } else { MINT }, row);
             out.put_u16_le(*values_max);
@@ -181,7 +184,7 @@ fn put_key(out: &mut BytesMut, key: &Bytes) {
 pub(super) fn decode(mut bytes: Bytes) -> Option<NonEmpty<Step>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {
-        steps.push(decode_step(&mut bytes)?);
+        steps.push(decode_step(&mut bytes)?.opened());
     }
     NonEmpty::of(steps)
 }
@@ -202,7 +205,7 @@ fn decode_step(bytes: &mut Bytes) -> Option<Step> {
             let Record::Stamped(VersionedValue { version, content, expiry }) = record else { return None };
             let ends = expiry.and_then(|expiry| expiry.ends);
             let put = Put { version, content, ends, seen, values_max, bytes_max, is_alone: kind == MINT_ALONE };
-            Step::Mint { row, put: Box::new(put) }
+            Step::AssignDot { row, put: Box::new(put) }
         }
         PUT => Step::Put { row: take_row(bytes)?, value: Bytes::copy_from_slice(&take_value(bytes)?) },
         DELETE => Step::Delete { row: take_row(bytes)? },
@@ -268,7 +271,7 @@ mod tests {
         let key = Bytes::from_static(b"k");
         let version: Version = "17.n2.i9.4".parse().unwrap();
         let record = |content| Record::versioned(version, content);
-        let mint = |content: Content, seen| Step::Mint {
+        let mint = |content: Content, seen| Step::AssignDot {
             row: range_of_kind(RowKind::Data).row(key.clone()),
             put: Box::new(Put {
                 version,
@@ -343,15 +346,15 @@ mod tests {
 
     #[test]
     fn steps_of_cluster_version_2_have_golden_bytes() {
-        use crate::storage::store::index::backfill_step;
+        use crate::io::storage_op::Backfill;
         use crate::tests::{PARTITION, assert_golden, key, record, tombstone};
 
         let row = Row::data(PARTITION.0, PARTITION.1, key());
         let steps = [
-            ("purge_tombstone", Step::purge(row.clone(), tombstone())),
-            ("purge_value", Step::purge(row, record())),
-            ("backfill", backfill_step(PARTITION, Some(300), 1 << 20)),
-            ("backfill_chain", backfill_step(PARTITION, None, 1 << 20)),
+            ("purge_tombstone", Step::Purge { row: row.clone(), expected: tombstone() }),
+            ("purge_value", Step::Purge { row, expected: record() }),
+            ("backfill", Step::Backfill(Backfill { partition: PARTITION, seed: Some(300), bytes_max: 1 << 20 })),
+            ("backfill_chain", Step::Backfill(Backfill { partition: PARTITION, seed: None, bytes_max: 1 << 20 })),
         ];
         assert_golden("step", steps.map(|(name, step)| (name, bytes_of(&NonEmpty::one(step)))));
     }

@@ -7,10 +7,10 @@
 //! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
 
 use super::COVERAGE_POINTS;
-use super::index::{Backfill, header_row};
+use super::index::header_row;
 use super::index_update::{self, IndexedState, RowAccess};
 use super::tree::{Piece, Tree, TreeBatch};
-use crate::io::storage_op::{Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
+use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
 use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::{Key, LogPosition};
@@ -161,7 +161,7 @@ pub(super) fn apply<T: Tree + ?Sized>(
     steps: NonEmpty<Step>,
 ) -> Result<NonEmpty<StepOutcome>, StoreError> {
     let NonEmpty { first, more } = steps;
-    if more.is_empty() && !matches!(first, Step::Settle { .. }) && Backfill::of(&first).is_none() {
+    if more.is_empty() && !matches!(first, Step::Settle { .. } | Step::Backfill(_)) {
         // Any other single step writes only after its last possible failure, so it needs no undo log.
         return Ok(NonEmpty::one(apply_step(tree, changes, first)?));
     }
@@ -191,14 +191,16 @@ pub(super) fn outcome<T: Tree + ?Sized>(
 }
 
 fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<StepOutcome, StoreError> {
-    if let Some(backfill) = Backfill::of(&step) {
-        let backfill = Backfill { seed: backfill.seed.filter(|_| tree.indexes_hashes()), ..backfill };
-        return Ok(StepOutcome::Cleared { resume: index_update::backfill(&mut Overlay { tree, changes }, backfill)? });
-    }
     match step {
+        Step::Backfill(backfill) => {
+            let backfill = Backfill { seed: backfill.seed.filter(|_| tree.indexes_hashes()), ..backfill };
+            Ok(StepOutcome::Cleared { resume: index_update::backfill(&mut Overlay { tree, changes }, backfill)? })
+        }
         Step::Merge { row, record } => merge(tree, changes, row, record),
-        Step::Mint { row, put } => assign_dot(tree, changes, row, &put),
-        Step::Put { row, value } if row.range.kind == RowKind::Data => purge(tree, changes, row, &value),
+        Step::AssignDot { row, put } => assign_dot(tree, changes, row, &put),
+        Step::Purge { row, expected } => purge(tree, changes, row, expected),
+        // Only a corrupt log has such a step.
+        Step::Put { row, .. } if row.range.kind == RowKind::Data => Err(StoreError::Corrupt),
         Step::Put { row, value } => {
             changes.insert(row, Some(RowValue::Bytes(value)));
             Ok(StepOutcome::Written)
@@ -415,16 +417,16 @@ fn merge<T: Tree + ?Sized>(
     Ok(StepOutcome::Merged { old, new })
 }
 
-/// Executes a [`Step::purge`].
+/// Executes a [`Step::Purge`].
 fn purge<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
     row: Row,
-    expected: &Bytes,
+    expected: Record,
 ) -> Result<StepOutcome, StoreError> {
     let stored = stored_record(tree, changes, &row)?;
     let (old, before) = (stored.as_ref().map_or(Summary::ABSENT, Record::summary), IndexedState::of(stored.as_ref()));
-    if stored.is_none_or(|stored| stored.with_empty_values().encode() != *expected) {
+    if stored.is_none_or(|stored| stored.with_empty_values() != expected.with_empty_values()) {
         return Ok(StepOutcome::Merged { new: old.clone(), old });
     }
     changes.replace(tree, row, before, None);

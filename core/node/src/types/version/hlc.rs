@@ -26,8 +26,11 @@ impl Hlc {
     pub const ZERO: Self = Self(0);
     /// The largest timestamp accepted from outside: half the range, so that successors cannot overflow.
     pub const MAX: Self = Self(u64::MAX / 2);
-    /// The timestamp of envelope markers. No clock or parser produces it.
-    pub(crate) const MARKER: Self = Self(u64::MAX);
+
+    /// Creates a timestamp without checking its range.
+    pub(crate) const fn from_raw_ticks(ticks: u64) -> Self {
+        Self(ticks)
+    }
 
     /// Creates a timestamp from ticks. Returns `None` above [`Self::MAX`].
     pub const fn from_ticks(ticks: u64) -> Option<Self> {

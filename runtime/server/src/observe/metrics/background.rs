@@ -7,7 +7,7 @@ use quorate_node::io::message::MembershipKind;
 
 impl Metrics {
     /// Returns the counter of failure detector (SWIM) messages of one kind and direction.
-    pub fn gossip_messages(&self, kind: MembershipKind, direction: Direction) -> Counter {
+    pub(crate) fn swim_messages(&self, kind: MembershipKind, direction: Direction) -> Counter {
         let kind = match kind {
             MembershipKind::Ping => "ping",
             MembershipKind::Ack => "ack",
@@ -46,7 +46,7 @@ impl Metrics {
     pub(super) fn init_background_series(&self) {
         for &direction in Direction::ALL {
             self.rebalance_bytes(direction);
-            MembershipKind::ALL.iter().for_each(|&kind| drop(self.gossip_messages(kind, direction)));
+            MembershipKind::ALL.iter().for_each(|&kind| drop(self.swim_messages(kind, direction)));
         }
         PeerChange::ALL.iter().for_each(|&to| drop(self.peer_changes(to)));
         DropReason::ALL.iter().for_each(|&reason| drop(self.hints_dropped(reason)));

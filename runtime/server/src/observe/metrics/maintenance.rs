@@ -4,7 +4,6 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use quorate_console::format::{format_elapsed, grouped, size};
-use serde_json::{Value, json};
 
 use super::Metrics;
 use super::labels::PeerLabel;
@@ -58,15 +57,5 @@ impl MaintenanceStatus {
             format!("receiving replicas at {}/s: {replicas_left} to come, {estimate}", size(bytes_per_second))
         });
         gc.into_iter().chain(rebuild)
-    }
-
-    pub(crate) fn gc_json(&self) -> Value {
-        json!({ "tombstones": self.tombstones, "purged": self.purged, "blocked_by": self.gc_blocked_by })
-    }
-
-    pub(crate) fn rebuild_json(&self) -> Option<Value> {
-        let RebuildStatus { replicas_left, bytes_per_second, time_left } = self.rebuild?;
-        let left_us = time_left.map(|time| time.as_micros() as u64);
-        Some(json!({ "replicas_left": replicas_left, "bytes_per_second": bytes_per_second, "left_us": left_us }))
     }
 }

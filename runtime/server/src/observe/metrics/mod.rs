@@ -281,10 +281,16 @@ impl Metrics {
     }
 
     /// Counts a request that used a sloppy quorum, if it succeeded.
-    pub fn record_sloppy_request(&self, outcome: &Outcome) {
+    pub(crate) fn count_sloppy(&self, outcome: &Outcome) {
         match outcome {
-            Outcome::Stored | Outcome::Changed { .. } => drop(self.sloppy_writes.inc()),
-            Outcome::Values(_) | Outcome::Missing | Outcome::Unmet { .. } => drop(self.sloppy_reads.inc()),
+            Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. } => {
+                self.sloppy_writes.inc();
+            }
+            Outcome::Values(_)
+            | Outcome::Missing
+            | Outcome::Unmet { .. }
+            | Outcome::Page(_)
+            | Outcome::Evaluated { .. } => drop(self.sloppy_reads.inc()),
             Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) | Outcome::Unknown => {}
         }
     }

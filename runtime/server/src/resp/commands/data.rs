@@ -3,7 +3,7 @@
 use super::single_key::{SingleKeyCommand, read};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
-use crate::resp::exchange::{CallContext, CallRequest, Exchange};
+use crate::resp::exchange::{CallContext, Exchange, HostRequest};
 use crate::resp::options::{self, Options};
 use crate::resp::pipeline::{JoinKind, ReplyShape};
 use crate::resp::projection::Projection;
@@ -102,7 +102,7 @@ pub(super) fn q_missed(
     turn: &mut CallContext<'_>,
     request: &Request<'_>,
 ) -> Result<(), String> {
-    exchange.send_to_host(turn, request, CallRequest::Missed(key(request.own(1))?));
+    exchange.send_to_host(turn, request, HostRequest::Missed(key(request.own(1))?));
     Ok(())
 }
 
@@ -132,7 +132,7 @@ pub(super) fn q_put(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
     let ttl = options.ttl.unwrap_or(Ttl::Clear);
     let command = match (options.context.take(), options.retried_version) {
         (None, None) => put(exchange, &key, value, ttl, now),
-        (context, presented) => Command::Put { value, lasts: lifetime(ttl, now), context, presented },
+        (context, presented) => Command::Put { value, ttl: lifetime(ttl, now), context, presented },
     };
     SingleKeyCommand { op: Op::Put, shape, key, command }.send(exchange, turn, request, options);
     Ok(())
@@ -207,7 +207,7 @@ fn send_multi_key(
                 let (key_bytes, value) = request.own_two(position);
                 let key = key(key_bytes)?;
                 let context = exchange.contexts.get(&key);
-                (key, Command::Put { value, lasts: Lifetime::Forever, context, presented: None })
+                (key, Command::Put { value, ttl: Lifetime::Forever, context, presented: None })
             }
             JoinKind::Delete => {
                 let key = key(request.own(position))?;
@@ -251,9 +251,9 @@ pub(super) fn first_step_of_delete(exchange: &Exchange, key: &Key) -> Command {
 pub(super) fn put(exchange: &Exchange, key: &Key, value: Bytes, ttl: Ttl, now: WallTime) -> Command {
     if matches!(ttl, Ttl::At(_)) && exchange.is_chain(key.bytes()) {
         let operation = Operation::Write { when: Condition::Always, then: Edit::Put(value), ttl };
-        return Command::Attempt(Transaction::new(vec![operation]).to_attempt());
+        return Transaction::new(vec![operation]).into();
     }
-    Command::Put { value, lasts: lifetime(ttl, now), context: None, presented: None }
+    Command::Put { value, ttl: lifetime(ttl, now), context: None, presented: None }
 }
 
 /// Converts a TTL to a duration from `now`, which is zero for a time in the past.

@@ -8,7 +8,7 @@ use crate::resp::pipeline::ReplyShape;
 use crate::service::checks::key;
 use crate::service::outcome::RequestContext;
 use crate::service::{ServiceError, client_ids};
-use quorate_node::io::input::{ClientRequest, Command};
+use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::id::{Key, OperationId};
 
 /// A command on one key.
@@ -52,7 +52,7 @@ impl SingleKeyCommand {
             // If the outcome is indeterminate, the retry token is computed from this value.
             reply.value = Some(value.clone());
         }
-        exchange.send(turn, reply, ClientRequest { id, key, timeout, consistency, command });
+        exchange.send(turn, reply, KeyRequest { id, key, timeout, consistency, command });
     }
 }
 

@@ -117,7 +117,7 @@ pub(super) fn send_plan(
 ) {
     let is_delete = matches!(plan.transaction.operations(), [Operation::Write { then: Edit::Delete, .. }]);
     let op = if is_delete { Op::Del } else { Op::Put };
-    let command = Command::Attempt(plan.transaction.to_attempt());
+    let command = Command::from(plan.transaction.clone());
     let shape = ReplyShape::Transaction(Box::new(plan));
     SingleKeyCommand { op, shape, key, command }.send(exchange, turn, request, options);
 }

@@ -3,11 +3,12 @@
 use super::full::Reader;
 use super::round::{Answer, Job, Reply, Step, round_size};
 use super::scope::Partitions;
-use crate::resp::exchange::{CallRequest, Exchange};
+use crate::resp::exchange::{Exchange, HostRequest};
 use crate::security::{Right, User};
 use crate::service::outcome::{self, RequestContext};
 use bytes::Bytes;
-use quorate_node::io::input::{ClientRequest, Command};
+use quorate_node::io::input::Request;
+use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::{Consistency, Levels};
 use std::mem;
@@ -64,7 +65,7 @@ impl Flush {
         failure.map_or(Ok(()), Err)
     }
 
-    fn next_round(&mut self, exchange: &Exchange) -> Vec<CallRequest> {
+    fn next_round(&mut self, exchange: &Exchange) -> Vec<HostRequest> {
         if self.pending.is_empty() {
             return self.reader.next_round(exchange);
         }
@@ -73,13 +74,13 @@ impl Flush {
         let round = self.pending.split_off(self.pending.len().saturating_sub(round_size(exchange, wanted)));
         let request = |(key, command): (Key, Command)| {
             self.in_flight.push((key.clone(), matches!(command, Command::Get { .. })));
-            CallRequest::Node(ClientRequest {
+            HostRequest::Node(Request::Key(KeyRequest {
                 id: None,
                 key,
                 timeout: None,
                 consistency: Consistency::Keyspace,
                 command,
-            })
+            }))
         };
         round.into_iter().map(request).collect()
     }

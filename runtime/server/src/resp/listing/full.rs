@@ -3,11 +3,12 @@
 use super::round::{Answer, Entries, Job, PAGES_MAX, Reply, Step, round_size};
 use super::scope::Partitions;
 use crate::resp::bookmarks::Position;
-use crate::resp::exchange::{CallRequest, Exchange};
+use crate::resp::exchange::{Exchange, HostRequest};
 use crate::resp::glob;
 use crate::security::{Right, User};
 use bytes::Bytes;
 use quorate_node::cluster::placement;
+use quorate_node::io::input::Request;
 use quorate_node::io::scan::{ScanCursor, ScanQuery};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::Consistency;
@@ -48,7 +49,7 @@ impl Reader {
     }
 
     /// Returns the next reads, or none once everything has been read.
-    pub(super) fn next_round(&mut self, exchange: &Exchange) -> Vec<CallRequest> {
+    pub(super) fn next_round(&mut self, exchange: &Exchange) -> Vec<HostRequest> {
         let size = round_size(exchange, PAGES_MAX);
         self.in_flight = self.unfinished.split_off(self.unfinished.len().saturating_sub(size));
         while let Some(position) = self.unstarted.take_if(|_| self.in_flight.len() < size) {
@@ -56,7 +57,7 @@ impl Reader {
             self.unstarted = self.partitions.next(&position);
         }
         let query = |cursor: &ScanCursor| ScanQuery::new(cursor.clone()).with_prefix(self.prefix.clone());
-        let request = |cursor| CallRequest::Node(query(cursor).into_request(Consistency::Keyspace, None));
+        let request = |cursor| HostRequest::Node(Request::scan(query(cursor), Consistency::Keyspace, None));
         self.in_flight.iter().map(request).collect()
     }
 
@@ -105,7 +106,7 @@ impl Tally {
     }
 
     /// Makes the next calls, or replies if there are none.
-    pub(super) fn proceed(&mut self, exchange: &Exchange, requests: Vec<CallRequest>) -> Result<Step, String> {
+    pub(super) fn proceed(&mut self, exchange: &Exchange, requests: Vec<HostRequest>) -> Result<Step, String> {
         let held_bytes = self.bytes();
         match self {
             Self::Keys { entries, .. } if requests.is_empty() => Ok(Step::Done(Reply::Keys(mem::take(entries)))),

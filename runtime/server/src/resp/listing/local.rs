@@ -2,7 +2,7 @@
 
 use super::full::Tally;
 use super::round::{Answer, Entries, Job, Reply, Step};
-use crate::resp::exchange::{CallRequest, Exchange, ListingResult, ScanRequest, UNREADABLE};
+use crate::resp::exchange::{Exchange, HostRequest, ListingResult, ScanRequest, UNREADABLE};
 use crate::resp::listing_command::{LocalScope, PageOptions};
 use crate::security::{Right, User};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ impl LocalPage {
 impl Job for LocalPage {
     fn step(&mut self, _: &Exchange, user: &User, mut answers: Vec<Answer>) -> Result<Step, String> {
         let Some(answer) = answers.pop() else {
-            return Ok(Step::Calls { requests: vec![CallRequest::Keys(self.0.clone())], held_bytes: 0 });
+            return Ok(Step::Calls { requests: vec![HostRequest::Keys(self.0.clone())], held_bytes: 0 });
         };
         let ((cursor, keys), mut entries) = (keys_of(answer)?, Entries::default());
         // The host has applied the rights that the user had at the start of the call.
@@ -56,7 +56,7 @@ impl Job for LocalPass {
             }
             self.request.cursor = cursor;
         }
-        self.tally.proceed(exchange, vec![CallRequest::Keys(self.request.clone())])
+        self.tally.proceed(exchange, vec![HostRequest::Keys(self.request.clone())])
     }
 }
 

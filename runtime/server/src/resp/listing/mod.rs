@@ -23,7 +23,7 @@ mod scope;
 pub(super) use round::Answer;
 pub(crate) use scope::require_serving;
 
-use super::exchange::{Exchange, SessionCall};
+use super::exchange::{Exchange, HostCall};
 use super::listing_command::{ListingCommand, PageOptions};
 use super::reply::Writer;
 use crate::security::User;
@@ -68,7 +68,7 @@ impl Listing {
     }
 
     /// Starts the next round if it is due. Returns true once the reply has been written.
-    pub(super) fn advance(&mut self, exchange: &mut Exchange, calls: &mut Vec<SessionCall>) -> bool {
+    pub(super) fn advance(&mut self, exchange: &mut Exchange, calls: &mut Vec<HostCall>) -> bool {
         if self.unanswered > 0 || !exchange.is_idle() {
             return false;
         }
@@ -81,7 +81,7 @@ impl Listing {
                 for request in requests {
                     let sequence = exchange.call_without_slot();
                     self.calls.push((sequence, None));
-                    calls.push(SessionCall { sequence, request });
+                    calls.push(HostCall { sequence, request });
                 }
             }
             Ok(Step::Done(reply)) => write_reply(exchange, reply),

@@ -7,11 +7,12 @@
 use super::round::{Answer, Entries, Job, PAGES_MAX, Reply, Step, round_size};
 use super::scope::Partitions;
 use crate::resp::bookmarks::Position;
-use crate::resp::exchange::{CallRequest, Exchange};
+use crate::resp::exchange::{Exchange, HostRequest};
 use crate::resp::glob;
 use crate::resp::listing_command::PageOptions;
 use crate::security::{Right, User};
 use crate::service::scan_budget::{EXAMINED_KEYS_MAX, ScanBudget};
+use quorate_node::io::input::Request;
 use quorate_node::io::scan::{ScanEntry, ScanPage, ScanQuery};
 use std::{iter, mem};
 
@@ -110,7 +111,7 @@ impl Page {
         }
     }
 
-    fn next_round(&self, exchange: &Exchange, start: &Position) -> Vec<CallRequest> {
+    fn next_round(&self, exchange: &Exchange, start: &Position) -> Vec<HostRequest> {
         let PageOptions { pattern, count, has_values, consistency, timeout, .. } = &self.options;
         let missing = count.saturating_sub(self.entries.count);
         // The pages needed at the density seen so far, but at most four times as many as have been read.
@@ -127,7 +128,7 @@ impl Page {
                 .with_prefix(glob::literal_prefix(pattern))
         };
         let positions = iter::successors(Some(start.clone()), |position| self.partitions.next(position));
-        positions.take(pages).map(|at| CallRequest::Node(query(at).into_request(*consistency, *timeout))).collect()
+        positions.take(pages).map(|at| HostRequest::Node(Request::scan(query(at), *consistency, *timeout))).collect()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The interface between a listing and its job: the calls of a round, their answers, and the reply.
 
-use crate::resp::exchange::{CallRequest, Exchange, ListingResult};
+use crate::resp::exchange::{Exchange, HostRequest, ListingResult};
 use crate::resp::reply::{Protocol, Writer};
 use crate::security::User;
 use crate::service::outcome::{self, RequestContext};
@@ -23,7 +23,7 @@ pub(super) trait Job: Debug {
 pub(super) enum Step {
     /// `held_bytes` is the size of the result so far.
     Calls {
-        requests: Vec<CallRequest>,
+        requests: Vec<HostRequest>,
         held_bytes: usize,
     },
     Done(Reply),
@@ -71,7 +71,7 @@ impl Answer {
     /// Returns the page that was read at `cursor`. Its `next` is `None` at the end of that partition.
     pub(super) fn into_page(self, exchange: &Exchange, cursor: &ScanCursor) -> Result<ScanPage, String> {
         let Self::Node(response) = &self else { panic!("the node answers the calls that it was given") };
-        match ScanPage::from_response(response) {
+        match response.outcome.page().cloned() {
             Ok(mut page) => {
                 page.next.take_if(|next| (next.group(), next.partition()) != (cursor.group(), cursor.partition()));
                 Ok(page)

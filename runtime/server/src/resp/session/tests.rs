@@ -1,6 +1,6 @@
 use super::*;
 use crate::observe::metrics::Metrics;
-use crate::resp::CallRequest;
+use crate::resp::HostRequest;
 use crate::secret::Secret;
 use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_node::cluster::Change;
 use quorate_node::io::effect::{Outcome, Unavailable};
-use quorate_node::io::input::{ClientRequest, Command as NodeCommand, Lifetime};
+use quorate_node::io::input::{Command as NodeCommand, KeyRequest, Lifetime};
 use quorate_node::types::config::{BootstrapConfig, Member};
 use quorate_node::types::id::{ClusterId, NodeId};
 use quorate_node::types::keyspace::{Keyspace, Mode};
@@ -65,10 +65,10 @@ fn at(micros: u64) -> Now {
     Now { monotonic: Instant::from_micros(micros), wall: WallTime::from_micros(1_700_000_000_000_000 + micros) }
 }
 
-impl SessionCall {
-    fn node_request(&self) -> &ClientRequest {
-        let CallRequest::Node(request) = &self.request else { panic!("these tests make no calls to the host") };
-        request
+impl HostCall {
+    fn node_request(&self) -> &KeyRequest {
+        let HostRequest::Node(request) = &self.request else { panic!("these tests make no calls to the host") };
+        request.as_key().expect("these tests make no scans")
     }
 }
 
@@ -76,7 +76,7 @@ impl SessionCall {
 struct TestSession {
     session: Session,
     store: BTreeMap<Bytes, Bytes>,
-    in_flight: Vec<SessionCall>,
+    in_flight: Vec<HostCall>,
     clock: u64,
 }
 
@@ -107,12 +107,12 @@ impl TestSession {
     }
     fn advance(&mut self) {
         let now = self.now();
-        self.session.advance(now, &mut self.in_flight);
+        self.session.execute_requests(now, &mut self.in_flight);
     }
     /// Makes the mock node respond to the in-flight call at `index`.
     fn answer_one(&mut self, index: usize) {
         let call = self.in_flight.remove(index);
-        let (sequence, ClientRequest { key, command, .. }) = (call.sequence, call.node_request().clone());
+        let (sequence, KeyRequest { key, command, .. }) = (call.sequence, call.node_request().clone());
         let outcome = match command {
             NodeCommand::Get { .. } => self
                 .store
@@ -129,6 +129,7 @@ impl TestSession {
             }
             NodeCommand::Expire { .. } if self.store.contains_key(key.bytes()) => Outcome::Stored,
             NodeCommand::Expire { .. } => Outcome::Missing,
+            NodeCommand::Transaction(_) => Outcome::Unmet { held: None },
             NodeCommand::Attempt(attempt) => {
                 let current = self.store.get(key.bytes()).cloned();
                 let held = current.clone().map(|value| (version(), Content::Value(value)));
@@ -151,7 +152,7 @@ impl TestSession {
         let via = [1, 3].map(NodeId).to_vec();
         let response = ClientResponse { context: context(), acks: 2, via, ..ClientResponse::of(outcome, version()) };
         let now = self.now();
-        self.session.complete(now, sequence, response, &mut self.in_flight);
+        self.session.on_response(now, sequence, response, &mut self.in_flight);
     }
     fn answer_all(&mut self) {
         while !self.in_flight.is_empty() {
@@ -298,12 +299,12 @@ fn q_repair_signals_the_driver_once() {
 #[test]
 fn q_epoch_next_proposes_a_no_op() {
     let mut test = TestSession::new();
-    let proposed = |test: &TestSession| test.session.exchange.endpoint.proposes.take();
+    let proposed = |test: &TestSession| test.session.exchange.endpoint.proposes.take().map(Change::from);
     assert_eq!((test.run("q.epoch"), proposed(&test)), (":1".to_owned(), None));
     assert_eq!((test.run("q.epoch next"), proposed(&test)), (":1".to_owned(), Some(Change::Nothing)));
     // A pending real proposal is not replaced by the no-op.
     let leaves = Change::Leave { node: NodeId(3), is_lost: false };
-    test.session.exchange.endpoint.proposes.replace(Some(leaves.clone()));
+    test.session.exchange.endpoint.proposes.replace(Some(leaves.clone().into()));
     test.run("q.epoch next");
     assert_eq!(proposed(&test), Some(leaves));
     assert!(test.run("q.epoch last").starts_with("-ERR syntax error"));
@@ -355,7 +356,7 @@ fn expiry_reaches_the_node_as_a_duration() {
         let mut test = TestSession::new();
         test.feed(format!("{line}\r\n").as_bytes());
         let command = &test.in_flight[0].node_request().command;
-        let lifetime = if let NodeCommand::Put { lasts: lifetime, .. } = command { Some(*lifetime) } else { None };
+        let lifetime = if let NodeCommand::Put { ttl: lifetime, .. } = command { Some(*lifetime) } else { None };
         assert_eq!(lifetime, expected, "{line}");
     }
     for (line, after) in [
@@ -391,8 +392,8 @@ fn ttl_and_pttl_report_remaining_time() {
             let outcome = Outcome::Values(Values::one(Bytes::from_static(b"v")));
             let lifetime = Some(Duration::from_micros(micros));
             let (now, response) =
-                (test.now(), ClientResponse { lasts: lifetime, ..ClientResponse::of(outcome, version()) });
-            test.session.complete(now, call, response, &mut test.in_flight);
+                (test.now(), ClientResponse { ttl: lifetime, ..ClientResponse::of(outcome, version()) });
+            test.session.on_response(now, call, response, &mut test.in_flight);
             assert_eq!(test.written(), format!("{expected}\r\n"), "{line}");
         }
     }
@@ -405,15 +406,12 @@ fn options_reach_the_node() {
     let mut test = TestSession::new();
     let name = tokens().retry_token(b"k", version(), Some(b"v"));
     test.feed(format!("q.put k v w 2 id me 7 version {name} timeout 250\r\n").as_bytes());
-    let ClientRequest { id, timeout, consistency, command, .. } = test.in_flight[0].node_request();
+    let KeyRequest { id, timeout, consistency, command, .. } = test.in_flight[0].node_request();
     assert_eq!(id.as_ref().unwrap().sequence, 7);
     assert_eq!(*timeout, Some(Duration::from_millis(250)));
     assert_eq!(*consistency, quorate_node::types::keyspace::Consistency::Homes(2));
     let value = Bytes::from_static(b"v");
-    assert_eq!(
-        *command,
-        NodeCommand::Put { value, lasts: Lifetime::Forever, context: None, presented: Some(version()) }
-    );
+    assert_eq!(*command, NodeCommand::Put { value, ttl: Lifetime::Forever, context: None, presented: Some(version()) });
 }
 
 #[test]

@@ -1,0 +1,37 @@
+//! The methods of [`ClusterState`] that other crates of the workspace call with internal types.
+//!
+//! `ClusterState` is also a released type, so a public method of its own would become part of the released API.
+
+use super::{Change, ChangeError, ClusterRow, ClusterState, PartitionConfig};
+use crate::types::id::{EntryId, Epoch, GroupId, PartitionId};
+use alloc::vec::Vec;
+
+/// Reads and changes cluster metadata.
+pub trait Metadata {
+    /// Returns the rows that the change at `entry` produces, and the reason if it is invalid.
+    fn rows_for(&self, entry: EntryId, known: Epoch, change: &Change) -> (Vec<ClusterRow>, Option<ChangeError>);
+    /// Merges a row. A row older than the current one is ignored.
+    fn merge_row(&mut self, row: ClusterRow);
+    /// Returns all rows except those learned from peers.
+    fn snapshot(&self) -> impl Iterator<Item = ClusterRow>;
+    /// Returns a partition's configuration.
+    fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig;
+}
+
+impl Metadata for ClusterState {
+    fn rows_for(&self, entry: EntryId, known: Epoch, change: &Change) -> (Vec<ClusterRow>, Option<ChangeError>) {
+        Self::rows_for(self, entry, known, change)
+    }
+
+    fn merge_row(&mut self, row: ClusterRow) {
+        Self::merge_row(self, row);
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = ClusterRow> {
+        Self::snapshot(self)
+    }
+
+    fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
+        Self::config_of(self, group, partition)
+    }
+}

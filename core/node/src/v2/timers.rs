@@ -1,0 +1,33 @@
+//! The form in which node recordings hold the timers.
+
+use super::mirror::serde_as;
+use crate::io::timers::{Timer, Timers};
+use crate::types::id::RequestId;
+use crate::types::time::Instant;
+use alloc::collections::{BTreeMap, BTreeSet};
+use serde::{Deserialize, Serialize};
+
+/// Only the first field is read. The others follow from it, and keep their place in the positional format.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename = "Timers")]
+struct StoredTimers {
+    by_deadline: BTreeSet<(Instant, Timer)>,
+    singles: [[Option<Instant>; 3]; 12],
+    requests: BTreeMap<RequestId, Instant>,
+}
+
+impl From<Timers> for StoredTimers {
+    fn from(timers: Timers) -> Self {
+        Self { by_deadline: timers.by_deadline, ..Self::default() }
+    }
+}
+
+impl From<StoredTimers> for Timers {
+    fn from(stored: StoredTimers) -> Self {
+        let mut timers = Self::default();
+        stored.by_deadline.into_iter().for_each(|(at, timer)| timers.set(timer, at));
+        timers
+    }
+}
+
+serde_as!(Timers, StoredTimers);

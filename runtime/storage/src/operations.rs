@@ -1,0 +1,72 @@
+//! The server's interface to an engine, in the core's internal types. `released.rs` offers the same in the released ones.
+
+use crate::alarms::Alarms;
+use crate::disk::DirectoryGuard;
+use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake};
+use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_node::storage::store::Opened;
+use quorate_node::storage::wal::Disk;
+use quorate_node::types::id::StoreToken;
+use std::path::Path;
+
+/// Executes a node's storage operations.
+pub trait Operations {
+    /// Submits an operation. Returns its outcome if it completed immediately.
+    fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome>;
+
+    /// See [`DiskStore::commit`].
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if the node must stop.
+    fn commit_writes(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>)
+    -> Result<(), Failure>;
+
+    /// See [`DiskStore::collect`].
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if the node must stop.
+    fn collect_completions(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure>;
+}
+
+impl<D: Disk + Send + 'static> Operations for Engine<D> {
+    fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
+        match self {
+            Self::Disk(store) => store.issue(token, op),
+            Self::Memory(store) => Some(store.issue(op)),
+        }
+    }
+
+    fn commit_writes(
+        &mut self,
+        inline: bool,
+        completions: &mut Vec<(StoreToken, StoreOutcome)>,
+    ) -> Result<(), Failure> {
+        match self {
+            Self::Disk(store) => store.commit_writes(inline, completions),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+
+    fn collect_completions(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+        match self {
+            Self::Disk(store) => store.collect_completions(completions),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+}
+
+/// Recovers a store; see [`DiskStore::open_with_engine`].
+///
+/// # Errors
+/// Returns a [`StartError`] if the node must not serve.
+pub fn open_store<D: Disk + Send + 'static>(
+    engine: DiskEngine,
+    disks: [D; 2],
+    tree_folder: &Path,
+    options: DiskOptions,
+    wake: &Wake,
+    claim: DirectoryGuard,
+    alarms: &Alarms,
+) -> Result<(DiskStore<D>, Opened), StartError> {
+    DiskStore::recover(engine, disks, tree_folder, options, wake, claim, alarms)
+}

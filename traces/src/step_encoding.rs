@@ -1,0 +1,171 @@
+//! The encoding of operator and workload steps as directives. No other module knows it.
+//!
+//! [`Plan`] and [`crate::Op`] are released types and cannot gain fields. A step is therefore stored in
+//! [`Plan::directives`] as a directive for a message from node 0, which no run sends, with the step's JSON as the
+//! message kind. In a trace file it has a line of its own. The simulator decodes a plan once, into [`PlanSteps`].
+
+use crate::directive::{Act, Directive, MessageName};
+use crate::operator::OperatorStep;
+use crate::plan::{Latency, Plan};
+use crate::trigger::TriggerPlan;
+use crate::workload::{ScanPlan, TransactionPlan, WorkloadStep};
+use quorate_node::types::id::NodeId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The sender and receiver of an encoded step. Real nodes are numbered from 1.
+const STEP_NODE: NodeId = NodeId(0);
+
+/// The directives of a plan, decoded and grouped by type.
+///
+/// Lists keep the plan's order unless stated otherwise. If a plan repeats a setting, the first one applies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlanSteps {
+    /// The directives that hold no step.
+    pub message_directives: Vec<Directive>,
+    /// The operator's steps, sorted by time.
+    pub operator: Vec<OperatorStep>,
+    /// See [`WorkloadStep::Scan`].
+    pub scans: Vec<ScanPlan>,
+    /// See [`WorkloadStep::Transaction`].
+    pub transactions: Vec<TransactionPlan>,
+    /// See [`WorkloadStep::Trigger`].
+    pub triggers: Vec<TriggerPlan>,
+    /// See [`WorkloadStep::Finalize`].
+    pub finalize_at: Option<u64>,
+    /// See [`WorkloadStep::SlowReads`].
+    pub slow_reads: Option<Latency>,
+    /// See [`WorkloadStep::Gc`].
+    pub gc_delay: Option<u64>,
+    /// See [`WorkloadStep::WrongIds`].
+    pub wrong_ids_every: Option<u32>,
+    /// See [`WorkloadStep::ReadErrors`].
+    pub read_errors_per_million: Option<u32>,
+}
+
+impl PlanSteps {
+    /// Decodes a plan's directives.
+    pub fn decode(directives: &[Directive]) -> Self {
+        let mut steps = Self::default();
+        for directive in directives {
+            if let Some(step) = directive.workload_step() {
+                steps.add_workload_step(step);
+            } else if let Some(step) = directive.operator_step() {
+                steps.operator.push(step);
+            } else {
+                steps.message_directives.push(directive.clone());
+            }
+        }
+        steps.operator.sort_by_key(|step| step.at);
+        steps
+    }
+
+    /// Returns whether there are neither operator steps nor directives for messages.
+    pub fn is_workload_only(&self) -> bool {
+        self.operator.is_empty() && self.message_directives.is_empty()
+    }
+
+    fn add_workload_step(&mut self, step: WorkloadStep) {
+        match step {
+            WorkloadStep::Scan(scan) => self.scans.push(scan),
+            WorkloadStep::Transaction(transaction) => self.transactions.push(transaction),
+            WorkloadStep::Trigger(trigger) => self.triggers.push(trigger),
+            WorkloadStep::Finalize { at } => self.finalize_at = self.finalize_at.or(Some(at)),
+            WorkloadStep::SlowReads(latency) => self.slow_reads = self.slow_reads.or(Some(latency)),
+            WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
+            WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),
+            WorkloadStep::ReadErrors { per_million } => {
+                self.read_errors_per_million = self.read_errors_per_million.or(Some(per_million));
+            }
+        }
+    }
+}
+
+impl From<OperatorStep> for Directive {
+    fn from(step: OperatorStep) -> Self {
+        encode_step(&step)
+    }
+}
+
+impl From<WorkloadStep> for Directive {
+    fn from(step: WorkloadStep) -> Self {
+        encode_step(&step)
+    }
+}
+
+impl Directive {
+    /// Returns the operator step that this directive holds, if it holds one.
+    pub fn operator_step(&self) -> Option<OperatorStep> {
+        decode_step(self)
+    }
+
+    /// Returns the workload step that this directive holds, if it holds one.
+    pub fn workload_step(&self) -> Option<WorkloadStep> {
+        decode_step(self)
+    }
+}
+
+impl Plan {
+    /// Returns the operator's steps, sorted by time. They need a service with `proposes`.
+    pub fn operator_steps(&self) -> Vec<OperatorStep> {
+        let mut steps: Vec<OperatorStep> = self.directives.iter().filter_map(Directive::operator_step).collect();
+        steps.sort_by_key(|step| step.at);
+        steps
+    }
+
+    /// Returns the workload steps, in the plan's order.
+    pub fn workload_steps(&self) -> impl Iterator<Item = WorkloadStep> + '_ {
+        self.directives.iter().filter_map(Directive::workload_step)
+    }
+
+    /// Returns the directives that are about messages.
+    pub fn message_directives(&self) -> impl Iterator<Item = &Directive> {
+        self.directives.iter().filter(|directive| directive.message.from != STEP_NODE)
+    }
+}
+
+fn encode_step(step: &impl Serialize) -> Directive {
+    // In the text form of a message's name, `#` ends the kind.
+    let kind = serde_json::to_string(step).expect("a step always serializes").replace('#', "\\u0023");
+    Directive { message: MessageName { from: STEP_NODE, to: STEP_NODE, kind, count: 0 }, act: Act::Deliver, by: None }
+}
+
+fn decode_step<T: DeserializeOwned>(directive: &Directive) -> Option<T> {
+    // JSON that does not parse is a step of another type.
+    (directive.message.from == STEP_NODE).then(|| serde_json::from_str(&directive.message.kind).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operator::OperatorAction;
+
+    #[test]
+    fn steps_are_grouped_by_type_and_first_setting_applies() {
+        let message = Directive { message: "n1>n2/Query#3".parse().unwrap(), act: Act::Drop, by: None };
+        let [late, early] = [9, 2].map(|at| OperatorStep::new(at, OperatorAction::CancelKeyspace("a#b".to_owned())));
+        let scan = ScanPlan::new(5, vec![NodeId(1)], 10);
+        let steps = PlanSteps::decode(&[
+            late.clone().into(),
+            WorkloadStep::Gc { delay: 7 }.into(),
+            message.clone(),
+            WorkloadStep::Scan(scan.clone()).into(),
+            WorkloadStep::Gc { delay: 8 }.into(),
+            early.clone().into(),
+        ]);
+        let expected = PlanSteps {
+            message_directives: vec![message],
+            operator: vec![early, late],
+            scans: vec![scan],
+            gc_delay: Some(7),
+            ..PlanSteps::default()
+        };
+        assert_eq!(steps, expected);
+    }
+
+    #[test]
+    fn encoded_step_keeps_its_released_form() {
+        let directive = Directive::from(WorkloadStep::Gc { delay: 7 });
+        assert_eq!(directive.message.to_string(), r#"n0>n0/{"gc":{"delay":7}}#0"#);
+    }
+}
