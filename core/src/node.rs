@@ -224,7 +224,7 @@ impl Node {
 
     /// Returns the partitions that had lost rows when the disk was opened, and whose loss has not been written off yet.
     pub fn damaged_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
-        self.inner.damaged_partitions()
+        self.inner.damaged_partitions().map(Into::into)
     }
 
     /// Returns the changes that a scan of this node's stored rows of a partition would miss: chain updates that are
@@ -249,7 +249,7 @@ impl Node {
         partition: (GroupId, PartitionId),
         rows: impl Iterator<Item = (&'a Bytes, &'a RowValue)>,
     ) -> Option<(u64, u64)> {
-        self.inner.merkle_roots(partition, rows)
+        self.inner.merkle_roots(partition.into(), rows)
     }
 
     /// Returns whether background work remains for acknowledged writes: a replica may still turn out to have missed

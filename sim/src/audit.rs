@@ -11,42 +11,14 @@
 
 use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Property, UNDETECTED_DISK_LOSS};
-use quorate_node::coverage_points::internal::ALL_COVERAGE_POINTS;
+use quorate_node::coverage_points::ALL_COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The simulator's own coverage points: machine lifecycle events, rare notices, and the scans that were checked.
-pub(crate) const SIM_COVERAGE_POINTS: [&str; 27] = [
-    UNDETECTED_DISK_LOSS,
-    "host: bit rot truncated a WAL without detection",
-    "notice: ready",
-    "notice: a peer was refused",
-    "notice: a peer's clock was rejected",
-    "notice: a lagging replica is repaired in the background",
-    "notice: a node is fenced",
-    "notice: a node asks to join",
-    "host: bootstrapped",
-    "host: recovered",
-    "host: started without an identity",
-    "host: the disk failed and the node stopped",
-    "host: the store could not be opened",
-    "host: a read overtakes an earlier one",
-    "host: a write overtakes a scan",
-    "host: a read or scan fails with a transient error",
-    "service: a node was admitted",
-    "service: one replica of every partition starts to move",
-    "service: a replacement is complete",
-    "service: a move was aborted",
-    "service: a fenced node is given an empty disk",
-    "trigger: a transition starts a burst or a fault",
-    "scan client: a page ends inside a partition",
-    "scan client: a scan gives up",
-    "scan client: a scan completes",
-    "scan client: a complete scan has listed a key that it had to",
-    "scan client: a complete scan has omitted a deleted key",
-];
+const SIM_COVERAGE_POINTS: &[&str] = include!(concat!(env!("OUT_DIR"), "/coverage_points.rs"));
 
 /// The counts for one fault kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,9 +182,9 @@ impl Audit {
         self.points.iter().map(|(point, coverage)| (&**point, count(coverage))).collect()
     }
 
-    /// Returns all coverage points in table order.
+    /// Returns all coverage points in a fixed order: the core's, then the simulator's.
     pub fn all_coverage_points() -> impl Iterator<Item = &'static str> {
-        ALL_COVERAGE_POINTS.iter().copied().chain(SIM_COVERAGE_POINTS)
+        ALL_COVERAGE_POINTS.iter().chain(&[UNDETECTED_DISK_LOSS]).chain(SIM_COVERAGE_POINTS).copied()
     }
 
     /// Returns the coverage points that were never reached.
@@ -289,29 +261,11 @@ mod tests {
         assert_eq!((all.coverage_points()["m"], all.situations()["m"]), (3, 3));
     }
 
-    fn sources(folder: &std::path::Path) -> String {
-        let mut text = String::new();
-        for entry in std::fs::read_dir(folder).expect("the source directory is readable") {
-            let path = entry.expect("the directory entry is readable").path();
-            if path.is_dir() {
-                text.push_str(&sources(&path));
-            } else if path.file_name().is_some_and(|name| name != "coverage.rs" && name != "audit.rs") {
-                text.push_str(&std::fs::read_to_string(path).expect("the source file is readable"));
-            }
-        }
-        text
-    }
-
     #[test]
-    fn coverage_tables_match_instrumented_branches() {
-        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a workspace");
-        let core = sources(&root.join("core/node/src"));
-        let branches: BTreeSet<&str> =
-            core.split("sometimes!(").skip(1).filter_map(|call| call.split('"').nth(1)).collect();
-        assert_eq!(branches, ALL_COVERAGE_POINTS.iter().copied().collect());
-        let own = sources(&root.join("sim/src"));
-        let missing: Vec<&str> =
-            SIM_COVERAGE_POINTS.into_iter().filter(|point| !own.contains(&format!("\"{point}\""))).collect();
-        assert_eq!(missing, Vec::<&str>::new());
+    fn coverage_points_are_collected_from_both_crates_once() {
+        let all: BTreeSet<&str> = Audit::all_coverage_points().collect();
+        assert_eq!(all.len(), Audit::all_coverage_points().count());
+        assert!(all.contains("host: bootstrapped"));
+        assert!(all.contains(quorate_node::coverage_points::COVERAGE_POINTS[0]));
     }
 }

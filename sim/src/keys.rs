@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{GroupId, Key, PartitionId};
+use quorate_node::types::id::{Key, PartitionRef};
 use quorate_node::types::keyspace::{Keyspace, Levels, Versions};
 use quorate_node::types::row::Row;
 use quorate_node::types::shared::Shared;
@@ -20,7 +20,7 @@ pub(crate) struct KeyInfo {
     /// The key.
     pub(crate) key: Key,
     /// The key's group and partition.
-    pub(crate) partition: (GroupId, PartitionId),
+    pub(crate) partition: PartitionRef,
     /// The key in printable form.
     pub(crate) name: String,
     /// The key's replicas in preference order, as zero-based node indexes.
@@ -41,7 +41,7 @@ pub(crate) struct KeyInfo {
 impl KeyInfo {
     /// Returns the row under which a replica stores the key.
     pub(crate) fn row(&self) -> Row {
-        let (group, partition) = self.partition;
+        let PartitionRef { group, id: partition } = self.partition;
         Row::data(group, partition, self.key.clone())
     }
     /// Returns the causal summary that covers the single write `version`.
@@ -71,7 +71,7 @@ pub(crate) struct Keys {
     entries: Shared<Vec<KeyInfo>>,
     index: Shared<KeyIndex>,
     /// The partitions that contain the keys, sorted and deduplicated.
-    partitions: Shared<Vec<(GroupId, PartitionId)>>,
+    partitions: Shared<Vec<PartitionRef>>,
 }
 
 impl Keys {
@@ -89,7 +89,7 @@ impl Keys {
     }
 
     /// Yields each partition that contains a key once, starting at index `from` and wrapping around.
-    pub(crate) fn partitions(&self, from: usize) -> impl Iterator<Item = (GroupId, PartitionId)> {
+    pub(crate) fn partitions(&self, from: usize) -> impl Iterator<Item = PartitionRef> {
         let (first, rest) = self.partitions.split_at(from % self.partitions.len().max(1));
         rest.iter().chain(first).copied()
     }
@@ -155,7 +155,7 @@ fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> R
             return Err(format!("op {}: a value with a TTL cannot be checked for linearizability", op.op));
         }
         Ok(KeyInfo {
-            partition: (partition.group, partition.partition),
+            partition: PartitionRef::new(partition.group, partition.partition),
             name: format!("{key:?}"),
             replicas,
             fallbacks: cluster

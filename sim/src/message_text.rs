@@ -5,7 +5,7 @@ use quorate_node::io::message::gc::{Action, Request};
 use quorate_node::io::message::scan::RowsReply;
 use quorate_node::io::message::stream::Pull;
 use quorate_node::io::message::{Body, GcMessage, ScanMessage, StreamMessage};
-use quorate_node::types::id::{GroupId, Key, PartitionId};
+use quorate_node::types::id::{Key, PartitionRef};
 use quorate_traces::MessageName;
 
 /// Returns a message's name in a trace. If a trace addresses it under another kind, returns its own kind, followed by
@@ -44,7 +44,7 @@ pub(crate) fn describe(body: &Body) -> String {
         }
         Body::Scan(ScanMessage::Request(request)) => {
             let (of, wanted) = (request.of, &request.selection);
-            let (partition, after) = (place((of.group, of.partition)), after(wanted.after.as_ref()));
+            let (partition, after) = (place(PartitionRef::new(of.group, of.partition)), after(wanted.after.as_ref()));
             let (counter, prefix) = (request.id.counter, wanted.prefix.escape_ascii());
             format!(
                 "request {counter}, {partition}, epoch {}{after}, prefix \"{prefix}\", limit {}",
@@ -66,7 +66,7 @@ pub(crate) fn describe(body: &Body) -> String {
     }
 }
 
-fn place((group, partition): (GroupId, PartitionId)) -> String {
+fn place(PartitionRef { group, id: partition }: PartitionRef) -> String {
     format!("group {group}, partition {partition}")
 }
 

@@ -60,6 +60,11 @@ pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadSte
 #[doc(hidden)]
 pub mod internal {
     pub use crate::step_encoding::PlanSteps;
+
+    /// Starts a trace with a snapshot of `node`.
+    pub fn start_node_trace(node: &quorate_node::Node) -> crate::NodeTrace {
+        crate::NodeTrace::new(&quorate_core::internal::wrap_node(node.clone()), "")
+    }
 }
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.

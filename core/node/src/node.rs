@@ -1,5 +1,6 @@
 //! The host's interface to a node: constructors, the input handler and read-only queries.
 
+use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::{Effects, FenceReason, IdentityNotice, Unavailable};
 use crate::io::input::Input;
@@ -45,7 +46,7 @@ use crate::types::chain_position::ChainPosition;
 use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{
-    Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, StoreToken, Term,
+    Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
 };
 use crate::types::row::RowValue;
 use crate::types::time::{Duration, Instant, Now};
@@ -211,7 +212,7 @@ impl Node {
         if chain.has_work() {
             shared.timers.set(ChainTimer::Look, Instant::ZERO);
         }
-        let expiry = Expiry::recover(shared.cluster.all_partitions().filter(|_| !is_new));
+        let expiry = Expiry::recover(shared.cluster.each_partition().filter(|_| !is_new));
         let recoveries = Recoveries::recover(durable, &shared.config);
         let protocols = Protocols {
             identity: Identity::recover(durable, recovered),
@@ -482,7 +483,7 @@ impl Node {
     }
 
     /// Returns the partitions that had lost rows when the disk was opened, and whose loss has not been written off yet.
-    pub fn damaged_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
+    pub fn damaged_partitions(&self) -> impl Iterator<Item = PartitionRef> + '_ {
         let node = if let Role::Initialized(node) = &self.role { Some(node) } else { None };
         node.into_iter().flat_map(|node| node.shared.damaged_partitions.keys().copied())
     }
@@ -494,7 +495,7 @@ impl Node {
     /// Returns `None` unless this node holds an in-sync replica of the partition.
     pub fn unapplied_keys(&self, group: GroupId, partition: PartitionId) -> Option<BTreeMap<Key, bool>> {
         let Role::Initialized(node) = &self.role else { return None };
-        let (shared, partition_ref) = (&node.shared, (group, partition));
+        let (shared, partition_ref) = (&node.shared, PartitionRef::new(group, partition));
         let is_in_sync = self.standing() == IdentityStatus::Member
             && shared.cluster.has_partition(group, partition)
             && shared
@@ -530,13 +531,13 @@ impl Node {
     /// disk. Returns `None` while the root is incomplete or a write is in flight.
     pub fn merkle_roots<'a>(
         &self,
-        partition: (GroupId, PartitionId),
+        partition: PartitionRef,
         rows: impl Iterator<Item = (&'a Bytes, &'a RowValue)>,
     ) -> Option<(u64, u64)> {
         let Role::Initialized(node) = &self.role else { return None };
         let hashes = &node.shared.merkle;
         // Chain partitions have no Merkle hashes.
-        if node.shared.cluster.is_chain(partition.0) {
+        if node.shared.cluster.is_chain(partition.group) {
             return None;
         }
         let root = hashes.settled_root(partition)?;

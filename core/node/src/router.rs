@@ -33,9 +33,8 @@ use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
 use crate::state::context::{Context, NodeState, ToSelf};
-use crate::state::merkle::PartitionRef;
 use crate::types::codec;
-use crate::types::id::{EntryId, Epoch, Key, NodeId, Owner, StoreToken, Term};
+use crate::types::id::{EntryId, Epoch, Key, NodeId, Owner, PartitionRef, StoreToken, Term};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -316,7 +315,9 @@ impl Protocols {
                 self.apply_committed(cx);
             }
             // The new replica asks again.
-            Body::Hint(HintMessage::Fill { group, partition, .. }) if cx.shared.awaits_hashes((group, partition)) => {
+            Body::Hint(HintMessage::Fill { group, partition, .. })
+                if cx.shared.awaits_hashes(PartitionRef::new(group, partition)) =>
+            {
                 self.repair.load_missing_hashes(cx)
             }
             Body::Hint(message) => match self.hints.on_message(cx, from, message) {
@@ -477,7 +478,7 @@ impl Protocols {
                     self.config_log.propose(cx, change);
                 }
                 if let Some(written_off) = self.data_loss.next_write_off(cx).filter(|_| is_serving) {
-                    let hint_steps = self.hints.overflow_partitions(&written_off.partitions);
+                    let hint_steps = self.hints.overflow_partitions(&written_off);
                     self.data_loss.write_off(cx, written_off, hint_steps);
                 }
             }

@@ -6,7 +6,9 @@
 extern crate std;
 
 use crate::io::message::{Body, ChainId, Message, Sender};
-use crate::types::id::{Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, PartitionId, RequestId};
+use crate::types::id::{
+    Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, PartitionId, PartitionRef, RequestId,
+};
 use crate::types::row::Row;
 use crate::types::time::Duration;
 use crate::types::version::{Content, Expiry, Hlc, Record, Version};
@@ -16,8 +18,8 @@ use alloc::string::String;
 use bytes::Bytes;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
-pub(crate) const PARTITION: (GroupId, PartitionId) = (GroupId(1), PartitionId(300));
-pub(crate) const CHAIN: ChainId = ChainId { group: PARTITION.0, partition: PARTITION.1, epoch: Epoch(9) };
+pub(crate) const PARTITION: PartitionRef = PartitionRef::new(GroupId(1), PartitionId(300));
+pub(crate) const CHAIN: ChainId = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
 pub(crate) const REQUEST: RequestId =
     RequestId { incarnation: Incarnation(0x1111), boot: Boot(2), counter: 77, slot: 0 };
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(800);

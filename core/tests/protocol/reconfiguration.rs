@@ -85,7 +85,7 @@ fn partition_that_moves_back_during_cleanup_is_rehashed() {
     let mut cluster = TestCluster::new(5);
     let (replicas, newcomer) = replicas_and_outsider(&cluster, "k");
     let (node, partition) = (replicas[2], (GroupId(0), partition_of(&cluster, "k")));
-    let roots = |cluster: &TestCluster| cluster.hosts[&node].node.merkle_roots(partition, [].into_iter());
+    let roots = |cluster: &TestCluster| cluster.hosts[&node].node.merkle_roots(partition.into(), [].into_iter());
     cluster.put(node, "k", "v");
     cluster.run_for(SECOND);
     cluster.commit(&ALL, 2, &replacing(&cluster, "k", node, newcomer));

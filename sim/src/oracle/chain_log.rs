@@ -22,14 +22,12 @@ use bytes::Bytes;
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::types::chain_update::Update;
-use quorate_node::types::id::{GroupId, PartitionId, RequestId};
+use quorate_node::types::id::{GroupId, PartitionRef, RequestId};
 use quorate_node::types::time::Duration;
 use quorate_node::types::version::{Content, Hlc, Record, Version, VersionedValue};
 use quorate_traces::{ClockPlan, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-type ChainId = (GroupId, PartitionId);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ChainLogOracle {
@@ -41,9 +39,9 @@ pub(crate) struct ChainLogOracle {
     requests: BTreeMap<u32, RequestState>,
     ops_by_request_id: BTreeMap<RequestId, u32>,
     /// The updates that heads have written, committed or not.
-    sequenced: BTreeMap<(ChainId, Version), Sequenced>,
+    sequenced: BTreeMap<(PartitionRef, Version), Sequenced>,
     /// The last committed position of each chain.
-    committed: BTreeMap<ChainId, u64>,
+    committed: BTreeMap<PartitionRef, u64>,
     /// The position after which the chains of a group start, unless it is zero.
     initial_sequences: BTreeMap<GroupId, u64>,
     keys: Table<KeyLog>,
@@ -120,8 +118,8 @@ impl ChainLogOracle {
     }
 
     /// Returns the last committed position of a chain.
-    pub(crate) fn committed(&self, chain: ChainId) -> u64 {
-        self.committed.get(&chain).or(self.initial_sequences.get(&chain.0)).copied().unwrap_or(0)
+    pub(crate) fn committed(&self, chain: PartitionRef) -> u64 {
+        self.committed.get(&chain).or(self.initial_sequences.get(&chain.group)).copied().unwrap_or(0)
     }
 
     /// Returns whether `key` has a value whose deadline is at or before `time`.
@@ -190,7 +188,7 @@ impl ChainLogOracle {
     /// Records an update that its head is writing. `is_current` says whether the node is the head in that epoch.
     pub(super) fn on_sequenced(
         &mut self,
-        chain: ChainId,
+        chain: PartitionRef,
         new: Sequenced,
         is_current: bool,
         may_be_trusted: bool,
@@ -212,7 +210,7 @@ impl ChainLogOracle {
     /// its key and operation too.
     pub(super) fn on_committed(
         &mut self,
-        chain: ChainId,
+        chain: PartitionRef,
         version: Option<Version>,
         at: u64,
     ) -> (CheckResult, Option<usize>, Option<u32>) {

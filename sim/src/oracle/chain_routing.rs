@@ -8,7 +8,7 @@ use crate::keys::Keys;
 use bytes::Bytes;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::types::id::{GroupId, PartitionId, RequestId};
+use quorate_node::types::id::{PartitionRef, RequestId};
 use quorate_node::types::version::{Hlc, Record, Version};
 
 /// A step in the life of a chain request or of its update.
@@ -18,9 +18,9 @@ pub(crate) enum ChainEvent<'a> {
     /// A coordinator, whose cluster has this version, runs a call under a request ID.
     Accepted { call: usize, request_id: RequestId, version: ClusterVersion },
     /// The node that an update's version names writes it. `is_current` says whether it is the head in that epoch.
-    Sequenced { chain: (GroupId, PartitionId), sequenced: Sequenced, is_current: bool, at: u64 },
+    Sequenced { chain: PartitionRef, sequenced: Sequenced, is_current: bool, at: u64 },
     /// A tail commits the chain's next position, where it holds an update with this version.
-    Committed { chain: (GroupId, PartitionId), version: Option<Version>, at: u64 },
+    Committed { chain: PartitionRef, version: Option<Version>, at: u64 },
     /// A coordinator, whose cluster has this version, answers a call.
     Answered { node: usize, call: usize, response: &'a ClientResponse, version: ClusterVersion },
     /// An operation ends. `before` is the key's earlier value, if the client was shown it.

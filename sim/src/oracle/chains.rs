@@ -6,16 +6,15 @@
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_node::cluster::ClusterState;
-use quorate_node::types::id::{Epoch, GroupId, PartitionId};
+use quorate_node::cluster::Metadata;
+use quorate_node::types::id::{Epoch, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-type ChainId = (GroupId, PartitionId);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ChainOracle {
     /// For each chain, the latest epoch that any node has applied and its serving members, as zero-based node indexes.
-    serving: BTreeMap<ChainId, (Epoch, Vec<usize>)>,
+    serving: BTreeMap<PartitionRef, (Epoch, Vec<usize>)>,
     /// For each key, the chain position of the last acknowledged write, and its operation.
     acknowledged: BTreeMap<usize, (u64, u32)>,
 }
@@ -25,9 +24,11 @@ impl ChainOracle {
         if !cluster.has_chains() {
             return;
         }
-        for (group, partition) in cluster.all_partitions().filter(|(group, _)| cluster.is_chain(*group)) {
+        for PartitionRef { group, id: partition } in
+            cluster.each_partition().filter(|partition| cluster.is_chain(partition.group))
+        {
             let epoch = cluster.partition_epoch(group, partition);
-            let (latest, serving) = self.serving.entry((group, partition)).or_default();
+            let (latest, serving) = self.serving.entry(PartitionRef::new(group, partition)).or_default();
             if epoch > *latest {
                 let members = cluster.replicas(group, partition).chain().serving;
                 (*latest, *serving) = (epoch, members.iter().map(|node| node.0 as usize - 1).collect());
@@ -36,7 +37,7 @@ impl ChainOracle {
     }
 
     /// Returns whether no node has applied a later epoch.
-    pub(crate) fn is_latest(&self, chain: ChainId, epoch: Epoch) -> bool {
+    pub(crate) fn is_latest(&self, chain: PartitionRef, epoch: Epoch) -> bool {
         self.serving.get(&chain).is_none_or(|(latest, _)| epoch >= *latest)
     }
 
@@ -50,7 +51,7 @@ impl ChainOracle {
         self.acknowledged.get(&key).map_or(0, |(position, _)| *position)
     }
 
-    pub(super) fn check_local_read(&self, node: usize, chain: ChainId) -> CheckResult {
+    pub(super) fn check_local_read(&self, node: usize, chain: PartitionRef) -> CheckResult {
         match self.serving.get(&chain) {
             Some((epoch, serving)) if !serving.contains(&node) => {
                 let message = format!(

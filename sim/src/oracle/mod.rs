@@ -348,8 +348,8 @@ impl Oracles {
         self.chains.on_config_applied(cluster);
         self.chain_log.on_config_applied(cluster);
         for (key, info) in keys.iter().enumerate() {
-            let floor = cluster.gc_floor(info.partition.0, info.partition.1);
-            let epoch = cluster.partition_epoch(info.partition.0, info.partition.1);
+            let floor = cluster.gc_floor(info.partition.group, info.partition.id);
+            let epoch = cluster.partition_epoch(info.partition.group, info.partition.id);
             violations.record(key, None, self.purges.check_floor(key, epoch, floor));
             self.chain_log.on_gc_floor(key, floor);
             if epoch > ClusterState::BOOTSTRAP_EPOCH {
@@ -365,7 +365,7 @@ impl Oracles {
             return;
         }
         for (key, info) in keys.iter().enumerate().filter(|(_, info)| !info.is_chained()) {
-            let replicas = cluster.replicas(info.partition.0, info.partition.1);
+            let replicas = cluster.replicas(info.partition.group, info.partition.id);
             let is_intact = |node| !self.wal_loss.is_damaged(node);
             violations.record(key, None, self.copies.check_reconciled(key, replicas, &self.durable, is_intact));
             violations.record(

@@ -14,9 +14,7 @@ use quorate_node::io::message::ConfigLogMessage;
 use quorate_node::storage::store::MapTree;
 use quorate_node::storage::wal;
 use quorate_node::types::config::Config;
-use quorate_node::types::id::{
-    Boot, EntryId, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, RequestId, Term,
-};
+use quorate_node::types::id::{Boot, EntryId, Epoch, Incarnation, LogPosition, NodeId, PartitionRef, RequestId, Term};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::member_state::Rumour;
 use quorate_node::types::row::Row;
@@ -197,7 +195,7 @@ pub(crate) enum Observation<'a> {
     /// A node has applied cluster changes, resulting in this configuration.
     ConfigApplied { node: usize, cluster: &'a ClusterState },
     /// A chain member serves a read locally.
-    LocalChainRead { node: usize, place: (GroupId, PartitionId) },
+    LocalChainRead { node: usize, place: PartitionRef },
     /// A chain's tail reports an update as committed, but `member` lacks it.
     ChainUpdateMissing { node: usize, member: usize, place: u64 },
     /// A node serves a chain-replicated key in the latest epoch, and holds its updates up to position `held`.

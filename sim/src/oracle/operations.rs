@@ -14,6 +14,7 @@ use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
 use quorate_node::types::id::NodeId;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use quorate_node::types::version::{Summary, Version};
 use quorate_traces::OpKind;
@@ -293,7 +294,7 @@ impl Oracles {
         {
             // A phase restarts on every configuration change, so it used the current replicas, unless another node
             // coordinated it.
-            let (group, partition) = keys[key].partition;
+            let PartitionRef { group, id: partition } = keys[key].partition;
             let config = cluster.config_of(group, partition);
             for side in [config.old, config.new] {
                 let replicas: Vec<u32> = side.iter().map(|replica| replica.node.0 - 1).collect();

@@ -194,11 +194,11 @@ impl Oracles {
                 }
                 self.on_request_started(keys, (node, counter));
             }
-            Observation::Forwarded { node, generation, counter, request_id: once } => {
-                self.answers.forwarded((node, generation), counter, once);
+            Observation::Forwarded { node, generation, counter, request_id } => {
+                self.answers.forwarded((node, generation), counter, request_id);
             }
-            Observation::ForwardedWriteAccepted { node, counter, request_id: once } => {
-                violations.record(None, None, self.answers.on_forwarded_write_accepted(node, once));
+            Observation::ForwardedWriteAccepted { node, counter, request_id } => {
+                violations.record(None, None, self.answers.on_forwarded_write_accepted(node, request_id));
                 self.clocks.on_request_started(node, counter);
                 self.on_request_started(keys, (node, counter));
             }

@@ -14,6 +14,7 @@ use crate::digest::value_hash;
 use crate::history::Ending;
 use crate::keys::{KeyInfo, Keys};
 use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanPage};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::keyspace::Versions;
 use quorate_node::types::version::{Expiry, Hlc, Summary};
 use quorate_traces::{Level, OpKind};
@@ -96,7 +97,7 @@ impl Oracles {
         violations: &mut ViolationSink,
     ) {
         let is_covered = |info: &KeyInfo| {
-            let (group, partition) = info.partition;
+            let PartitionRef { group, id: partition } = info.partition;
             let position = ScanCursor::at(group, partition).with_after(Some(info.key.clone()));
             answer.partition.is_none_or(|only| only == partition.0)
                 && info.key.bytes().starts_with(answer.prefix)

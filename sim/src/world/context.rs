@@ -165,7 +165,7 @@ impl Context {
         match check_linearizable(history, &self.keys, |candidate| candidate == key) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
-            Err(()) => self.hit_coverage_point(CHECKER_GAVE_UP),
+            Err(()) => self.count_event(CHECKER_GAVE_UP),
         }
     }
 
@@ -194,8 +194,14 @@ impl Context {
         self.audit.mattered(kind);
     }
 
-    pub(crate) fn hit_coverage_point(&mut self, point: impl Into<Cow<'static, str>>) {
-        self.audit.record_hit(point.into());
+    /// Records a coverage point. The build script lists those that are named by a literal, and a sweep must reach them.
+    pub(crate) fn hit_coverage_point(&mut self, point: &'static str) {
+        self.count_event(point);
+    }
+
+    /// Counts an event that is reported with the coverage points, but that a sweep need not reach.
+    pub(crate) fn count_event(&mut self, event: impl Into<Cow<'static, str>>) {
+        self.audit.record_hit(event.into());
     }
 
     /// Records that a node in `role` has reached a coverage point.

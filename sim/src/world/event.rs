@@ -4,7 +4,7 @@ use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
 use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
+use quorate_node::types::id::{LogPosition, PartitionRef, StoreToken};
 use quorate_traces::{FaultRecord, TriggeredFault};
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ pub(crate) enum Event {
     /// The transports check which peers are reachable. `count` numbers these checks.
     CheckReachability { count: u32 },
     /// A transition of `node` starts a burst of operations and a fault.
-    Triggered { node: u32, partition: Option<(GroupId, PartitionId)>, ops: u8, fault: Option<(TriggeredFault, u32)> },
+    Triggered { node: u32, partition: Option<PartitionRef>, ops: u8, fault: Option<(TriggeredFault, u32)> },
     /// A triggered fault ends after `micros`.
     TriggerEnds { node: u32, fault: TriggeredFault, micros: u32 },
     /// All faults are healed.

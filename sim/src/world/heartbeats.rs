@@ -63,7 +63,7 @@ impl Hosts {
                 }
                 self.report_wall_clock(cx, node, peer, count);
             } else if before.saturating_add(1) == UNREACHABLE_AFTER_CHECKS {
-                cx.hit_coverage_point("transport: a peer became unreachable");
+                cx.count_event("transport: a peer became unreachable");
                 self.feed_input(cx, node, Input::PeerLost { peer: id });
             }
         }

@@ -36,6 +36,8 @@ use crate::history::Ending;
 use crate::oracle::{Guarantee, Invariant, Leftover, MessageCounts, NodeEvent, Observation, Property, node_id_at};
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::ClusterVersion;
+use quorate_node::cluster::Metadata;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_node::types::keyspace::{Levels, Versions};
 use quorate_node::types::row::RowRange;
@@ -237,7 +239,7 @@ impl Phase {
                         has_joined || FAULTS_CAUSING_REBUILD.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
                     cx.observe(Observation::IdleTraffic { span, healed, sent, was_rebuilt });
                 } else {
-                    cx.hit_coverage_point("idle: traffic not checked because the cluster was still busy");
+                    cx.count_event("idle: traffic not checked because the cluster was still busy");
                 }
                 *self = Self::CleaningUp { deadline, since: until - IDLE_DURATION };
             }
@@ -353,7 +355,7 @@ fn is_repaired(cx: &Context, hosts: &Hosts, service: &ConfigService) -> bool {
 /// Returns whether a replica of `key` has permanently lost part of its partition, and so accepts no repairs.
 fn has_damaged_replica(cx: &Context, hosts: &Hosts, service: &ConfigService, key: usize) -> bool {
     let info = &cx.keys[key];
-    let range = RowRange::data(info.partition.0, info.partition.1);
+    let range = RowRange::data(info.partition.group, info.partition.id);
     service.in_sync_replicas(&info.key).into_iter().any(|replica| hosts.is_partition_incomplete(replica, range))
 }
 
@@ -374,7 +376,7 @@ fn has_future_version(cx: &mut Context, hosts: &Hosts, service: &ConfigService, 
     let is_future =
         cx.keys[key].versions == Versions::Clock && held.iter().filter_map(|(_, record)| *record).any(is_far);
     if is_future {
-        cx.hit_coverage_point("final writes: a key with a far-future version was written");
+        cx.count_event("final writes: a key with a far-future version was written");
     }
     is_future
 }
@@ -474,19 +476,20 @@ fn start_final_scan(
     deadline: u64,
 ) -> Phase {
     let cluster = &service.cluster;
-    let is_complete = |(group, partition)| {
+    let is_complete = |PartitionRef { group, id: partition }| {
         let mut replicas = cluster.replicas(group, partition).replicas();
         replicas.all(|replica| replica.counted && hosts.is_intact_member(replica.node.0 as usize - 1))
     };
     let is_required = !clients.scans.is_empty() && cluster.version() > ClusterVersion::INITIAL;
-    if !is_required || cx.oracles.has_undetected_rollback() || !cluster.all_partitions().all(is_complete) {
+    if !is_required || cx.oracles.has_undetected_rollback() || !cluster.each_partition().all(is_complete) {
         return Phase::Over { complete: true };
     }
     let members = (0..hosts.len()).filter(|&node| hosts.is_member(node)).map(node_id_at).collect();
     let mut scan = ScanPlan::new(cx.now, members, 2);
     (scan.values, scan.level) = (true, Level::Quorum);
     let is_whole = cx.plan.shape.seed.is_multiple_of(WHOLE_SCAN_ONE_IN);
-    scan.partition = cx.keys.partitions(0).next().filter(|_| !is_whole).map(|(_, partition)| partition.0);
+    scan.partition =
+        cx.keys.partitions(0).next().filter(|_| !is_whole).map(|PartitionRef { id: partition, .. }| partition.0);
     clients.scans.add(cx, scan);
     Phase::FinalScan { deadline }
 }

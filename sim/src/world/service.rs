@@ -31,7 +31,7 @@ use quorate_node::Input;
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, PartitionChange, ReplicaSlot, Stage, Step};
 use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
+use quorate_node::types::id::{EntryId, Epoch, Incarnation, Key, NodeId, PartitionId, PartitionRef, Term};
 use quorate_node::types::row::RowRange;
 use quorate_traces::{FaultRecord, Level, ServicePlan};
 use serde::{Deserialize, Serialize};
@@ -70,11 +70,11 @@ pub(crate) struct ConfigService {
 enum ReplacementStage {
     Waiting,
     WritingBoth {
-        moving: Vec<(GroupId, PartitionId)>,
+        moving: Vec<PartitionRef>,
     },
     /// `reads` lists each moving key with the operation that reads it.
     Copying {
-        moving: Vec<(GroupId, PartitionId)>,
+        moving: Vec<PartitionRef>,
         reads: Vec<(u32, u32)>,
     },
     Done,
@@ -135,12 +135,13 @@ impl ConfigService {
     pub(crate) fn describe_pending(&self, hosts: &Hosts) -> Option<String> {
         let behind = (0..hosts.len()).filter(|&node| hosts.epoch(node).is_some_and(|at| at < self.cluster.epoch()));
         let behind: Vec<String> = behind.map(|node| format!("n{}", node + 1)).collect();
-        let open = self.cluster.all_partitions().filter(|(group, partition)| {
+        let open = self.cluster.each_partition().filter(|PartitionRef { group, id: partition }| {
             let replicas = self.cluster.replicas(*group, *partition);
             replicas.stage() == Stage::WriteBoth
                 || replicas.replicas().any(|replica| !replica.counted || self.cluster.is_leaving(replica.node))
         });
-        let open: Vec<String> = open.take(3).map(|(group, partition)| format!("{group} {partition}")).collect();
+        let open: Vec<String> =
+            open.take(3).map(|PartitionRef { group, id: partition }| format!("{group} {partition}")).collect();
         let Self { stage, pending_changes, .. } = self;
         let description = format!(
             "replacement stage {stage:?}, pending changes {pending_changes:?}, lagging nodes {behind:?}, unsettled \
@@ -164,7 +165,7 @@ impl ConfigService {
         let change = Change::Leave { node: NodeId(leaves), is_lost: hosts.may_be_lost(leaves as usize - 1) };
         let next = EntryId { term: Term(0), epoch: self.cluster.epoch().next() };
         if self.cluster.rows_for(next, self.cluster.epoch(), &change).1.is_none() {
-            cx.hit_coverage_point("service: a member is asked to leave");
+            cx.count_event("service: a member is asked to leave");
             self.submit_change(cx, change);
         }
     }
@@ -184,13 +185,13 @@ impl ConfigService {
                     >= if self.cluster.is_chain(range.group) { 1 } else { replicas.len() - replicas.len() / 2 }
         };
         // A leaving member keeps data until its last partition has moved.
-        let is_stuck = |at: &(GroupId, PartitionId)| {
-            self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth && self.cannot_complete_move(*at, hosts)
+        let is_stuck = |at: &PartitionRef| {
+            self.cluster.replicas(at.group, at.id).stage() == Stage::WriteBoth && self.cannot_complete_move(*at, hosts)
         };
         // If all move slots are taken by moves with unreadable sources, no other move can start.
-        let is_blocked = self.cluster.all_partitions().filter(is_stuck).count() >= usize::from(MOVES_MAX);
-        let is_moving = |at: (GroupId, PartitionId)| {
-            let replicas = self.cluster.replicas(at.0, at.1);
+        let is_blocked = self.cluster.each_partition().filter(is_stuck).count() >= usize::from(MOVES_MAX);
+        let is_moving = |at: PartitionRef| {
+            let replicas = self.cluster.replicas(at.group, at.id);
             let can_take_over = |node: NodeId| {
                 let is_usable = !self.cluster.is_leaving(node) && !hosts.may_be_lost(node.0 as usize - 1);
                 is_usable && replicas.replica_on(node).is_none()
@@ -203,8 +204,8 @@ impl ConfigService {
                 && !replicas.replicas().any(is_out)
         };
         !self.is_committed_by_cluster()
-            || self.cluster.all_partitions().all(|(group, partition)| {
-                if is_moving((group, partition)) {
+            || self.cluster.each_partition().all(|PartitionRef { group, id: partition }| {
+                if is_moving(PartitionRef::new(group, partition)) {
                     return false;
                 }
                 let replicas: Vec<ReplicaSlot> = self.cluster.replicas(group, partition).old_replicas().collect();
@@ -216,14 +217,14 @@ impl ConfigService {
                     .move_targets()
                     .any(|replica| hosts.is_partition_incomplete(index(replica), range));
                 (has_damaged_target || !replicas.iter().any(|replica| awaits_rebuild(replica, &replicas, range)))
-                    && !self.has_loss_to_rebuild((group, partition), &replicas, hosts)
+                    && !self.has_loss_to_rebuild(PartitionRef::new(group, partition), &replicas, hosts)
             })
     }
 
     /// Returns whether a replica has detected data loss in a partition, and all other replicas are available to rebuild
     /// it.
-    fn has_loss_to_rebuild(&self, at: (GroupId, PartitionId), replicas: &[ReplicaSlot], hosts: &Hosts) -> bool {
-        let range = RowRange::data(at.0, at.1);
+    fn has_loss_to_rebuild(&self, at: PartitionRef, replicas: &[ReplicaSlot], hosts: &Hosts) -> bool {
+        let range = RowRange::data(at.group, at.id);
         let has_detected_loss = |replica: &&ReplicaSlot| {
             let running = hosts.all[index(**replica)].running();
             hosts.is_member(index(**replica))
@@ -236,7 +237,7 @@ impl ConfigService {
         };
         let Some(damaged) = replicas.iter().find(has_detected_loss) else { return false };
         let mut others = replicas.iter().filter(|replica| replica.node != damaged.node);
-        let is_moving = self.cluster.replicas(at.0, at.1).stage() != Stage::Settled;
+        let is_moving = self.cluster.replicas(at.group, at.id).stage() != Stage::Settled;
         hosts.uses_elections() && !is_moving && replicas.len() > 1 && others.all(is_usable)
     }
 
@@ -442,8 +443,8 @@ impl ConfigService {
             ReplacementStage::Waiting => self.start_replacement(cx, hosts),
             // The new replicas fetch their data and report completion themselves.
             ReplacementStage::WritingBoth { moving } if self.is_operator() => {
-                let is_open = |at: &(GroupId, PartitionId)| {
-                    self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth
+                let is_open = |at: &PartitionRef| {
+                    self.cluster.replicas(at.group, at.id).stage() == Stage::WriteBoth
                         && !self.cannot_complete_move(*at, hosts)
                 };
                 if moving.iter().any(is_open) {
@@ -497,7 +498,8 @@ impl ConfigService {
                     .collect();
                 // The leader may already be moving the partition, and an invalid proposal would block all later ones.
                 let is_moving = replicas.stage() != Stage::Settled;
-                if free.is_empty() || is_moving || self.cannot_complete_move((group, partition), hosts) {
+                if free.is_empty() || is_moving || self.cannot_complete_move(PartitionRef::new(group, partition), hosts)
+                {
                     continue;
                 }
                 // Derive the outgoing and incoming replicas from the partition number; any choice would do.
@@ -513,25 +515,25 @@ impl ConfigService {
             return;
         }
         cx.hit_coverage_point("service: one replica of every partition starts to move");
-        let moving = steps.iter().map(|step| (step.group, step.partition)).collect();
+        let moving = steps.iter().map(|step| PartitionRef::new(step.group, step.partition)).collect();
         self.stage = ReplacementStage::WritingBoth { moving };
         self.submit_change(cx, Change::Partitions(steps));
     }
 
     /// Returns whether quorums of both the old and the new replicas have applied the epoch of a move, or the move
     /// cannot complete anyway.
-    fn have_quorums_applied(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
+    fn have_quorums_applied(&self, PartitionRef { group, id: partition }: PartitionRef, hosts: &Hosts) -> bool {
         let since = self.cluster.partition_epoch(group, partition);
         let config = self.cluster.config_of(group, partition);
         let has_applied = |replica: &&ReplicaSlot| self.applied_epochs[index(**replica)] >= since;
         let quorum = |replicas: &[ReplicaSlot]| replicas.iter().filter(has_applied).count() > replicas.len() / 2;
         let both = quorum(&config.old) && quorum(&config.new);
-        both || self.cannot_complete_move((group, partition), hosts)
+        both || self.cannot_complete_move(PartitionRef::new(group, partition), hosts)
     }
 
     /// Returns whether no move of a partition can complete, because a replica is permanently unavailable, out of sync
     /// or damaged.
-    fn cannot_complete_move(&self, (group, partition): (GroupId, PartitionId), hosts: &Hosts) -> bool {
+    fn cannot_complete_move(&self, PartitionRef { group, id: partition }: PartitionRef, hosts: &Hosts) -> bool {
         let lacks = |replica| hosts.is_partition_incomplete(index(replica), RowRange::data(group, partition));
         self.cluster.replicas(group, partition).replicas().any(|replica| !replica.counted || lacks(replica))
     }
@@ -542,12 +544,12 @@ impl ConfigService {
         cx: &mut Context,
         clients: &mut Clients,
         hosts: &Hosts,
-        moving: &[(GroupId, PartitionId)],
+        moving: &[PartitionRef],
     ) -> Vec<(u32, u32)> {
         let is_moving = |key: &u32| {
             let partition_ref =
                 self.cluster.locate(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
-            moving.contains(&(partition_ref.group, partition_ref.partition))
+            moving.contains(&PartitionRef::new(partition_ref.group, partition_ref.partition))
         };
         let keys: Vec<u32> = (0..cx.keys.len() as u32).filter(is_moving).collect();
         keys.into_iter().map(|key| (key, start_copy_read(cx, clients, hosts, key, 0))).collect()
@@ -559,14 +561,14 @@ impl ConfigService {
         cx: &mut Context,
         clients: &mut Clients,
         hosts: &Hosts,
-        moving: Vec<(GroupId, PartitionId)>,
+        moving: Vec<PartitionRef>,
         mut reads: Vec<(u32, u32)>,
     ) {
         let mut is_waiting = false;
         for (key, op) in &mut reads {
             let partition_ref =
                 self.cluster.locate(&cx.keys[*key as usize].key).expect("every key belongs to a keyspace");
-            if self.cannot_complete_move((partition_ref.group, partition_ref.partition), hosts) {
+            if self.cannot_complete_move(PartitionRef::new(partition_ref.group, partition_ref.partition), hosts) {
                 continue;
             }
             match clients.ending(*op) {
@@ -578,9 +580,13 @@ impl ConfigService {
                 }
             }
         }
-        let is_open = |at: &&(GroupId, PartitionId)| self.cluster.replicas(at.0, at.1).stage() == Stage::WriteBoth;
-        let step = |&(group, partition): &(GroupId, PartitionId)| {
-            let step = if self.cannot_complete_move((group, partition), hosts) { Step::Abort } else { Step::UseNew };
+        let is_open = |at: &&PartitionRef| self.cluster.replicas(at.group, at.id).stage() == Stage::WriteBoth;
+        let step = |&PartitionRef { group, id: partition }: &PartitionRef| {
+            let step = if self.cannot_complete_move(PartitionRef::new(group, partition), hosts) {
+                Step::Abort
+            } else {
+                Step::UseNew
+            };
             PartitionChange { group, partition, step }
         };
         let steps: Vec<PartitionChange> = moving.iter().filter(is_open).map(step).collect();

@@ -13,7 +13,6 @@ use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
 use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, is_epoch_mismatch};
-use quorate_core::internal::wrap_node;
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::io::effect::{
@@ -23,6 +22,7 @@ use quorate_node::io::effect::{
 use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
 use quorate_node::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_node::storage::store::Piece;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::id::{CallId, Key, NodeId, Owner, StoreToken};
 use quorate_node::types::non_empty::NonEmpty;
 
@@ -30,8 +30,8 @@ use quorate_node::types::row::RowKind;
 use quorate_node::types::time::{Instant, Now};
 use quorate_node::types::version::{Actor, Content, Record, Sibling, Summary, VersionedValue};
 use quorate_node::{Effect, Effects, IdentityStatus, Input};
+use quorate_traces::FaultKind;
 use quorate_traces::names::Blob;
-use quorate_traces::{FaultKind, NodeTrace};
 use std::collections::VecDeque;
 
 type CompletedOps = VecDeque<(StoreToken, StoreOutcome)>;
@@ -124,7 +124,7 @@ impl Hosts {
         };
         match &mut self.recording {
             Some((recorded, trace)) if *recorded == node => {
-                let trace = trace.get_or_insert_with(|| NodeTrace::new(&wrap_node(running.node.clone()), ""));
+                let trace = trace.get_or_insert_with(|| quorate_traces::internal::start_node_trace(&running.node));
                 running.node.handle(read, input.clone(), effects);
                 let effects = effects.as_slice().iter().cloned().map(Into::into).collect();
                 trace.steps.push(quorate_traces::Step { now: read, input: input.into(), effects });
@@ -150,8 +150,9 @@ impl Hosts {
     fn is_replica(&self, node: usize, info: &KeyInfo) -> bool {
         let host = &self.all[node];
         let cluster = host.cluster();
-        cluster
-            .is_some_and(|cluster| cluster.replicas(info.partition.0, info.partition.1).replica_on(host.id).is_some())
+        cluster.is_some_and(|cluster| {
+            cluster.replicas(info.partition.group, info.partition.id).replica_on(host.id).is_some()
+        })
     }
 
     /// Runs the cheap checks that follow every input.
@@ -215,7 +216,7 @@ impl Hosts {
                     format!("purges {}", name(keys.index_of(&row.key)))
                 }
                 (StoreOp::Apply { steps: NonEmpty { first: Step::Backfill(backfill), .. } }, _) => {
-                    format!("indexes partition {}", backfill.partition.1)
+                    format!("indexes partition {}", backfill.partition.id)
                 }
                 (StoreOp::Apply { .. }, _) if writes.is_empty() => "writes its metadata".to_owned(),
                 (StoreOp::Apply { .. }, _) => {
@@ -279,7 +280,7 @@ impl Hosts {
             Notice::Coordinator(notice) => self.on_coordinator_notice(cx, node, notice),
             Notice::Configuration(notice) => self.on_configuration_notice(cx, node, &notice),
             Notice::ConfigLog(ConfigLogNotice::Leads { term, .. }) => {
-                cx.hit_coverage_point("notice: a leader was elected");
+                cx.count_event("notice: a leader was elected");
                 cx.observe(Observation::Elected { node, generation: self.all[node].generation, term });
             }
             Notice::Clock(notice) => on_clock_notice(cx, node, &notice),
@@ -313,7 +314,7 @@ impl Hosts {
                 self.report_chain_commit(cx, node, of, up_to);
             }
             Notice::Chain(ChainNotice::AnsweredAlone { of }) => {
-                cx.observe(Observation::LocalChainRead { node, place: (of.group, of.partition) });
+                cx.observe(Observation::LocalChainRead { node, place: PartitionRef::new(of.group, of.partition) });
             }
             Notice::Repair(notice) => self.on_repair_notice(cx, node, notice),
             Notice::ClockRefused { .. } => {
@@ -523,7 +524,8 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
             vec![(cx.keys.index_of(&row.key) as u32, KeyWrite::HintStored(Summary::of_event(put.version)))]
         }
         Step::DeleteRange { range, .. } if range.kind == RowKind::Hint => {
-            let is_in_partition = |key: &usize| cx.keys[*key].partition == (range.group, range.partition);
+            let is_in_partition =
+                |key: &usize| cx.keys[*key].partition == PartitionRef::new(range.group, range.partition);
             (0..cx.keys.len()).filter(is_in_partition).map(|key| (key as u32, KeyWrite::HintDeleted)).collect()
         }
         // The node is no longer a replica of the partition.
@@ -533,7 +535,7 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
             let mut rows = tree.rows(*range).filter(|(key, _)| Some(*key) > after.as_ref());
             let last = rows.find(|&(key, value)| chunk.push(key.clone(), value.clone(), *bytes_max));
             let is_dropped = |key: &usize| {
-                cx.keys[*key].partition == (range.group, range.partition)
+                cx.keys[*key].partition == PartitionRef::new(range.group, range.partition)
                     && last.is_none_or(|(last, _)| cx.keys[*key].key.bytes() <= last)
             };
             (0..cx.keys.len()).filter(is_dropped).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
@@ -545,7 +547,7 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
 /// Returns the keys that a node writes off because it cannot read them.
 fn written_off_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, KeyWrite)> {
     let Step::WriteOff(off) = step else { return Vec::new() };
-    let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].partition));
+    let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].partition.into()));
     keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
 }
 

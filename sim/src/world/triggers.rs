@@ -12,7 +12,7 @@ use quorate_node::Effect;
 use quorate_node::io::effect::{ConfigurationNotice, IdentityNotice, Notice};
 use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage};
 use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::id::PartitionRef;
 use quorate_traces::{DiskFate, FaultKind, Transition, TriggerPlan, TriggeredFault};
 
 impl Hosts {
@@ -38,12 +38,7 @@ impl Hosts {
     }
 
     /// Returns the transition that an effect shows, with its partition if it has one.
-    fn transition_of(
-        &self,
-        cx: &Context,
-        node: usize,
-        effect: &Effect,
-    ) -> Option<(Transition, Option<(GroupId, PartitionId)>)> {
+    fn transition_of(&self, cx: &Context, node: usize, effect: &Effect) -> Option<(Transition, Option<PartitionRef>)> {
         Some(match effect {
             Effect::Notice(Notice::Identity(IdentityNotice::Ready)) if self.generation(node) > 0 => {
                 (Transition::Rejoin, None)
@@ -51,7 +46,7 @@ impl Hosts {
             Effect::Notice(Notice::ConfigLog(_)) => (Transition::Election, None),
             Effect::Notice(Notice::Configuration(ConfigurationNotice::Configured { epoch })) => {
                 let cluster = self.all[node].cluster()?;
-                let is_changed = |&(group, partition): &(GroupId, PartitionId)| {
+                let is_changed = |&PartitionRef { group, id: partition }: &PartitionRef| {
                     cluster.has_partition(group, partition) && cluster.partition_epoch(group, partition) == *epoch
                 };
                 (Transition::Move, Some(cx.keys.partitions(0).find(is_changed)?))
@@ -62,7 +57,7 @@ impl Hosts {
                 }
                 // A joiner asks for more rows once it has stored the first ones.
                 Body::Chain(ChainMessage::Fetch { of, after: Some(_), .. } | ChainMessage::Rows { of, .. }) => {
-                    (Transition::ChainJoin, Some((of.group, of.partition)))
+                    (Transition::ChainJoin, Some(PartitionRef::new(of.group, of.partition)))
                 }
                 Body::ConfigLog(ConfigLogMessage::Vote { pre_vote: false, is_given: true, .. }) => {
                     (Transition::Election, None)
@@ -75,7 +70,7 @@ impl Hosts {
                     Step::DeleteRange { .. } | Step::Expire { .. } | Step::Purge { .. } | Step::Backfill(_)
                 ) =>
             {
-                (Transition::Removal, Some((steps.first.range().group, steps.first.range().partition)))
+                (Transition::Removal, Some(PartitionRef::new(steps.first.range().group, steps.first.range().partition)))
             }
             _ => return None,
         })
@@ -86,7 +81,7 @@ impl Hosts {
 pub(super) fn start(
     cx: &mut Context,
     (clients, hosts): (&mut Clients, &mut Hosts),
-    (node, partition): (u32, Option<(GroupId, PartitionId)>),
+    (node, partition): (u32, Option<PartitionRef>),
     ops: u8,
     fault: Option<(TriggeredFault, u32)>,
 ) {

@@ -9,6 +9,8 @@ use super::planner::Planner;
 use super::{
     Change, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step,
 };
+use crate::cluster::Metadata;
+use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
 use crate::types::version::Hlc;
@@ -115,7 +117,7 @@ impl ClusterState {
     /// lost member is completed with the data that its target has; any other move is aborted first. For an operator who
     /// accepts that acknowledged writes may be lost.
     pub(crate) fn plan_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        let stuck = self.changed_partitions().filter_map(|(group, partition)| {
+        let stuck = self.each_changed_partition().filter_map(|PartitionRef { group, id: partition }| {
             let replicas = self.replicas(group, partition);
             if self.can_rebuild(group, replicas) {
                 return None;
@@ -165,7 +167,8 @@ impl ClusterState {
 
     /// Returns whether a member is a replica of any partition, on either side of a move.
     pub(super) fn is_replica(&self, node: NodeId) -> bool {
-        self.all_partitions().any(|(group, partition)| self.replicas(group, partition).replica_on(node).is_some())
+        self.each_partition()
+            .any(|PartitionRef { group, id: partition }| self.replicas(group, partition).replica_on(node).is_some())
     }
 
     /// Returns whether no partition moves, and none would if all members were up and the rebalancer were running.

@@ -18,6 +18,8 @@ use super::{
     Change, ChangeError, ClusterRow, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot,
     Replicas, Stage, Step,
 };
+use crate::cluster::Metadata;
+use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -83,8 +85,8 @@ impl ClusterState {
     /// Returns the serving chain members that a change would exclude or replace with a new incarnation.
     pub(crate) fn excluded_by(&self, change: &Change) -> BTreeSet<NodeId> {
         let serves = |node: NodeId| {
-            let chains = self.all_partitions().filter(|(group, _)| self.is_chain(*group));
-            let serves = |(group, partition)| self.replicas(group, partition).chain().serving.contains(&node);
+            let chains = self.each_partition().filter(|partition| self.is_chain(partition.group));
+            let serves = |chain: PartitionRef| self.replicas(chain.group, chain.id).chain().serving.contains(&node);
             if chains.into_iter().any(serves) { BTreeSet::from([node]) } else { BTreeSet::new() }
         };
         match change {

@@ -12,6 +12,7 @@ use super::{
     Voters,
 };
 use crate::types::config::{BootstrapConfig, Member};
+use crate::types::id::PartitionRef;
 use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -239,7 +240,7 @@ impl ClusterState {
             Change::Admit { member, .. } => was_admitted_since(member.id) || self.layout().finalized_at > known,
             Change::Remove { node } | Change::Leave { node, .. } => was_admitted_since(*node),
             Change::Partitions(steps) => steps.iter().any(|step| {
-                let config = self.rows.partitions.get(&(step.group, step.partition));
+                let config = self.rows.partitions.get(&PartitionRef::new(step.group, step.partition));
                 config.is_some_and(|config| config.epoch > known)
             }),
             Change::Voters(_) => self.rows.voters.as_ref().is_some_and(|voters| voters.epoch > known),
@@ -266,8 +267,9 @@ impl ClusterState {
                 .iter()
                 .enumerate()
                 .map(|(at, step)| {
-                    let repeated =
-                        steps[..at].iter().any(|other| (other.group, other.partition) == (step.group, step.partition));
+                    let repeated = steps[..at].iter().any(|other| {
+                        PartitionRef::new(other.group, other.partition) == PartitionRef::new(step.group, step.partition)
+                    });
                     let (group, partition) = (step.group, step.partition);
                     let is_known = partition.0 < self.partitions() && self.groups().any(|(known, _)| known == group);
                     if repeated || !is_known {

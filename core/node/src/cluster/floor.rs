@@ -4,7 +4,7 @@
 //! [`PartitionConfig`].
 
 use super::{ClusterRow, ClusterState, ClusterVersion, PartitionConfig, Replicas, Stage};
-use crate::types::id::{Epoch, GroupId, PartitionId};
+use crate::types::id::{Epoch, GroupId, PartitionId, PartitionRef};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     /// The partition.
-    pub partition: (GroupId, PartitionId),
+    pub partition: PartitionRef,
     /// The epoch at which the tombstones were confirmed.
     pub epoch: Epoch,
     /// The new floor.
@@ -50,7 +50,7 @@ impl ClusterState {
     /// Returns the rows of the fences that are not void, or `None` if all are.
     pub(super) fn fence_rows(&self, epoch: Epoch, fences: &[Fence]) -> Option<Vec<ClusterRow>> {
         let row = |fence: &Fence| {
-            let (group, partition) = fence.partition;
+            let PartitionRef { group, id: partition } = fence.partition;
             let replicas = self.has_partition(group, partition).then(|| self.applied_replicas(group, partition))?;
             let gc_floor = replicas.floor().max(fence.floor);
             let config = PartitionConfig { epoch, gc_floor, ..replicas.config(group, partition) };

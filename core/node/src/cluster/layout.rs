@@ -253,7 +253,7 @@ impl ClusterState {
     }
 
     fn smallest_set(&self, group: GroupId) -> u8 {
-        let sizes = self.partitions_in(group).flat_map(|(_, partition)| self.replicas(group, partition).sizes());
+        let sizes = self.partitions_in(group).flat_map(|partition| self.replicas(group, partition.id).sizes());
         sizes.min().unwrap_or(1)
     }
 }

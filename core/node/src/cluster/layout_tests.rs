@@ -33,8 +33,8 @@ fn rebalance(state: &mut ClusterState) -> Vec<usize> {
         steps.iter_mut().for_each(|change| change.step = Step::UseNew);
         apply(state, &Change::Partitions(steps)).unwrap();
     }
-    let holds = |node, (group, partition)| state.replicas(group, partition).replica_on(node).is_some();
-    state.members().map(|member| state.all_partitions().filter(|at| holds(member.id, *at)).count()).collect()
+    let holds = |node, at: PartitionRef| state.replicas(at.group, at.id).replica_on(node).is_some();
+    state.members().map(|member| state.each_partition().filter(|at| holds(member.id, *at)).count()).collect()
 }
 
 fn confirm(state: &mut ClusterState, nodes: &[u32]) {
@@ -77,13 +77,13 @@ fn stored_encodings_of_version_2_are_frozen() {
     assert_eq!(ClusterState::recover(state.bootstrap().clone(), state.rows().clone()).layout(), state.layout());
     assert_eq!((state.members_len(), state.member_rows().count()), (4, 0), "the layout's row is no member");
     // The last field, `initial_floors`, is optional.
-    let mut rows = ClusterRows::clone(state.rows());
-    let encoded = &mut rows.members.get_mut(&ClusterState::RESERVED_NODE).unwrap().address;
-    *encoded = "02020501000103010100000000010200000102070001010161010301010000000500010400".into();
-    assert_eq!(
-        ClusterState::recover(state.bootstrap().clone(), crate::types::shared::Shared::new(rows)).layout(),
-        state.layout()
-    );
+    let current = encodings.last().unwrap();
+    let stored = |layout: &str| crate::types::codec::encode(&layout);
+    let mut bytes = crate::types::codec::encode(state.rows()).to_vec();
+    let at = bytes.windows(stored(current).len()).position(|window| *window == *stored(current)).unwrap();
+    bytes.splice(at..at + stored(current).len(), stored(current.strip_suffix("00").unwrap()));
+    let rows = crate::types::shared::Shared::new(postcard::from_bytes::<ClusterRows>(&bytes).unwrap());
+    assert_eq!(ClusterState::recover(state.bootstrap().clone(), rows).layout(), state.layout());
 }
 
 #[test]

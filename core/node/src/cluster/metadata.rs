@@ -3,7 +3,7 @@
 //! `ClusterState` is also a released type, so a public method of its own would become part of the released API.
 
 use super::{Change, ChangeError, ClusterRow, ClusterState, PartitionConfig};
-use crate::types::id::{EntryId, Epoch, GroupId, PartitionId};
+use crate::types::id::{EntryId, Epoch, GroupId, PartitionId, PartitionRef};
 use alloc::vec::Vec;
 
 /// Reads and changes cluster metadata.
@@ -16,6 +16,10 @@ pub trait Metadata {
     fn snapshot(&self) -> impl Iterator<Item = ClusterRow>;
     /// Returns a partition's configuration.
     fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig;
+    /// Returns all partitions of all groups.
+    fn each_partition(&self) -> impl Iterator<Item = PartitionRef>;
+    /// Returns the partitions whose replicas have been changed since bootstrap.
+    fn each_changed_partition(&self) -> impl Iterator<Item = PartitionRef>;
 }
 
 impl Metadata for ClusterState {
@@ -33,5 +37,13 @@ impl Metadata for ClusterState {
 
     fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         Self::config_of(self, group, partition)
+    }
+
+    fn each_partition(&self) -> impl Iterator<Item = PartitionRef> {
+        self.groups().flat_map(|(group, _)| self.partitions_in(group))
+    }
+
+    fn each_changed_partition(&self) -> impl Iterator<Item = PartitionRef> {
+        self.rows.partitions.keys().copied()
     }
 }

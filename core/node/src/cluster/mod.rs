@@ -52,7 +52,7 @@ pub use voters::{Voter, Voters};
 
 use crate::cluster::placement::Placement;
 use crate::types::config::{BootstrapConfig, Member};
-use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, Term};
+use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, PartitionRef, Term};
 use crate::types::keyspace::{Keyspace, Versions};
 use crate::types::shared::Shared;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -134,9 +134,9 @@ pub struct ClusterRows {
     pub(crate) replaced: BTreeSet<(NodeId, Incarnation)>,
     /// Partition configurations as of the applied changes. They are the input to the next change, and identical on
     /// every node at this epoch.
-    pub(crate) partitions: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
+    pub(crate) partitions: BTreeMap<PartitionRef, PartitionConfig>,
     /// Partition configurations learned from peers, ahead of the applied changes.
-    pub(crate) learned: BTreeMap<(GroupId, PartitionId), PartitionConfig>,
+    pub(crate) learned: BTreeMap<PartitionRef, PartitionConfig>,
 }
 
 /// A member whose state has changed since bootstrap.
@@ -301,7 +301,7 @@ impl ClusterRows {
                 }
             }
             ClusterRow::Partition(config) => {
-                let key = (config.group, config.partition);
+                let key = PartitionRef::new(config.group, config.partition);
                 if self.learned.get(&key).is_some_and(|known| known.epoch <= config.epoch) {
                     self.learned.remove(&key);
                 }
@@ -310,7 +310,7 @@ impl ClusterRows {
                 }
             }
             ClusterRow::Learned(config) => {
-                let key = (config.group, config.partition);
+                let key = PartitionRef::new(config.group, config.partition);
                 let known = self.learned.get(&key).or_else(|| self.partitions.get(&key));
                 if config.epoch > self.last_applied.epoch && known.is_none_or(|known| known.epoch < config.epoch) {
                     self.learned.insert(key, config);
@@ -338,7 +338,7 @@ impl ClusterRows {
 
     /// Returns the newest known configuration of a partition, if it has changed since bootstrap.
     fn newest(&self, group: GroupId, partition: PartitionId) -> Option<&PartitionConfig> {
-        let key = (group, partition);
+        let key = PartitionRef::new(group, partition);
         let learned = if self.learned.is_empty() { None } else { self.learned.get(&key) };
         learned.or_else(|| if self.partitions.is_empty() { None } else { self.partitions.get(&key) })
     }
@@ -564,21 +564,21 @@ impl ClusterState {
 
     /// Returns the partitions whose replicas have been changed since bootstrap.
     pub fn changed_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
-        self.rows.partitions.keys().copied()
+        self.each_changed_partition().map(Into::into)
     }
 
     /// Returns the partitions whose configuration was learned from a peer, ahead of the applied changes.
-    pub(crate) fn learned_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
+    pub(crate) fn learned_partitions(&self) -> impl Iterator<Item = PartitionRef> + '_ {
         self.rows.learned.keys().copied()
     }
 
     /// Returns all partitions of all groups.
     pub fn all_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
-        self.groups().flat_map(|(group, _)| self.partitions_in(group))
+        self.each_partition().map(Into::into)
     }
 
-    fn partitions_in(&self, group: GroupId) -> impl Iterator<Item = (GroupId, PartitionId)> + use<> {
-        (0..self.partitions()).map(move |at| (group, PartitionId(at)))
+    fn partitions_in(&self, group: GroupId) -> impl Iterator<Item = PartitionRef> + use<> {
+        (0..self.partitions()).map(move |at| PartitionRef::new(group, PartitionId(at)))
     }
 
     /// Returns a key's keyspace and partition, or `None` if it is in no keyspace.
@@ -622,7 +622,7 @@ impl ClusterState {
     /// Returns a partition's replicas according to the applied changes only. The next change must start from this and
     /// ignore rows learned from peers, or two nodes could compute different results from it.
     fn applied_replicas(&self, group: GroupId, partition: PartitionId) -> Replicas<'_> {
-        match self.rows.partitions.get(&(group, partition)) {
+        match self.rows.partitions.get(&PartitionRef::new(group, partition)) {
             Some(config) => config.replicas(),
             None => self.bootstrap_replicas(group, partition),
         }

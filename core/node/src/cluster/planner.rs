@@ -9,6 +9,7 @@ use super::layout::GroupShape;
 use super::move_slots::MoveSlots;
 use super::{ClusterState, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
 use crate::types::config::{BootstrapConfig, Member};
+use crate::types::id::PartitionRef;
 use crate::types::id::{GroupId, NodeId, PartitionId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -82,7 +83,7 @@ impl<'a> Planner<'a> {
             load: 0,
         };
         let mut candidates: BTreeMap<_, _> = cluster.members().map(|member| (member.id, candidate(member))).collect();
-        for (_, partition) in cluster.partitions_in(group) {
+        for PartitionRef { id: partition, .. } in cluster.partitions_in(group) {
             let replicas = cluster.applied_replicas(group, partition);
             let remaining = replicas.old_replicas().filter(|_| replicas.stage() == Stage::Settled);
             for replica in remaining.chain(replicas.new_replicas()) {

@@ -4,7 +4,9 @@
 
 use super::amendment::{Amendment, AmendmentError};
 use super::{ClusterState, PartitionChange, ReplicaSlot, Step};
+use crate::cluster::Metadata;
 use crate::types::id::NodeId;
+use crate::types::id::PartitionRef;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -56,11 +58,11 @@ impl ClusterState {
                 return self;
             }
             for PartitionChange { group, partition, step } in steps {
-                let Step::WriteBoth { replicas: homes } = step else { unreachable!("the rebalancer plans only moves") };
+                let Step::WriteBoth { replicas } = step else { unreachable!("the rebalancer plans only moves") };
                 let mut config = self.config_of(group, partition);
                 let slot = |node| ReplicaSlot { node, life: config.epoch, counted: !self.is_lost(node) };
-                config.old = homes.into_iter().map(slot).collect();
-                self.rows.make_mut().partitions.insert((group, partition), config);
+                config.old = replicas.into_iter().map(slot).collect();
+                self.rows.make_mut().partitions.insert(PartitionRef::new(group, partition), config);
             }
         }
     }
@@ -68,7 +70,7 @@ impl ClusterState {
     fn difference_to(&self, end: &Self) -> Preview {
         let mut preview =
             Preview { members: self.members().map(|member| (member.id, (0, 0))).collect(), ..Preview::default() };
-        for (group, partition) in end.all_partitions() {
+        for PartitionRef { group, id: partition } in end.each_partition() {
             let [before, after]: [Vec<NodeId>; 2] = [self, end]
                 .map(|state| state.applied_replicas(group, partition).old_replicas().map(|slot| slot.node).collect());
             before.iter().for_each(|node| preview.members.entry(*node).or_default().0 += 1);

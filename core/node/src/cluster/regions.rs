@@ -11,7 +11,7 @@ use super::level::Scaling;
 use super::{ClusterState, ReplicaSlot, Replicas, Stage};
 use crate::cluster::quorum::{Requirement, Tally, Target};
 use crate::types::config::Member;
-use crate::types::id::{GroupId, NodeId, PartitionId};
+use crate::types::id::{GroupId, NodeId, PartitionId, PartitionRef};
 use crate::types::keyspace::{Need, Regional};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -48,18 +48,18 @@ impl ClusterState {
         coordinator: NodeId,
         is_read: bool,
     ) -> Option<Tally> {
-        self.scaled_tally(partition, (need, Scaling::Fixed), coordinator, is_read)
+        self.scaled_tally(partition.into(), (need, Scaling::Fixed), coordinator, is_read)
     }
 
     /// Like [`Self::tally`], for a level that depends on the size of each replica set.
     pub(crate) fn scaled_tally(
         &self,
-        partition: (GroupId, PartitionId),
+        partition: PartitionRef,
         (need, scaling): (Need, Scaling),
         coordinator: NodeId,
         is_read: bool,
     ) -> Option<Tally> {
-        let replicas = self.replicas(partition.0, partition.1);
+        let replicas = self.replicas(partition.group, partition.id);
         match need {
             Need::Homes(count) => Some(replicas.tally_by_size(|size| scaling.needed(count, size))),
             Need::Regional(regional) => self.regional_tally(replicas, regional, coordinator, is_read),

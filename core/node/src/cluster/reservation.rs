@@ -14,7 +14,7 @@ use super::layout::{GroupShape, Layout, Reservation};
 use super::placement::Placement;
 use super::{ClusterRow, ClusterState, KeyLocation, PartitionConfig, ReplicaSlot};
 use crate::types::config::Member;
-use crate::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
+use crate::types::id::{Epoch, GroupId, Key, NodeId, PartitionRef};
 use crate::types::keyspace::{Keyspace, Versions};
 use crate::types::version::Record;
 use alloc::vec::Vec;
@@ -57,9 +57,9 @@ impl ClusterState {
     }
 
     /// Returns whether a record from a peer may be stored in a partition: its key is served there, in its mode.
-    pub(crate) fn is_record_of(&self, partition: (GroupId, PartitionId), key: &Key, record: &Record) -> bool {
+    pub(crate) fn is_record_of(&self, partition: PartitionRef, key: &Key, record: &Record) -> bool {
         self.locate_served(key).is_some_and(|location| {
-            (location.group, location.partition) == partition
+            PartitionRef::new(location.group, location.partition) == partition
                 && matches!(record, Record::Siblings(_)) == (location.keyspace.rules().versions == Versions::Home)
         })
     }
@@ -99,7 +99,7 @@ impl ClusterState {
     /// it was the head throughout the round.
     fn has_enclosing_chain_changed(&self, since: Epoch) -> bool {
         self.enclosing_group().filter(|group| self.is_chain(*group)).is_some_and(|group| {
-            self.partitions_in(group).any(|(_, partition)| self.applied_replicas(group, partition).epoch > since)
+            self.partitions_in(group).any(|partition| self.applied_replicas(group, partition.id).epoch > since)
         })
     }
 
@@ -116,7 +116,7 @@ impl ClusterState {
         let is_chain = GroupShape::of(keyspace).is_chain;
         let floor = self.highest_floor(is_chain);
         layout.initial_floors.extend(is_chain.then_some((group, floor)));
-        let partitions = self.partitions_in(group).map(|(_, partition)| {
+        let partitions = self.partitions_in(group).map(|PartitionRef { id: partition, .. }| {
             let slot = |&node: &NodeId| ReplicaSlot { node, life: epoch, counted: true };
             let old = placement.replicas(partition).iter().map(slot).collect();
             ClusterRow::Partition(PartitionConfig {

@@ -95,7 +95,7 @@ fn member_count_and_regions_follow_changes_and_restarts() {
 fn fallbacks_are_the_first_of_each_region_in_a_full_sort() {
     let mut state = forty_members(Mode::Lww, [3, 2, 2]);
     (41..=50).for_each(|id| admit_abroad(&mut state, id));
-    for (group, partition) in state.all_partitions() {
+    for PartitionRef { group, id: partition } in state.each_partition() {
         let is_replica = |id: &u32| state.replicas(group, partition).replica_on(NodeId(*id)).is_some();
         let mut sorted: Vec<u32> = (1..=50).filter(|id| !is_replica(id)).collect();
         sorted.sort_by_cached_key(|&id| {

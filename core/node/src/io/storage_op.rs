@@ -4,7 +4,7 @@
 
 use crate::cluster::{ClusterRow, ClusterRows, ClusterVersion, Entry};
 use crate::types::config::BootstrapConfig;
-use crate::types::id::{Boot, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, Term};
+use crate::types::id::{Boot, Epoch, GroupId, Incarnation, LogPosition, NodeId, PartitionId, PartitionRef, Term};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::shared::Shared;
@@ -130,7 +130,7 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
     /// The partition.
-    pub partition: (GroupId, PartitionId),
+    pub partition: PartitionRef,
     /// The seed of the Merkle hashes, or `None` for an index without them.
     pub seed: Option<u64>,
     /// Chunk size, as for a scan.
@@ -277,7 +277,7 @@ impl Step {
             | Self::Delete { row }
             | Self::Purge { row, .. } => row.range,
             Self::DeleteRange { range, .. } | Self::Expire { range, .. } | Self::Settle { range, .. } => *range,
-            Self::Backfill(Backfill { partition: (group, partition), .. }) => {
+            Self::Backfill(Backfill { partition: PartitionRef { group, id: partition }, .. }) => {
                 RowRange { kind: RowKind::Index, group: *group, partition: *partition }
             }
             Self::Fact(_) | Self::WriteOff(_) => RowRange::own(RowKind::Fact),

@@ -1,9 +1,11 @@
 //! The cluster as an operator's tool sees it in one poll.
 
 use super::refusal::Refusal;
+use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::protocol::identity::IdentityStatus;
 use crate::state::history::EPOCHS_PER_HISTORY;
+use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, NodeId, PartitionId};
 use crate::types::time::Duration;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -160,7 +162,7 @@ impl Survey {
         let up: BTreeSet<NodeId> = self.members.iter().filter(|member| member.is_up()).map(|it| it.id).collect();
         let mut held: BTreeMap<NodeId, BTreeSet<PartitionId>> = BTreeMap::new();
         let (mut rebuilding, mut without_quorum) = (BTreeMap::<NodeId, u64>::new(), BTreeSet::new());
-        for (group, partition) in state.all_partitions() {
+        for PartitionRef { group, id: partition } in state.each_partition() {
             let replicas = state.replicas(group, partition);
             for replica in replicas.old_replicas() {
                 held.entry(replica.node).or_default().insert(partition);

@@ -6,12 +6,12 @@
 //!
 //! State: the partitions to check, and the one being checked or indexed.
 
+use crate::cluster::Metadata;
 use crate::io::storage_op::{Backfill, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
 use crate::storage::store::{header_scan, is_index_complete};
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Owner, PartitionRef, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -67,7 +67,7 @@ impl IndexBackfill {
             self.is_started = true;
             // A partition that has moved away may have left a discarded index, which only a backfill deletes.
             let cluster = &cx.shared.cluster;
-            let moved = cluster.changed_partitions().chain(cluster.learned_partitions());
+            let moved = cluster.each_changed_partition().chain(cluster.learned_partitions());
             self.unchecked.extend(cx.shared.local_partitions.iter().chain(moved));
         }
         while let Some(partition) = self.unchecked.pop_first() {
@@ -99,7 +99,8 @@ impl IndexBackfill {
         };
         let next_step_in = match outcome {
             StoreOutcome::Scanned { rows, .. } => {
-                let is_local = cx.shared.cluster.replicas(partition.0, partition.1).replica_on(cx.shared.me).is_some();
+                let is_local =
+                    cx.shared.cluster.replicas(partition.group, partition.id).replica_on(cx.shared.me).is_some();
                 let is_complete = is_index_complete(rows, hash_seed(cx.shared, partition));
                 sometimes!(cx, !is_complete && !rows.is_empty(), "backfill: an index is unfinished or discarded");
                 (!is_complete && (is_local || !rows.is_empty())).then_some(Duration::ZERO)
@@ -126,11 +127,6 @@ impl IndexBackfill {
 }
 
 /// Returns the seed of a partition's Merkle hashes. Chains have none.
-fn hash_seed(shared: &NodeState, (group, _): PartitionRef) -> Option<u64> {
+fn hash_seed(shared: &NodeState, PartitionRef { group, .. }: PartitionRef) -> Option<u64> {
     (!shared.cluster.is_chain(group)).then_some(shared.fingerprint)
-}
-
-coverage_points! {
-    "backfill: an index is unfinished or discarded",
-    "backfill: a partition takes several steps",
 }

@@ -13,14 +13,14 @@
 //! State: the partitions still to be deleted, and the deletion in flight. After a restart, every changed partition that
 //! this node does not replicate is cleared again; clearing an empty one costs almost nothing.
 
+use crate::cluster::Metadata;
 use crate::cluster::{Change, ClusterVersion};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::CleanupTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::update_range;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Owner, PartitionRef, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::RowRange;
 use crate::types::time::{Duration, Instant};
@@ -60,12 +60,16 @@ impl Deletion {
 impl Cleanup {
     pub(crate) fn recover(shared: &NodeState) -> Self {
         let is_foreign = |partition: &PartitionRef| {
-            shared.cluster.replicas(partition.0, partition.1).replica_on(shared.me).is_none()
+            shared.cluster.replicas(partition.group, partition.id).replica_on(shared.me).is_none()
         };
         // Include partitions learned from peers: applying their log entries later does not report them as changed
         // again.
-        let to_clear =
-            shared.cluster.changed_partitions().chain(shared.cluster.learned_partitions()).filter(is_foreign).collect();
+        let to_clear = shared
+            .cluster
+            .each_changed_partition()
+            .chain(shared.cluster.learned_partitions())
+            .filter(is_foreign)
+            .collect();
         Self { to_clear, deletion: Deletion::Idle }
     }
 
@@ -75,7 +79,7 @@ impl Cleanup {
 
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
         for &partition in partitions {
-            match cx.shared.cluster.replicas(partition.0, partition.1).replica_on(cx.shared.me) {
+            match cx.shared.cluster.replicas(partition.group, partition.id).replica_on(cx.shared.me) {
                 None => drop(self.to_clear.insert(partition)),
                 Some(_) => {
                     // New rows may sort before the cursor, so a later deletion must start again.
@@ -132,10 +136,10 @@ impl Cleanup {
         let is_paced = cx.shared.cluster.version() > ClusterVersion::INITIAL;
         let chunk_bytes = if is_paced { CHUNK_BYTES } else { SCAN_BYTES_MAX };
         let clear = |range, after, bytes_max| Step::DeleteRange { range, after, bytes_max };
-        let mut steps = NonEmpty::one(clear(RowRange::data(partition.0, partition.1), after, chunk_bytes));
-        if is_first && cx.shared.cluster.is_chain(partition.0) {
+        let mut steps = NonEmpty::one(clear(RowRange::data(partition.group, partition.id), after, chunk_bytes));
+        if is_first && cx.shared.cluster.is_chain(partition.group) {
             // The update log describes the data rows, so it is deleted with them.
-            steps.more.push(clear(update_range(partition.0, partition.1), None, SCAN_BYTES_MAX));
+            steps.more.push(clear(update_range(partition.group, partition.id), None, SCAN_BYTES_MAX));
         }
         let token = cx.store(Owner::Cleanup, StoreOp::Apply { steps });
         self.deletion = if is_paced {
@@ -193,10 +197,4 @@ impl Cleanup {
         let will_progress = || self.deletion.is_in_flight() || shared.timers.is_set(CleanupTimer::Look);
         assert!(!self.has_work(shared) || will_progress(), "pending cleanup needs a deletion in flight or a timer");
     }
-}
-
-coverage_points! {
-    "cleanup: a partition moves back while it is being cleared",
-    "cleanup: a partition that moved away is cleared",
-    "cleanup: a leaving node still holds fallback writes",
 }

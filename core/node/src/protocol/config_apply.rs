@@ -21,8 +21,8 @@ use crate::io::message::{Body, ConfigurationMessage};
 use crate::io::storage_op::{Fact, StoreOutcome};
 use crate::io::timers::ConfigurationTimer;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{EntryId, Epoch, GroupId, NodeId, Owner, PartitionId, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{EntryId, Epoch, GroupId, NodeId, Owner, PartitionId, PartitionRef, StoreToken};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ struct PendingWrite {
 #[derive(Debug, Default)]
 pub(crate) struct Reconfigured {
     /// Partitions whose replica set changed.
-    pub(crate) partitions: BTreeSet<(GroupId, PartitionId)>,
+    pub(crate) partitions: BTreeSet<PartitionRef>,
     /// Members that joined, rejoined with a new incarnation, or left.
     pub(crate) members: Vec<NodeId>,
 }
@@ -238,7 +238,7 @@ impl Configuration {
                     let (group, partition, epoch) = (config.group, config.partition, config.epoch);
                     // A peer may have sent a newer configuration while this change was queued; the newer one stays.
                     if cx.shared.cluster.replicas(group, partition).epoch < epoch {
-                        changed.partitions.insert((group, partition));
+                        changed.partitions.insert(PartitionRef::new(group, partition));
                     }
                 }
                 ClusterRow::Member(member) => {
@@ -253,7 +253,9 @@ impl Configuration {
         // After a forced recovery, the log may contradict a learned configuration without giving it a newer epoch.
         let is_replaced =
             |config: &&PartitionConfig| cx.shared.cluster.config_of(config.group, config.partition) != **config;
-        changed.partitions.extend(learned.iter().filter(is_replaced).map(|config| (config.group, config.partition)));
+        changed
+            .partitions
+            .extend(learned.iter().filter(is_replaced).map(|config| PartitionRef::new(config.group, config.partition)));
         self.announce(cx, &entry, &changed);
         self.persist_next(cx);
         changed
@@ -301,13 +303,4 @@ impl Configuration {
 
 fn group_exists(cluster: &ClusterState, group: GroupId, partition: PartitionId) -> bool {
     cluster.groups().any(|(known, _)| known == group) && partition.0 < cluster.partitions()
-}
-
-coverage_points! {
-    "configuration: a committed change is delivered twice",
-    "configuration: a partition configuration is learned from a peer",
-    "configuration: a peer resends a partition configuration that is already queued",
-    "configuration: persisting the rows of an entry fails",
-    "configuration: a queued partition configuration is already known",
-    "configuration: the cluster state is installed from a snapshot",
 }

@@ -22,15 +22,15 @@
 //!
 //! Source: riak_kv#679 shows what goes wrong when a node keeps its identity after losing data.
 
+use crate::cluster::Metadata;
 use crate::cluster::{Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, ReplicaSlot, Step as ClusterStep};
 use crate::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome, WrittenOff};
 use crate::io::timers::LossTimer;
 use crate::protocol::rebuild;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::{row_at, update_range};
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, Owner, PartitionRef, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::version::Hlc;
@@ -50,14 +50,14 @@ impl DataLoss {
     /// Determines which partitions the lost ranges affect.
     pub(crate) fn recover(shared: &mut NodeState, lost: &[LostRows]) -> Self {
         if !lost.is_empty() {
-            let is_lost = |partition_ref: &PartitionRef| lost.iter().any(|rows| rows.overlaps(*partition_ref));
-            let generation = |(group, partition)| {
-                let replica = shared.cluster.replicas(group, partition).replica_on(shared.me);
+            let is_lost = |partition_ref: &PartitionRef| lost.iter().any(|rows| rows.overlaps((*partition_ref).into()));
+            let generation = |partition: PartitionRef| {
+                let replica = shared.cluster.replicas(partition.group, partition.id).replica_on(shared.me);
                 replica.map_or(Epoch(0), |replica| replica.life)
             };
             shared.damaged_partitions = shared
                 .cluster
-                .all_partitions()
+                .each_partition()
                 .filter(is_lost)
                 .map(|partition_ref| (partition_ref, generation(partition_ref)))
                 .collect();
@@ -81,7 +81,7 @@ impl DataLoss {
             cx.shared.damaged_partitions.iter().filter(|(partition_ref, generation)| {
                 is_serving && should_abandon_copy(cx, **partition_ref, **generation)
             });
-        let mark_out = |(&(group, partition), _): (&PartitionRef, &Epoch)| {
+        let mark_out = |(&PartitionRef { group, id: partition }, _): (&PartitionRef, &Epoch)| {
             let step = ClusterStep::Out { node: cx.shared.me };
             PartitionChange { group, partition, step }
         };
@@ -100,7 +100,7 @@ impl DataLoss {
     pub(crate) fn next_write_off(&self, cx: &Context<'_>) -> Option<WrittenOff> {
         let up_to = self.newest_loss.filter(|_| self.in_flight.is_none())?;
         let (lost, me) = (&cx.shared.damaged_partitions, cx.shared.me);
-        let can_write_off = |(group, partition): PartitionRef, generation: Epoch| {
+        let can_write_off = |PartitionRef { group, id: partition }: PartitionRef, generation: Epoch| {
             let replicas = cx.shared.cluster.replicas(group, partition);
             let is_new = |replica: ReplicaSlot| replica.life != generation || cx.shared.cluster.is_chain(group);
             replicas.replica_on(me).is_none_or(|replica| is_new(replica) && replicas.needs_rebuild(me))
@@ -108,8 +108,8 @@ impl DataLoss {
         let ready = lost
             .iter()
             .filter(|(partition_ref, generation)| can_write_off(**partition_ref, **generation))
-            .map(|(partition_ref, _)| *partition_ref);
-        let partitions: Vec<PartitionRef> = ready.take(PARTITIONS_PER_CHANGE_MAX).collect();
+            .map(|(partition_ref, _)| (*partition_ref).into());
+        let partitions: Vec<_> = ready.take(PARTITIONS_PER_CHANGE_MAX).collect();
         let is_all = partitions.len() == lost.len();
         (is_all || !partitions.is_empty()).then_some(WrittenOff { up_to, partitions, is_all })
     }
@@ -117,10 +117,8 @@ impl DataLoss {
     /// Issues a write-off, atomically with the steps in `more`.
     pub(crate) fn write_off(&mut self, cx: &mut Context<'_>, written_off: WrittenOff, mut more: Vec<Step>) {
         // A damaged chain replica's position no longer shows what it is missing. Delete it to force a full transfer.
-        let chains = written_off.partitions.iter().filter(|partition_ref| cx.shared.cluster.is_chain(partition_ref.0));
-        more.extend(
-            chains.map(|partition_ref| Step::Delete { row: row_at(update_range(partition_ref.0, partition_ref.1), 0) }),
-        );
+        let chains = written_off.partitions.iter().filter(|&&(group, _)| cx.shared.cluster.is_chain(group));
+        more.extend(chains.map(|&(group, partition)| Step::Delete { row: row_at(update_range(group, partition), 0) }));
         // Salvage can restore fallback records that were handed off long ago, and whose tombstones are purged.
         let collected = written_off
             .partitions
@@ -148,9 +146,9 @@ impl DataLoss {
         let lost = &mut cx.shared.damaged_partitions;
         match written_off.is_all {
             true => (self.newest_loss, *lost) = (None, Default::default()),
-            false => lost.retain(|partition_ref, _| !written_off.partitions.contains(partition_ref)),
+            false => lost.retain(|partition_ref, _| !written_off.partitions.contains(&(*partition_ref).into())),
         }
-        written_off.partitions.into_iter().for_each(|partition_ref| cx.shared.merkle.invalidate(partition_ref));
+        written_off.partitions.into_iter().for_each(|partition_ref| cx.shared.merkle.invalidate(partition_ref.into()));
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
@@ -160,7 +158,11 @@ impl DataLoss {
 }
 
 /// Returns whether the other replicas can serve without this copy, and can rebuild it.
-fn should_abandon_copy(cx: &Context<'_>, (group, partition): PartitionRef, generation: Epoch) -> bool {
+fn should_abandon_copy(
+    cx: &Context<'_>,
+    PartitionRef { group, id: partition }: PartitionRef,
+    generation: Epoch,
+) -> bool {
     let (shared, me) = (&cx.shared, cx.shared.me);
     let replicas = shared.cluster.replicas(group, partition);
     let is_available =
@@ -169,10 +171,6 @@ fn should_abandon_copy(cx: &Context<'_>, (group, partition): PartitionRef, gener
         && replicas.replica_on(me).is_some_and(|replica| replica.life == generation)
         && (replicas.needs_rebuild(me) || replicas.old_replicas().all(is_available))
         && rebuild::has_sources(shared, group, replicas)
-}
-
-coverage_points! {
-    "losses: the remains of a damaged replica start a new generation",
 }
 
 #[cfg(test)]

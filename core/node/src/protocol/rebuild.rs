@@ -22,13 +22,14 @@
 //!
 //! Source: riak_kv#679 shows what goes wrong when a rebuilt copy carries on as if it were the old one.
 
+use crate::cluster::Metadata;
 use crate::cluster::{Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, Replicas, Stage, Step, sources_needed};
 use crate::io::message::{Body, HintMessage};
 use crate::io::timers::RebuildTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::{PartitionRef, round_robin_ranges};
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, GroupId, NodeId};
+use crate::state::merkle::round_robin_ranges;
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, GroupId, NodeId, PartitionRef};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -60,17 +61,17 @@ impl Rebuild {
     pub(crate) fn recover(shared: &NodeState) -> Self {
         let mut rebuild = Self::default();
         if !shared.cluster.is_unchanged_since_bootstrap() {
-            shared.cluster.all_partitions().for_each(|partition_ref| rebuild.track_partition(shared, partition_ref));
+            shared.cluster.each_partition().for_each(|partition_ref| rebuild.track_partition(shared, partition_ref));
         }
         rebuild
     }
 
     fn track_partition(&mut self, shared: &NodeState, partition_ref: PartitionRef) {
         // A joining chain member gets its data from the chain protocol.
-        if shared.cluster.is_chain(partition_ref.0) {
+        if shared.cluster.is_chain(partition_ref.group) {
             return;
         }
-        let replicas = shared.cluster.replicas(partition_ref.0, partition_ref.1);
+        let replicas = shared.cluster.replicas(partition_ref.group, partition_ref.id);
         match replicas.pending_transfer(shared.me) {
             Some(generation) => {
                 let pending_replica = self.pending.entry(partition_ref).or_default();
@@ -118,14 +119,14 @@ impl Rebuild {
             round_robin_ranges(self.last_requested).into_iter().flat_map(|range| self.pending.range(range));
         let mut last = self.last_requested;
         let (now, mut requested) = (cx.instant(), Vec::new());
-        for (&(group, partition), pending_replica) in candidates {
-            if cx.shared.damaged_partitions.contains_key(&(group, partition)) {
+        for (&PartitionRef { group, id: partition }, pending_replica) in candidates {
+            if cx.shared.damaged_partitions.contains_key(&PartitionRef::new(group, partition)) {
                 // The damaged previous copy cannot be read or written until its loss is written off.
                 continue;
             }
-            if !cx.is_screened((group, partition))
-                || is_streaming((group, partition))
-                || cx.shared.awaits_hashes((group, partition))
+            if !cx.is_screened(PartitionRef::new(group, partition))
+                || is_streaming(PartitionRef::new(group, partition))
+                || cx.shared.awaits_hashes(PartitionRef::new(group, partition))
             {
                 continue;
             }
@@ -157,7 +158,7 @@ impl Rebuild {
             if active == CONCURRENT_PARTITIONS_MAX {
                 break;
             }
-            (active, last) = (active + 1, Some((group, partition)));
+            (active, last) = (active + 1, Some(PartitionRef::new(group, partition)));
             let (initial_backoff, max_backoff) = (cx.shared.config.resend_interval, cx.shared.config.request_timeout);
             let (at, backoff) = pending_replica.retry.unwrap_or((now, initial_backoff));
             if now < at {
@@ -165,7 +166,8 @@ impl Rebuild {
             }
             // Retry with backoff: the request may have been lost, or may have arrived before the change that created
             // this copy.
-            requested.push(((group, partition), (now + backoff, (backoff + backoff).min(max_backoff))));
+            requested
+                .push((PartitionRef::new(group, partition), (now + backoff, (backoff + backoff).min(max_backoff))));
             for source in all.into_iter().filter(|source| !pending_replica.completed_sources.contains(source)) {
                 cx.send(
                     source,
@@ -227,8 +229,4 @@ fn sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>) -> Source
     let needed = shared.cluster.keyspaces_of(group).map(|keyspace| sources_needed(keyspace, n, all.len()));
     let needed = needed.max().unwrap_or(1);
     Sources { all, needed }
-}
-
-coverage_points! {
-    "rebuild: a source replica has sent all its data",
 }

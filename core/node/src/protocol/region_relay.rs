@@ -12,7 +12,7 @@ use crate::cluster::KeyLocation;
 use crate::cluster::quorum::Tally;
 use crate::io::message::{Body, ReplicaRequest, Route};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::NodeId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -63,8 +63,4 @@ pub(crate) fn forward(cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaR
             Some(from)
         }
     }
-}
-
-coverage_points! {
-    "relay: a write is sent once to a remote region",
 }

@@ -21,8 +21,8 @@ use crate::protocol::region_relay;
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState};
 use crate::types::config::Config;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{GroupId, Key, NodeId, Owner, PartitionId, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
@@ -42,7 +42,7 @@ pub(crate) struct Replica {
 struct PendingRequest {
     from: NodeId,
     round: Round,
-    partition: (GroupId, PartitionId),
+    partition: PartitionRef,
     /// The time at which the coordinator stops waiting for the reply.
     deadline: Instant,
     /// This operation's share of `store_bytes_waiting`.
@@ -84,7 +84,7 @@ impl Replica {
     /// Issues the storage operation for an admitted request. `more` holds the hint steps of a fallback write, which are
     /// applied atomically with it.
     pub(crate) fn execute(&mut self, cx: &mut Context<'_>, admitted: Admitted, more: Vec<Step>) {
-        let Admitted { from, partition: partition_ref @ (group, partition), request } = admitted;
+        let Admitted { from, partition: partition_ref @ PartitionRef { group, id: partition }, request } = admitted;
         let (round, within) = (request.round(), request.within());
         let deadline = cx.instant() + within;
         let kind = if request.is_hint() { RowKind::Hint } else { RowKind::Data };
@@ -121,7 +121,7 @@ impl Replica {
         }
         // Partition moves rely on this: once a replica has applied a newer epoch, it never contributes to a quorum of
         // an older one. The write stays stored, and its coordinator restarts with the current replicas.
-        let ((group, partition), cluster) = (partition_ref, &cx.shared.cluster);
+        let (PartitionRef { group, id: partition }, cluster) = (partition_ref, &cx.shared.cluster);
         if round.epoch < cluster.partition_epoch(group, partition) {
             let refusal = ReplicaRefusal::StaleEpoch { config: cluster.config_of(group, partition) };
             sometimes!(cx, "replica: the epoch changed while a request waited for the disk");
@@ -187,7 +187,7 @@ impl Replica {
 /// A coordinator's request that this node has agreed to serve.
 pub(crate) struct Admitted {
     pub(crate) from: NodeId,
-    pub(crate) partition: (GroupId, PartitionId),
+    pub(crate) partition: PartitionRef,
     pub(crate) request: ReplicaRequest,
 }
 
@@ -202,11 +202,7 @@ fn peer_write_bytes_max(config: &Config) -> usize {
 
 /// Checks that this node may serve a request, and returns the key's partition. The request's epoch must equal the
 /// partition's epoch on this node; on a mismatch, the side that is behind gets the newer configuration.
-fn admit(
-    cx: &mut Context<'_>,
-    from: NodeId,
-    request: &ReplicaRequest,
-) -> Result<(GroupId, PartitionId), ReplicaRefusal> {
+fn admit(cx: &mut Context<'_>, from: NodeId, request: &ReplicaRequest) -> Result<PartitionRef, ReplicaRefusal> {
     let cluster = &cx.shared.cluster;
     let Some(KeyLocation { keyspace, group, partition }) = cluster.locate_served(request.key()) else {
         return Err(ReplicaRefusal::NotAHome);
@@ -243,7 +239,7 @@ fn admit(
         cx.notice(Notice::ClockRefused { peer: from, by_micros: ahead.by_micros });
         return Err(ReplicaRefusal::ClockAhead { by_micros: ahead.by_micros });
     }
-    Ok((group, partition))
+    Ok(PartitionRef::new(group, partition))
 }
 
 fn query_result(record: Option<Record>, wanted: QueryDetail) -> Found {
@@ -252,17 +248,4 @@ fn query_result(record: Option<Record>, wanted: QueryDetail) -> Found {
         (Some(record), QueryDetail::Summary) => Found::Summary(record.summary()),
         (Some(record), QueryDetail::Record) => Found::Record(record),
     }
-}
-
-coverage_points! {
-    "replica: a request fails on a corrupt record",
-    "replica: a read finds no record",
-    "replica: a read finds a tombstone",
-    "replica: a write arrived after a newer one",
-    "replica: a duplicate write arrived",
-    "replica: a write's timestamp is too far in the future",
-    "replica: the epoch changed while a request waited for the disk",
-    "replica: a request has an epoch that is not durable here yet",
-    "replica: a request has a stale epoch",
-    "replica: the disk is full",
 }

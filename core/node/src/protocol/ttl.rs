@@ -16,10 +16,9 @@ use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome
 use crate::io::timers::ExpiryTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::storage::store::{decode_expiry_entry, decode_expiry_time};
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Key, Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Key, Owner, PartitionRef, StoreToken};
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::Hlc;
@@ -79,7 +78,7 @@ impl Expiry {
                 return Self::retry_later(cx);
             }
             let cutoff = Hlc::of_wall_clock(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
-            let is_chain = cx.shared.cluster.is_chain(partition.0);
+            let is_chain = cx.shared.cluster.is_chain(partition.group);
             // A sweep of a chain schedules the next one, which equals the cutoff if the clock is at an end of its range.
             if expires_at > cutoff || is_chain && expires_at == cutoff {
                 break;
@@ -91,7 +90,7 @@ impl Expiry {
                 continue;
             }
             if !is_chain {
-                let range = RowRange::data(partition.0, partition.1);
+                let range = RowRange::data(partition.group, partition.id);
                 let step = Step::Expire { range, by: cutoff, bytes_max: CHUNK_BYTES };
                 self.in_flight = Some((cx.store(Owner::Expiry, StoreOp::step(step)), partition));
                 return;
@@ -104,7 +103,7 @@ impl Expiry {
     }
 
     fn read_index(&mut self, cx: &mut Context<'_>, partition: PartitionRef, bytes_max: u32) {
-        let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(partition.0, partition.1) };
+        let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(partition.group, partition.id) };
         self.in_flight = Some((cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max }), partition));
     }
 
@@ -131,7 +130,7 @@ impl Expiry {
                     cx.shared.next_expiry.record(partition, expires_at);
                 }
             }
-            StoreOutcome::Scanned { rows, .. } if cx.shared.cluster.is_chain(partition.0) => {
+            StoreOutcome::Scanned { rows, .. } if cx.shared.cluster.is_chain(partition.group) => {
                 let entries = rows.iter().filter_map(|(index_key, _)| decode_expiry_entry(index_key));
                 chain.on_entries(cx, partition, entries.collect());
             }
@@ -153,9 +152,4 @@ impl Expiry {
         }
         self.advance(cx, chain);
     }
-}
-
-coverage_points! {
-    "expiry: a partition holds values with a TTL at startup",
-    "expiry: removal is postponed while the wall clock is untrusted",
 }

@@ -10,7 +10,7 @@ use crate::io::effect::{ClockNotice, Notice};
 use crate::io::storage_op::{Fact, StoreOutcome};
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner};
 use crate::types::time::{Duration, WallTime};
 use crate::types::version::Hlc;
@@ -111,12 +111,4 @@ impl Context<'_> {
             self.notice(Notice::ClockRefused { peer, by_micros: ahead.by_micros });
         }
     }
-}
-
-coverage_points! {
-    "clocks: a runaway HLC is set back",
-    "clocks: a peer's HLC is too far ahead",
-    "clocks: the local wall clock is not trusted",
-    "clocks: the local wall clock is trusted again",
-    "clocks: a peer's wall-clock reading is unusable",
 }

@@ -9,7 +9,7 @@ use crate::state::clock_skew::ClockSkew;
 use crate::state::history::{History, Recoveries};
 use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
-use crate::state::merkle::{MerkleHashes, PartitionRef};
+use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::ReadLease;
@@ -18,7 +18,7 @@ use crate::state::timestamps::TimestampAllocator;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
-    Boot, CallId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, RequestId, StoreToken,
+    Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken,
 };
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Instant, Now};
@@ -91,7 +91,7 @@ impl NodeState {
     }
 
     /// Returns the generation of the local replica if it is new, and may have kept values whose tombstones are purged.
-    pub(crate) fn generation_to_screen(&self, (group, partition): PartitionRef) -> Option<Epoch> {
+    pub(crate) fn generation_to_screen(&self, PartitionRef { group, id: partition }: PartitionRef) -> Option<Epoch> {
         let replicas = self.cluster.replicas(group, partition);
         let is_at_risk =
             replicas.floor() > Hlc::ZERO && replicas.needs_rebuild(self.me) && !self.cluster.is_chain(group);
@@ -112,7 +112,7 @@ pub(crate) enum ToSelf {
 /// A record to hold as a fallback for replicas that missed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct FallbackRecord {
-    pub(crate) partition: (GroupId, PartitionId),
+    pub(crate) partition: PartitionRef,
     pub(crate) key: Key,
     /// Size of the record's values.
     pub(crate) bytes: usize,

@@ -1,8 +1,8 @@
 //! The partitions that this node replicates, cached so that background work need not visit all of the cluster's.
 
 use crate::cluster::ClusterState;
-use crate::state::merkle::PartitionRef;
-use crate::types::id::NodeId;
+use crate::cluster::Metadata;
+use crate::types::id::{NodeId, PartitionRef};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ pub(crate) struct LocalPartitions(Option<BTreeSet<PartitionRef>>);
 impl LocalPartitions {
     /// Computes the set, unless that has been done.
     pub(crate) fn load(&mut self, cluster: &ClusterState, me: NodeId) {
-        self.0.get_or_insert_with(|| cluster.all_partitions().filter(|at| is_local(cluster, me, *at)).collect());
+        self.0.get_or_insert_with(|| cluster.each_partition().filter(|at| is_local(cluster, me, *at)).collect());
     }
 
     /// Follows a change of some replica sets. Returns the partitions that are new on this node.
@@ -41,11 +41,11 @@ impl LocalPartitions {
     }
 
     pub(crate) fn check_invariants(&self, cluster: &ClusterState, me: NodeId) {
-        let actual = cluster.all_partitions().filter(|at| is_local(cluster, me, *at));
+        let actual = cluster.each_partition().filter(|at| is_local(cluster, me, *at));
         assert!(self.0.is_none() || self.iter().eq(actual), "the cached partitions must follow the cluster state");
     }
 }
 
-fn is_local(cluster: &ClusterState, me: NodeId, (group, partition): PartitionRef) -> bool {
+fn is_local(cluster: &ClusterState, me: NodeId, PartitionRef { group, id: partition }: PartitionRef) -> bool {
     cluster.replicas(group, partition).replica_on(me).is_some()
 }

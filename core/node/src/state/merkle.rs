@@ -15,7 +15,7 @@
 //! New Paradigm for Collision-Free Hashing: Incrementality at Reduced Cost* (1997), for order-independent hashing.
 
 use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
-use crate::types::id::{GroupId, LogPosition, PartitionId, StoreToken};
+use crate::types::id::{LogPosition, PartitionRef, StoreToken};
 use crate::types::key_hash::KeyHash;
 use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::{Record, Summary};
@@ -30,9 +30,6 @@ pub(crate) use crate::types::key_hash::LEAVES;
 /// Number of branches per partition. Replicas exchange branch hashes first, and leaves only for the branches that
 /// differ.
 pub(crate) const BRANCHES: usize = 16;
-
-/// A partition within a placement group.
-pub(crate) type PartitionRef = (GroupId, PartitionId);
 
 /// Returns two ranges that visit all partitions round-robin: those after `last`, then those up to and including it.
 pub(crate) fn round_robin_ranges(last: Option<PartitionRef>) -> [(Bound<PartitionRef>, Bound<PartitionRef>); 2] {
@@ -167,7 +164,7 @@ impl MerkleHashes {
             if row.range.kind != RowKind::Data {
                 return;
             }
-            let partition = (row.range.group, row.range.partition);
+            let partition = PartitionRef::new(row.range.group, row.range.partition);
             self.in_flight.push_back(InFlightWrite { token, partition, key: row.key.clone() });
         }
     }
@@ -261,7 +258,11 @@ impl MerkleHashes {
     }
 
     /// Returns the scan for the next chunk of a partition.
-    pub(crate) fn next_scan(&mut self, partition_ref @ (group, partition): PartitionRef, bytes_max: u32) -> StoreOp {
+    pub(crate) fn next_scan(
+        &mut self,
+        partition_ref @ PartitionRef { group, id: partition }: PartitionRef,
+        bytes_max: u32,
+    ) -> StoreOp {
         self.unscanned.remove(&partition_ref);
         let state = self.trees.entry(partition_ref).or_default();
         state.is_scanning = true;
@@ -326,12 +327,12 @@ impl MerkleHashes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::id::Owner;
+    use crate::types::id::{GroupId, Owner, PartitionId};
     use crate::types::non_empty::NonEmpty;
     use crate::types::version::{Content, Version};
     use proptest::prelude::*;
 
-    const PARTITION: PartitionRef = (GroupId(0), PartitionId(3));
+    const PARTITION: PartitionRef = PartitionRef::new(GroupId(0), PartitionId(3));
 
     fn record(ticks: u64) -> Record {
         let version: Version = alloc::format!("{ticks}.n1.i7.{ticks}").parse().unwrap();
@@ -373,7 +374,7 @@ mod tests {
             self.at += 1;
             let (key, new) = (Bytes::copy_from_slice(&[key]), record(self.at));
             let token = StoreToken { owner: Owner::Replica, number: self.at };
-            let row = RowRange::data(PARTITION.0, PARTITION.1).row(key.clone());
+            let row = RowRange::data(PARTITION.group, PARTITION.id).row(key.clone());
             hashes.on_issued(token, &StoreOp::step(Step::Merge { row, record: new.clone() }));
             let summary = new.summary();
             let old = self.rows.insert(key, RowValue::Record(new));

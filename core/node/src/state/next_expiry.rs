@@ -3,8 +3,8 @@
 use crate::cluster::ClusterState;
 use crate::io::storage_op::{Step, StoreOp};
 use crate::io::timers::{ExpiryTimer, Timers};
-use crate::state::merkle::PartitionRef;
 use crate::types::config::Config;
+use crate::types::id::PartitionRef;
 use crate::types::row::RowKind;
 use crate::types::time::{Duration, Now};
 use crate::types::version::{Content, Hlc};
@@ -27,7 +27,7 @@ impl NextExpiry {
         let range = steps.first.range();
         let data_steps = steps.iter().take_while(|step| step.range().kind == RowKind::Data);
         let Some(expires_at) = data_steps.filter_map(expiry_of).min() else { return false };
-        self.record((range.group, range.partition), expires_at)
+        self.record(PartitionRef::new(range.group, range.partition), expires_at)
     }
 
     /// Records that a value in the partition expires at `expires_at`. Returns true if that is its new earliest time.
@@ -54,7 +54,7 @@ impl NextExpiry {
 
     /// Sets the timer for the earliest time at which a value may be removed.
     pub(crate) fn arm_timer(&self, now: Now, config: &Config, cluster: &ClusterState, timers: &mut Timers) {
-        let Some(((group, _), expires_at)) = self.earliest() else { return };
+        let Some((PartitionRef { group, .. }, expires_at)) = self.earliest() else { return };
         let delay = match cluster.is_chain(group) {
             // Scans list a chain's overdue values, so its sweep starts as soon as it is due.
             true => expires_at.later_by(config.clock_drift_max).ahead_of(now.wall) + Duration::from_micros(1),

@@ -11,7 +11,7 @@
 //! member is reachable); and the time of the last message from any peer.
 
 use crate::cluster::quorum::{Tally, Verdict};
-use crate::types::id::{GroupId, NodeId, PartitionId};
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -30,7 +30,7 @@ pub(crate) struct Reachability {
     /// Members that the failure detector has declared down. They may be connected and still not respond.
     down: BTreeSet<NodeId>,
     /// The time of the last probe request to each partition with unreachable replicas.
-    last_probe: BTreeMap<(GroupId, PartitionId), Instant>,
+    last_probe: BTreeMap<PartitionRef, Instant>,
     last_message_at: Instant,
 }
 
@@ -98,7 +98,7 @@ impl Reachability {
     /// respond and how many must. One request per `PROBE_INTERVAL` passes regardless.
     pub(crate) fn check_quorum_reachable(
         &mut self,
-        partition: (GroupId, PartitionId),
+        partition: PartitionRef,
         tally: impl FnOnce() -> Tally,
         now: Instant,
     ) -> Result<(), (u8, u8)> {

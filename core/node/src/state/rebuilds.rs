@@ -1,7 +1,6 @@
 //! State that all incoming rebuilds and moves of a node share, in every keyspace mode.
 
-use crate::state::merkle::PartitionRef;
-use crate::types::id::Epoch;
+use crate::types::id::{Epoch, PartitionRef};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};

@@ -311,10 +311,10 @@ mod tests {
     }
     fn update(sequence_number: u64, named: Option<NamedRequest>) -> Update {
         let actor = Actor { node: crate::types::id::NodeId(1), incarnation: Incarnation(1) };
-        let once = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: sequence_number, slot: 0 };
+        let request_id = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: sequence_number, slot: 0 };
         let key = Key::new(Bytes::from_static(b"k")).unwrap();
         let version = Update::version_at(sequence_number, actor, Epoch(1));
-        Update { version, request_id: once, named, key, content: None, expiry: None, is_met: true }
+        Update { version, request_id, named, key, content: None, expiry: None, is_met: true }
     }
 
     /// The table is the same however the updates are batched.

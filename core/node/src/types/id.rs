@@ -302,3 +302,38 @@ impl fmt::Display for Key {
         write!(f, "{}", self.0.escape_ascii())
     }
 }
+
+/// A partition within a placement group. Stored and sent as a pair, which is also what released signatures take.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "(GroupId, PartitionId)", into = "(GroupId, PartitionId)")]
+pub struct PartitionRef {
+    /// The placement group.
+    pub group: GroupId,
+    /// The partition's number within the group.
+    pub id: PartitionId,
+}
+
+impl PartitionRef {
+    /// Returns the partition with this number in this group.
+    pub const fn new(group: GroupId, id: PartitionId) -> Self {
+        Self { group, id }
+    }
+}
+
+impl fmt::Debug for PartitionRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (self.group, self.id).fmt(f)
+    }
+}
+
+impl From<(GroupId, PartitionId)> for PartitionRef {
+    fn from((group, id): (GroupId, PartitionId)) -> Self {
+        Self { group, id }
+    }
+}
+
+impl From<PartitionRef> for (GroupId, PartitionId) {
+    fn from(partition: PartitionRef) -> Self {
+        (partition.group, partition.id)
+    }
+}

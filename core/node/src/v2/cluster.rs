@@ -14,7 +14,7 @@ use crate::cluster::{
 };
 use crate::types::codec;
 use crate::types::config::Member;
-use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, PartitionRef, Term};
 use crate::types::version::Hlc;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -385,8 +385,8 @@ struct StoredRows {
     voters: Option<Voters>,
     members: BTreeMap<NodeId, MemberRow>,
     replaced: BTreeSet<(NodeId, Incarnation)>,
-    partitions: BTreeMap<(GroupId, PartitionId), new::PartitionConfig>,
-    learned: BTreeMap<(GroupId, PartitionId), new::PartitionConfig>,
+    partitions: BTreeMap<PartitionRef, new::PartitionConfig>,
+    learned: BTreeMap<PartitionRef, new::PartitionConfig>,
 }
 
 impl From<ClusterRows> for StoredRows {

@@ -9,6 +9,7 @@ use crate::io::storage_op::{
     WrittenOff,
 };
 use crate::types::codec;
+use crate::types::id::PartitionRef;
 use crate::types::id::{self, Boot, Epoch, NodeId};
 use crate::types::non_empty::NonEmpty;
 use crate::types::shared::Shared;
@@ -279,7 +280,7 @@ impl new::Step {
                 Record::decode(value.clone()).map(|expected| Self::Purge { row: row.clone(), expected })
             }
             Self::DeleteRange { range, after: Some(after), bytes_max } if range.kind == RowKind::Floor.into() => {
-                let (partition, bytes_max) = ((range.group, range.partition), *bytes_max);
+                let (partition, bytes_max) = (PartitionRef::new(range.group, range.partition), *bytes_max);
                 let payload = postcard::from_bytes::<(u8, _)>(after).ok().filter(|(tag, _)| *tag == BACKFILL);
                 payload.map(|(_, seed)| Self::Backfill(Backfill { partition, seed, bytes_max }))
             }

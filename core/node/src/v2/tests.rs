@@ -94,9 +94,9 @@ fn chain_update_with_a_ttl_has_golden_bytes() {
 /// Hosts see these values, and node recordings hold them.
 #[test]
 fn scan_requests_and_pages_have_golden_bytes() {
-    let cursor = ScanCursor::at(PARTITION.0, PARTITION.1).with_after(Some(key()));
+    let cursor = ScanCursor::at(PARTITION.group, PARTITION.id).with_after(Some(key()));
     let query = ScanQuery::new(cursor.clone()).with_limit(200).with_values(true).with_prefix(VALUE);
-    let request = query.with_partition(PARTITION.1).into_request(Consistency::Quorum, Some(TIMEOUT));
+    let request = query.with_partition(PARTITION.id).into_request(Consistency::Quorum, Some(TIMEOUT));
     let values = vec![ScanValue { value: VALUE, expires_at: expiry().ends }];
     let entries = vec![ScanEntry { key: key(), version: version(), values }];
     let page = Outcome::Page(ScanPage { entries, next: Some(cursor) });

@@ -13,12 +13,12 @@ pub(super) fn encode(outgoing: &Outgoing, message: &ConfigLogMessage) -> Encoded
     let base = meta::Log { head: outgoing.head, ..meta::Log::default() };
     let with_entry_id = |EntryId { term, epoch }: EntryId| meta::Log { entry_term: term.0, epoch: epoch.0, ..base };
     let (meta, tail) = match message {
-        ConfigLogMessage::RequestVote { term, last, pre_vote: is_trial, is_called } => {
-            (meta::Log { term: term.0, is_pre_vote: *is_trial, flag: *is_called, ..with_entry_id(*last) }, Bytes::new())
+        ConfigLogMessage::RequestVote { term, last, pre_vote, is_called } => {
+            (meta::Log { term: term.0, is_pre_vote: *pre_vote, flag: *is_called, ..with_entry_id(*last) }, Bytes::new())
         }
-        ConfigLogMessage::Vote { term, asked, pre_vote: is_trial, is_given } => {
-            let (term, asked, is_trial, flag) = (term.0, asked.0, *is_trial, *is_given);
-            (meta::Log { term, entry_term: asked, is_pre_vote: is_trial, flag, ..base }, Bytes::new())
+        ConfigLogMessage::Vote { term, asked, pre_vote, is_given } => {
+            let (term, asked, is_pre_vote, flag) = (term.0, asked.0, *pre_vote, *is_given);
+            (meta::Log { term, entry_term: asked, is_pre_vote, flag, ..base }, Bytes::new())
         }
         ConfigLogMessage::Append { term, before, entries, committed } => {
             (meta::Log { term: term.0, committed: committed.0, ..with_entry_id(*before) }, encode_tail(entries))
@@ -55,7 +55,7 @@ pub(super) fn decode(kind: ConfigLogKind, payload: Payload) -> Result<Message, F
         entry_term,
         epoch,
         committed,
-        is_pre_vote: is_trial,
+        is_pre_vote: pre_vote,
         flag,
         sent_at_micros: sent,
         lease_id: name,
@@ -69,13 +69,9 @@ pub(super) fn decode(kind: ConfigLogKind, payload: Payload) -> Result<Message, F
         return Err(malformed("value", Fault::Unexpected));
     }
     let message = match kind {
-        ConfigLogKind::RequestVote => {
-            ConfigLogMessage::RequestVote { term, last: entry_id, pre_vote: is_trial, is_called: flag }
-        }
+        ConfigLogKind::RequestVote => ConfigLogMessage::RequestVote { term, last: entry_id, pre_vote, is_called: flag },
         ConfigLogKind::TimeoutNow => ConfigLogMessage::TimeoutNow { term },
-        ConfigLogKind::Vote => {
-            ConfigLogMessage::Vote { term, asked: entry_id.term, pre_vote: is_trial, is_given: flag }
-        }
+        ConfigLogKind::Vote => ConfigLogMessage::Vote { term, asked: entry_id.term, pre_vote, is_given: flag },
         ConfigLogKind::Append => {
             ConfigLogMessage::Append { term, before: entry_id, entries: decode_tail(&tail, "entries")?, committed }
         }

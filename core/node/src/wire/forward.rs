@@ -18,7 +18,7 @@ pub(super) fn encode(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
     match message {
         ForwardMessage::Write {
             request,
-            request_id: once,
+            request_id,
             incarnation,
             boot,
             within,
@@ -33,7 +33,7 @@ pub(super) fn encode(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
             let meta = meta::Write {
                 head,
                 request: encode_request_id(head, *request),
-                once: encode_request_id(head, *once),
+                once: encode_request_id(head, *request_id),
                 incarnation: incarnation.0,
                 boot: boot.0,
                 timeout_micros: within.as_micros(),

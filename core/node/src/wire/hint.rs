@@ -9,7 +9,7 @@ use super::frame::Encoded;
 use super::repair::{decode_hashes, encode_hashes};
 use super::replica::{decode_route, encode_route};
 use crate::io::message::{Body, HintKind, HintMessage, Message, PartitionAtEpoch};
-use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use crate::types::id::{Epoch, NodeId, PartitionRef};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -50,14 +50,17 @@ pub(super) fn encode(outgoing: &Outgoing, message: &HintMessage) -> Encoded {
             outgoing.to_frames(&leaf_hashes_meta(head, of, leaves.to_vec()), encode_hashes(hashes))
         }
         HintMessage::Fill { group, partition, generation } | HintMessage::Filled { group, partition, generation } => {
-            outgoing.to_frames(&replica_generation_meta(head, (*group, *partition), *generation), Bytes::new())
+            outgoing.to_frames(
+                &replica_generation_meta(head, PartitionRef::new(*group, *partition), *generation),
+                Bytes::new(),
+            )
         }
     }
 }
 
 fn replica_generation_meta(
     head: Option<Head>,
-    (group, partition): (GroupId, PartitionId),
+    PartitionRef { group, id: partition }: PartitionRef,
     generation: Epoch,
 ) -> meta::ReplicaGeneration {
     meta::ReplicaGeneration { head, group: group.0.into(), partition: partition.0.into(), generation: generation.0 }

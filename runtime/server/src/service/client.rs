@@ -119,8 +119,8 @@ impl Client {
         self.authorize(Right::Write(&key))?;
         let key = checks::key(key)?;
         let (context, presented) = (self.context(&key, options)?, self.retried(&key, Some(&value), options)?);
-        let lasts = ttl.map_or(Lifetime::Forever, Lifetime::For);
-        let command = Command::Put { value: owned(&value), ttl: lasts, context, presented };
+        let ttl = ttl.map_or(Lifetime::Forever, Lifetime::For);
+        let command = Command::Put { value: owned(&value), ttl, context, presented };
         Ok(self.written(&key, &self.execute(&key, options.consistency, command).await?))
     }
 

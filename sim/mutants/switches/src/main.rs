@@ -34,9 +34,9 @@ fn main() {
     for file in files {
         let text = fs::read_to_string(&file).expect("the source file is readable");
         let mut finder = MutantFinder { text: &text, mutants: Vec::new() };
-        // Do not mutate tests, or the coverage point tables, which affect no behavior.
+        // Do not mutate tests, or the code for coverage points, which affects no behavior.
         let name = file.strip_prefix(source).expect("the file is under SOURCE").to_string_lossy().into_owned();
-        if !name.contains("tests") && !["coverage_points.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str())
+        if !name.contains("tests") && !["coverage_points/released.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str())
         {
             finder.visit_file(&syn::parse_file(&text).expect("the source file parses"));
         }

@@ -5,6 +5,7 @@
 //! A move excuses only the hints of a target that has left the partition.
 
 use super::{Check, fact_in, is_in_sync};
+use quorate_node::types::id::PartitionRef;
 
 use crate::oracle::property::Property::{DurableAck, HintsArrive};
 use quorate_node::Effect;
@@ -48,7 +49,7 @@ impl Delivery {
 
     /// Returns whether the holder must still deliver this. After a GC round, only an in-sync replica sends old values.
     fn is_required(&self, check: &Check<'_>) -> bool {
-        let (group, partition) = check.keys[self.key].partition;
+        let PartitionRef { group, id: partition } = check.keys[self.key].partition;
         check.replicas(self.key).is_some_and(|replicas| {
             replicas.replica_on(self.target).is_some()
                 && (is_in_sync(replicas, check.id) || check.cluster.gc_floor(group, partition) == Hlc::ZERO)
@@ -199,7 +200,7 @@ impl HandoffOracle {
         let &Fact::Hints { of, kept } = fact else { return };
         if kept.everything {
             let delivery = |key| Delivery { target: of.home, key, versions: check.stored(&check.keys[key].row()) };
-            let all = check.keys_in((of.group, of.partition)).map(delivery);
+            let all = check.keys_in(PartitionRef::new(of.group, of.partition)).map(delivery);
             self.overflowed.entry(of).or_insert_with(|| all.filter(|delivery| delivery.is_required(check)).collect());
         } else {
             for delivery in self.overflowed.remove(&of).into_iter().flatten() {
@@ -210,6 +211,6 @@ impl HandoffOracle {
 }
 
 fn backlog_of(check: &Check<'_>, target: NodeId, key: usize) -> HintTarget {
-    let (group, partition) = check.keys[key].partition;
+    let PartitionRef { group, id: partition } = check.keys[key].partition;
     HintTarget { home: target, group, partition }
 }

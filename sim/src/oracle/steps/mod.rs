@@ -42,7 +42,7 @@ use crate::keys::Keys;
 use quorate_node::cluster::{ClusterState, Replicas};
 use quorate_node::io::message::Body;
 use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::types::id::{GroupId, NodeId, PartitionId};
+use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::row::{Row, RowValue};
 use quorate_node::types::version::{Record, Summary};
@@ -247,11 +247,11 @@ impl<'a> Check<'a> {
 
     /// Returns the replicas of a key in the node's configuration, if that has the key's placement group yet.
     fn replicas(&self, key: usize) -> Option<Replicas<'a>> {
-        let (group, partition) = self.keys[key].partition;
+        let PartitionRef { group, id: partition } = self.keys[key].partition;
         self.cluster.has_partition(group, partition).then(|| self.cluster.replicas(group, partition))
     }
 
-    fn keys_in(&self, partition: (GroupId, PartitionId)) -> impl Iterator<Item = usize> + '_ {
+    fn keys_in(&self, partition: PartitionRef) -> impl Iterator<Item = usize> + '_ {
         (0..self.keys.len()).filter(move |key| self.keys[*key].partition == partition)
     }
 

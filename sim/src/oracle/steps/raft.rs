@@ -118,12 +118,10 @@ impl RaftOracle {
         if let Some(Input::Propose { change: Change::Alone(_) }) = check.input {
             self.forced.insert(check.id);
         }
-        if let Some((
-            candidate,
-            &Body::ConfigLog(ConfigLogMessage::RequestVote { term, last, pre_vote: is_trial, .. }),
-        )) = check.received()
+        if let Some((candidate, &Body::ConfigLog(ConfigLogMessage::RequestVote { term, last, pre_vote, .. }))) =
+            check.received()
         {
-            let ballot = Ballot { term, candidate, voter: check.id, is_pre_vote: is_trial };
+            let ballot = Ballot { term, candidate, voter: check.id, is_pre_vote: pre_vote };
             self.requests.insert((ballot, Some(last) >= check.view.node.last_entry()));
         }
         if let Some((voter, &Body::ConfigLog(ConfigLogMessage::Vote { term, .. }))) = check.received()

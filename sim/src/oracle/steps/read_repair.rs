@@ -103,7 +103,7 @@ impl ReadRepairOracle {
             return;
         }
         // A fallback replica may return a value whose tombstone has been purged.
-        if info.keyspace.sloppy && check.cluster.gc_floor(info.partition.0, info.partition.1) > Hlc::ZERO {
+        if info.keyspace.sloppy && check.cluster.gc_floor(info.partition.group, info.partition.id) > Hlc::ZERO {
             return;
         }
         let is_sent = check.sent().any(|(to, body)| {

@@ -4,6 +4,7 @@ use super::Check;
 use crate::oracle::property::Property::WholeCopies;
 use quorate_node::cluster::{Change, PartitionChange, Step};
 use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -40,7 +41,9 @@ impl RebuildOracle {
         let sources = || replicas.old_replicas().filter(|slot| slot.counted);
         let finished =
             sources().filter(|slot| self.finished.contains(&(group, partition, own.life, slot.node))).count();
-        for (key, info) in check.keys.iter().enumerate().filter(|(_, info)| info.partition == (group, partition)) {
+        for (key, info) in
+            check.keys.iter().enumerate().filter(|(_, info)| info.partition == PartitionRef::new(group, partition))
+        {
             // A register's sources must intersect every majority. Any other write may be on one replica only.
             let needed = if info.is_register { replicas.old_replicas().count().div_ceil(2) } else { sources().count() };
             check.require(WholeCopies, key, finished >= needed, || {

@@ -12,6 +12,7 @@ use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_node::io::effect::{ConfigurationNotice, Notice};
 use quorate_node::io::message::{Body, HintMessage};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::id::{NodeId, Owner};
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +49,7 @@ impl ReconfigurationOracle {
             let incarnation = after.admitted_incarnation(node);
             after.is_lost(node) && !before.is_lost(node) || incarnation.is_some_and(|new| new.admitted == after.epoch())
         };
-        for (group, partition) in before.all_partitions() {
+        for PartitionRef { group, id: partition } in before.each_partition() {
             let [old, new] = [&before, after].map(|state| state.config_of(group, partition));
             let is_empty = |slot: &ReplicaSlot| !slot.counted && slot.life == after.epoch();
             let is_possible =

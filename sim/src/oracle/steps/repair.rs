@@ -11,6 +11,7 @@ use quorate_node::Effect;
 use quorate_node::io::message::{Body, HintMessage, RepairMessage};
 use quorate_node::io::storage_op::Step;
 use quorate_node::types::id::NodeId;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::RowKind;
 use quorate_node::types::version::Summary;
 use serde::{Deserialize, Serialize};
@@ -132,6 +133,6 @@ impl Round {
                 && until.as_ref().is_none_or(|until| key <= until)
                 && check.cluster.partition_epoch(of.group, of.partition) == of.epoch
         };
-        check.keys_in((of.group, of.partition)).filter(is_covered).collect()
+        check.keys_in(PartitionRef::new(of.group, of.partition)).filter(is_covered).collect()
     }
 }

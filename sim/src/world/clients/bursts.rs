@@ -4,7 +4,7 @@ use super::{Client, Clients};
 use crate::rng::SplitMix;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::id::PartitionRef;
 use quorate_traces::Op;
 use quorate_traces::names::Blob;
 
@@ -14,13 +14,7 @@ const BURST_CLIENTS: u32 = 4;
 impl Clients {
     /// Starts `count` operations, on `partition` if there is one. Each repeats a planned operation that is already due,
     /// so it suits its keyspace, but has its own value and coordinator.
-    pub(crate) fn add_burst(
-        &mut self,
-        cx: &mut Context,
-        hosts: &Hosts,
-        partition: Option<(GroupId, PartitionId)>,
-        count: u8,
-    ) {
+    pub(crate) fn add_burst(&mut self, cx: &mut Context, hosts: &Hosts, partition: Option<PartitionRef>, count: u8) {
         let is_model = |op: &usize| {
             let info = &cx.keys[self.op_keys[*op] as usize];
             self.ops[*op].at <= cx.now && partition.is_none_or(|partition| partition == info.partition)

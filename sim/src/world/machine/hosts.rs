@@ -330,7 +330,7 @@ impl Hosts {
         if let Process::Up(running) = process {
             if disk.is_full() {
                 // Tables need disk space too. Their data stays in memory and in the WAL, and the flush is retried.
-                cx.hit_coverage_point("host: flush postponed because the disk is full");
+                cx.count_event("host: flush postponed because the disk is full");
                 running.store.set_full(true);
                 let retry = Event::Flushed { node: node as u32, generation: *generation, position };
                 return cx.schedule_at(cx.now + FLUSH_RETRY_DELAY, node, retry);

@@ -288,11 +288,11 @@ impl Hosts {
             self.all[node].check_indexes(cx, 0, usize::MAX);
         }
         self.report_node_event(cx, node, NodeEvent::Started);
-        cx.hit_coverage_point(match start {
-            Start::Bootstrapped => "host: bootstrapped",
-            Start::Recovered => "host: recovered",
-            Start::Blank => "host: started without an identity",
-        });
+        match start {
+            Start::Bootstrapped => cx.hit_coverage_point("host: bootstrapped"),
+            Start::Recovered => cx.hit_coverage_point("host: recovered"),
+            Start::Blank => cx.hit_coverage_point("host: started without an identity"),
+        }
         cx.outputs.push(NodeOutput::Started { node: node as u32 });
         // The first tick starts the boot sequence.
         self.feed_input(cx, node, Input::Tick);

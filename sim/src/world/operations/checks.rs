@@ -9,6 +9,7 @@ use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion, PartitionConfig, ReplicaSlot};
 use quorate_node::operator::Command;
 use quorate_node::types::id::NodeId;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::{RowKind, RowRange};
 use std::collections::BTreeSet;
 
@@ -83,7 +84,8 @@ pub(super) fn check_change(
         cx.observe(Observation::OperationFailed { guarantee, reason });
     }
     if after.keyspaces().len() > before.keyspaces().len() {
-        cx.keys.update(|info| info.partition.0 = after.locate(&info.key).expect("keyspaces are never removed").group);
+        cx.keys
+            .update(|info| info.partition.group = after.locate(&info.key).expect("keyspaces are never removed").group);
     }
 }
 
@@ -119,9 +121,11 @@ fn lost_quorum(hosts: &Hosts, fleet: &Fleet, before: &ClusterState, after: &Clus
         is_met(&config.old) && is_met(&config.new)
     };
     let is_intact = |slot: &ReplicaSlot| slot.counted && !hosts.all[index(slot.node)].is_disk_damaged;
-    let changed =
-        before.all_partitions().filter(|&(group, partition)| after.partition_epoch(group, partition) > before.epoch());
-    let mut pairs = changed.map(|(group, partition)| [before, after].map(|state| state.config_of(group, partition)));
+    let changed = before
+        .each_partition()
+        .filter(|&PartitionRef { group, id: partition }| after.partition_epoch(group, partition) > before.epoch());
+    let mut pairs = changed
+        .map(|PartitionRef { group, id: partition }| [before, after].map(|state| state.config_of(group, partition)));
     let [old, new] = pairs.find(|[old, new]| has_quorum(old, &is_intact) && !has_quorum(new, &|slot| slot.counted))?;
     Some(format!("a change has cost a partition its quorum: {old:?} became {new:?}"))
 }
@@ -136,7 +140,7 @@ fn regrouped_key(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &Clu
         return Some(format!("one confirmation has added a keyspace, but those of {unconfirmed:?} were missing"));
     }
     cx.keys.iter().find_map(|info| {
-        let ((group, partition), now) = (info.partition, after.locate(&info.key)?.group);
+        let (PartitionRef { group, id: partition }, now) = (info.partition, after.locate(&info.key)?.group);
         let row = |kind| RowRange { kind, group, partition }.row(info.key.bytes().clone());
         let stores_it = |node: &NodeId| {
             [RowKind::Data, RowKind::Hint]
@@ -149,7 +153,7 @@ fn regrouped_key(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &Clu
 }
 
 fn configs(cluster: &ClusterState) -> impl Iterator<Item = PartitionConfig> + '_ {
-    cluster.all_partitions().map(|(group, partition)| cluster.config_of(group, partition))
+    cluster.each_partition().map(|PartitionRef { group, id: partition }| cluster.config_of(group, partition))
 }
 
 fn holds_replicas(cluster: &ClusterState, node: NodeId) -> bool {

@@ -226,7 +226,7 @@ impl Fleet {
     /// Starts up to `count` of the abandoned machines on their disks.
     pub(super) fn bring_back(&mut self, cx: &mut Context, hosts: &mut Hosts, count: usize) {
         for node in std::iter::from_fn(|| self.abandoned.pop_first()).take(count) {
-            cx.hit_coverage_point("operator: a machine that was presumed lost returns");
+            cx.count_event("operator: a machine that was presumed lost returns");
             if hosts.all[node].running().is_none() {
                 hosts.start(cx, node);
             }

@@ -137,7 +137,7 @@ impl Operations {
 
     fn start(&mut self, cx: &mut Context, hosts: &Hosts, command: Command, within: Option<u64>) {
         if !self.running.is_empty() {
-            cx.hit_coverage_point("operator: two commands run at once");
+            cx.count_event("operator: two commands run at once");
         }
         self.running.push(RunningCommand {
             procedure: Procedure::new(command.clone(), self.timeouts),
@@ -242,7 +242,7 @@ impl RunningCommand {
     }
 
     fn report(&self, cx: &mut Context, ending: &str, detail: impl FnOnce() -> String) {
-        cx.hit_coverage_point(format!("operator: {} {ending}", steps::name_of(&self.command)));
+        cx.count_event(format!("operator: {} {ending}", steps::name_of(&self.command)));
         cx.record_action(|_| {
             crate::action::Action::by_node(self.origin, format!("{:?} {ending}{}", self.command, detail()))
         });

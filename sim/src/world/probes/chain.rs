@@ -7,6 +7,7 @@ use crate::world::machine::tree::SimTree;
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::message::ChainId;
 use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::RowValue;
 use quorate_node::types::version::Version;
 
@@ -19,7 +20,7 @@ impl Hosts {
     /// Checks the members' disks when the tail `node` reports all updates through position `up_to` as committed.
     pub(in crate::world) fn check_chain_commit(&self, cx: &mut Context, node: usize, chain: ChainId, up_to: u64) {
         // A report from a stale epoch is ignored by every node. Members may have been removed and readmitted since.
-        if !cx.oracles.chains.is_latest((chain.group, chain.partition), chain.epoch) {
+        if !cx.oracles.chains.is_latest(PartitionRef::new(chain.group, chain.partition), chain.epoch) {
             return;
         }
         let running = self.all[node].running().expect("the node has just sent a message");
@@ -48,7 +49,7 @@ impl Hosts {
         let tree = self.all[node].tree();
         for key in 0..cx.keys.len() {
             let info = &cx.keys[key];
-            let (group, partition) = info.partition;
+            let PartitionRef { group, id: partition } = info.partition;
             let last = cx.oracles.chains.last_acknowledged(key);
             let is_serving = || {
                 cluster.replicas(group, partition).chain().serving.iter().any(|member| member.0 as usize == node + 1)

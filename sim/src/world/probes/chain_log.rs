@@ -8,6 +8,7 @@ use crate::world::machine::hosts::Hosts;
 use quorate_node::io::message::ChainId;
 use quorate_node::io::storage_op::Step;
 use quorate_node::types::chain_update::{Update, row_at};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::RowKind;
 use quorate_node::types::version::Hlc;
 
@@ -47,7 +48,7 @@ impl Hosts {
         let head = Head { node, wall_clock: Hlc::of_wall_clock(host.clock.read(cx.now).wall) };
         let sequenced = Sequenced::new(cx.keys.index_of(update.key.bytes()), update, head, host.generation);
         cx.observe(Observation::Chain(ChainEvent::Sequenced {
-            chain: (group, partition),
+            chain: PartitionRef::new(group, partition),
             sequenced,
             is_current,
             at: cx.now,
@@ -60,7 +61,7 @@ impl Hosts {
         if !cx.oracles.follows_chain_logs() {
             return;
         }
-        let chain = (id.group, id.partition);
+        let chain = PartitionRef::new(id.group, id.partition);
         for position in cx.oracles.chain_log.committed(chain) + 1..=up_to {
             let version = update_at(self.all[tail].tree(), id, position);
             cx.observe(Observation::Chain(ChainEvent::Committed { chain, version, at: cx.now }));

@@ -5,6 +5,7 @@ use crate::oracle::{HintBytes, Leftover, Observation};
 use crate::world::context::Context;
 use crate::world::machine::clock::WALL_CLOCK_START;
 use crate::world::machine::hosts::Hosts;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::{RowKind, RowRange};
 use quorate_node::types::time::WallTime;
 use quorate_node::types::version::Hlc;
@@ -45,7 +46,7 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
     let leftover_record = |node: usize, key: usize| {
         let (host, info) = (&hosts.all[node], &cx.keys[key]);
         let record = host.tree().record(&info.row()).filter(|_| !host.is_disk_damaged)?;
-        let replicas = host.cluster()?.replicas(info.partition.0, info.partition.1);
+        let replicas = host.cluster()?.replicas(info.partition.group, info.partition.id);
         match replicas.replica_on(host.id) {
             None => is_cleanup_fast.then_some(Leftover::Moved { node, key }),
             Some(_) => {
@@ -60,7 +61,7 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
     let must_delete_hints =
         |node: usize| hosts.generation(node) == 0 || !has_had(node, &[FaultKind::DiskFull, FaultKind::CreateFails]);
     let leftover_hint = |node: usize, key: usize| {
-        let (host, (group, partition)) = (&hosts.all[node], cx.keys[key].partition);
+        let (host, PartitionRef { group, id: partition }) = (&hosts.all[node], cx.keys[key].partition);
         let mut hints = host.tree().rows(RowRange { kind: RowKind::Missed, group, partition });
         (hints.next().is_some() && !host.is_disk_damaged && must_delete_hints(node))
             .then_some(Leftover::Hint { node, key })

@@ -6,6 +6,7 @@ use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::storage_op::Step;
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::{RowKind, RowRange};
 use quorate_node::types::time::Duration;
 use quorate_node::types::version::Record;
@@ -70,7 +71,7 @@ impl Hosts {
 
     /// Reports a record of `node` under the node's own epoch of the partition.
     fn report_record(&self, cx: &mut Context, node: usize, key: usize, record: &Record) {
-        let (group, partition) = cx.keys[key].partition;
+        let PartitionRef { group, id: partition } = cx.keys[key].partition;
         if let Some(cluster) = self.all[node].cluster().filter(|cluster| !cluster.is_chain(group)) {
             cx.observe(Observation::RecordHeld { node, key, epoch: cluster.partition_epoch(group, partition), record });
         }
@@ -92,7 +93,7 @@ impl Hosts {
             return;
         };
         for key in cx.oracles.purges.keys() {
-            let replicas = cluster.replicas(cx.keys[key].partition.0, cx.keys[key].partition.1);
+            let replicas = cluster.replicas(cx.keys[key].partition.group, cx.keys[key].partition.id);
             if replicas.replica_on(id).is_some() && !replicas.needs_rebuild(id) {
                 self.report_served_key(cx, node, key);
             }
@@ -105,7 +106,7 @@ impl Hosts {
         let leftover = |node: usize, key: usize| {
             let (host, info) = (&self.all[node], &cx.keys[key]);
             let cluster = host.cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL)?;
-            let replicas = cluster.replicas(info.partition.0, info.partition.1);
+            let replicas = cluster.replicas(info.partition.group, info.partition.id);
             let position = replicas.replicas().position(|slot| slot.node == host.id)?;
             // Only anti-entropy is sure to bring a tombstone to the first replica.
             let is_found = position == 0 || info.is_chained() || cx.plan.shape.patience.repair > 0;

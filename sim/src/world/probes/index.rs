@@ -5,16 +5,16 @@ use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::storage::store::{IndexStatus, check_index};
-use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::{RowKind, RowRange};
 
 impl Host {
     /// Checks the indexes of `count` of the partitions that clients use, starting at number `from`.
     pub(in crate::world) fn check_indexes(&self, cx: &mut Context, from: usize, count: usize) {
-        let violation = |partition: (GroupId, PartitionId)| match self.index_status(partition) {
+        let violation = |partition: PartitionRef| match self.index_status(partition) {
             IndexStatus::Absent => None,
             IndexStatus::Wrong(key) => {
-                let (node, (group, partition)) = (self.id, partition);
+                let (node, PartitionRef { group, id: partition }) = (self.id, partition);
                 let reason = format!("index row {key:?} of partition {partition} of group {group} on {node} is wrong");
                 Some((Guarantee::IndexConsistency, reason))
             }
@@ -28,19 +28,23 @@ impl Host {
     }
 
     /// Returns whether the node has yet to build a partition's index, or to delete a discarded one.
-    pub(in crate::world) fn is_backfill_due(&self, partition: (GroupId, PartitionId)) -> bool {
+    pub(in crate::world) fn is_backfill_due(&self, partition: PartitionRef) -> bool {
         let Some(cluster) = self.cluster().filter(|cluster| cluster.version() > ClusterVersion::INITIAL) else {
             return false;
         };
         let is_unfinished = match self.index_status(partition) {
-            IndexStatus::Absent => cluster.replicas(partition.0, partition.1).replica_on(self.id).is_some(),
+            IndexStatus::Absent => cluster.replicas(partition.group, partition.id).replica_on(self.id).is_some(),
             status => status != IndexStatus::Complete,
         };
         is_unfinished && !self.tree().is_damaged_anywhere()
     }
 
-    fn index_status(&self, partition: (GroupId, PartitionId)) -> IndexStatus {
-        let data = RowRange::data(partition.0, partition.1);
-        check_index(partition, self.tree().rows(RowRange { kind: RowKind::Index, ..data }), self.tree().rows(data))
+    fn index_status(&self, partition: PartitionRef) -> IndexStatus {
+        let data = RowRange::data(partition.group, partition.id);
+        check_index(
+            partition.into(),
+            self.tree().rows(RowRange { kind: RowKind::Index, ..data }),
+            self.tree().rows(data),
+        )
     }
 }

@@ -5,10 +5,11 @@ use crate::world::context::Context;
 use crate::world::machine::host::{Running, SentHashes};
 use crate::world::machine::hosts::Hosts;
 use quorate_node::Input;
+use quorate_node::cluster::Metadata;
 use quorate_node::cluster::Stage;
 use quorate_node::io::effect::RepairNotice;
 use quorate_node::io::message::{Body, RepairMessage};
-use quorate_node::types::id::{GroupId, NodeId, PartitionId};
+use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::row::{RowRange, RowValue};
 use quorate_node::types::version::{Record, Summary};
 use std::collections::BTreeSet;
@@ -42,11 +43,13 @@ impl Hosts {
     /// Returns whether two nodes have no partition in common, apart from chains.
     fn share_no_partition(&self, one: usize, other: usize) -> bool {
         self.all[one].running().and_then(|running| running.node.cluster()).is_some_and(|cluster| {
-            cluster.all_partitions().filter(|(group, _)| !cluster.is_chain(*group)).all(|(group, partition)| {
-                [one, other]
-                    .iter()
-                    .any(|node| cluster.replicas(group, partition).replica_on(self.all[*node].id).is_none())
-            })
+            cluster.each_partition().filter(|partition| !cluster.is_chain(partition.group)).all(
+                |PartitionRef { group, id: partition }| {
+                    [one, other]
+                        .iter()
+                        .any(|node| cluster.replicas(group, partition).replica_on(self.all[*node].id).is_none())
+                },
+            )
         })
     }
 
@@ -72,7 +75,7 @@ impl Hosts {
         let hashes =
             cx.keys.partitions(scan_number as usize * PARTITIONS_PER_SCAN).take(PARTITIONS_PER_SCAN).filter_map(
                 |partition_id| {
-                    let range = RowRange::data(partition_id.0, partition_id.1);
+                    let range = RowRange::data(partition_id.group, partition_id.id);
                     running.node.merkle_roots(partition_id, running.store.tree().rows(range))
                 },
             );
@@ -101,7 +104,7 @@ impl Hosts {
             return;
         }
         // Anti-entropy covers neither chains, nor moving partitions, nor replicas that are being rebuilt.
-        let is_compared = |running: &Running, (group, partition): (GroupId, PartitionId)| {
+        let is_compared = |running: &Running, PartitionRef { group, id: partition }: PartitionRef| {
             let cluster = running.node.cluster().expect("a member has a cluster state");
             cluster.has_partition(group, partition) && !cluster.is_chain(group) && {
                 let replicas = cluster.replicas(group, partition);
@@ -112,7 +115,7 @@ impl Hosts {
         let common =
             cx.keys.partitions(0).filter(|partition| is_compared(one, *partition) && is_compared(other, *partition));
         for partition_id in common.collect::<Vec<_>>() {
-            let range = RowRange::data(partition_id.0, partition_id.1);
+            let range = RowRange::data(partition_id.group, partition_id.id);
             let summary_of = |value: &RowValue| value.record().map_or(Summary::ABSENT, Record::summary);
             let held = |tree: &crate::world::machine::tree::SimTree| -> Vec<_> {
                 tree.rows(range).map(|(key, value)| (key.clone(), summary_of(value))).collect()

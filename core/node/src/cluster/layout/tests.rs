@@ -74,7 +74,7 @@ fn changes_have_golden_bytes() {
 fn rows_have_golden_bytes() {
     let slots =
         |ids: [u32; 2]| ids.map(|id| ReplicaSlot { node: NodeId(id), life: Epoch(id.into()), counted: id != 3 });
-    let (group, partition) = PARTITION;
+    let PartitionRef { group, id: partition } = PARTITION;
     let (old, new) = (slots([1, 2]).into(), slots([2, 3]).into());
     let config = PartitionConfig {
         group,

@@ -1,7 +1,7 @@
 //! Messages of tombstone GC. The order of their variants and fields is transmitted.
 
 use super::kind::kinds;
-use crate::types::id::{Epoch, GroupId, Key, PartitionId, RequestId};
+use crate::types::id::{Epoch, Key, PartitionRef, RequestId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ kinds! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// The partition.
-    pub partition: (GroupId, PartitionId),
+    pub partition: PartitionRef,
     /// The epoch in which the step is valid.
     pub epoch: Epoch,
     /// The step.

@@ -1,7 +1,7 @@
 //! Messages of streaming. The order of their variants and fields is transmitted.
 
 use super::kind::kinds;
-use crate::types::id::{Epoch, GroupId, Key, PartitionId};
+use crate::types::id::{Epoch, Key, PartitionRef};
 use crate::types::version::Record;
 use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -27,7 +27,7 @@ kinds! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pull {
     /// The partition.
-    pub partition: (GroupId, PartitionId),
+    pub partition: PartitionRef,
     /// The partition epoch under which the rows must be read.
     pub epoch: Epoch,
     /// The last key that the target has.

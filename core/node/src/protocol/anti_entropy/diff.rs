@@ -10,9 +10,9 @@ use crate::io::message::{Body, HintMessage, PartitionAtEpoch, RepairMessage, Roo
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::RepairTimer;
 use crate::state::context::Context;
-use crate::state::merkle::{BRANCHES, LEAVES, PartitionRef, contains_leaf};
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Key, NodeId};
+use crate::state::merkle::{BRANCHES, LEAVES, contains_leaf};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Key, NodeId, PartitionRef};
 use crate::types::row::RowValue;
 use crate::types::time::{Duration, Instant};
 use alloc::boxed::Box;
@@ -98,7 +98,7 @@ impl KeyListComparison {
     }
 
     pub(super) fn partition(&self) -> PartitionRef {
-        (self.partition_id.group, self.partition_id.partition)
+        PartitionRef::new(self.partition_id.group, self.partition_id.partition)
     }
 
     /// Compares a local record's entry hash with the peer's.
@@ -210,19 +210,19 @@ impl Repair {
         let Some(diff) = &mut self.current_diff else { return };
         let Some(of) = diff.differing.pop_front() else { return };
         diff.is_in_sync = false;
-        cx.shared.merkle.mark_unreadable((of.group, of.partition));
+        cx.shared.merkle.mark_unreadable(PartitionRef::new(of.group, of.partition));
         self.next_partition(cx);
     }
 
     /// Starts to read the next key list.
     fn list_next_keys(&mut self, cx: &mut Context<'_>, of: PartitionAtEpoch, leaves: [u64; 4], after: Option<Bytes>) {
-        if !may_use_index(cx, (of.group, of.partition)) {
+        if !may_use_index(cx, PartitionRef::new(of.group, of.partition)) {
             return self.scan_next_keys(cx, of, after);
         }
         // A duplicate message must not start a second listing.
         if !self.pending_reads.values().any(ReadPurpose::is_listing) {
             let leaves = if after.is_some() { first_leaf(&leaves) } else { leaves };
-            let (scan, op) = LeafScan::start((of.group, of.partition), leaves, after, None);
+            let (scan, op) = LeafScan::start(PartitionRef::new(of.group, of.partition), leaves, after, None);
             self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
         }
     }
@@ -383,11 +383,4 @@ fn hint_differing_keys(cx: &mut Context<'_>, comparison: KeyListComparison) {
         }
     }
     cx.send(from, Body::Repair(RepairMessage::Listed { of }));
-}
-
-coverage_points! {
-    "merkle diff: a difference disappeared without repair",
-    "merkle diff: the remote replica is missing a write",
-    "merkle diff: the local replica is missing a write",
-    "merkle diff: keys are listed from the hash index",
 }

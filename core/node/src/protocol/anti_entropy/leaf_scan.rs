@@ -4,9 +4,9 @@
 //! proportional to the size of the leaves, whatever the size of the partition.
 
 use crate::io::storage_op::{StoreOp, StoreOutcome};
-use crate::state::merkle::{LEAVES, PartitionRef, contains_leaf};
+use crate::state::merkle::{LEAVES, contains_leaf};
 use crate::storage::store::{decode_hash_entry, hash_entry_scan, header_scan, is_index_complete};
-use crate::types::id::Key;
+use crate::types::id::{Key, PartitionRef};
 use crate::types::row::RowValue;
 use alloc::vec::Vec;
 use bytes::Bytes;

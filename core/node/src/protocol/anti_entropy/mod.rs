@@ -32,10 +32,10 @@ use crate::io::message::{Body, PartitionAtEpoch, RepairMessage, Root};
 use crate::io::storage_op::{StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::RepairTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::{BRANCHES, PartitionRef};
+use crate::state::merkle::BRANCHES;
 use crate::storage::store::{decode_leaf, is_index_complete, leaves_scan};
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
-use crate::types::id::{Key, NodeId, Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -346,12 +346,12 @@ impl Repair {
 /// Returns the partitions for which this node keeps Merkle hashes. Chains are excluded, because their contents follow
 /// from their update sequence numbers.
 fn hashed_partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = PartitionRef> + 'a {
-    cx.shared.local_partitions.iter().filter(|(group, _)| !cx.shared.cluster.is_chain(*group))
+    cx.shared.local_partitions.iter().filter(|partition| !cx.shared.cluster.is_chain(partition.group))
 }
 
 /// Returns the nodes that replicate any of those partitions.
 fn co_replicas(cx: &Context<'_>) -> BTreeSet<NodeId> {
-    let replicas = |(group, partition)| cx.shared.cluster.replicas(group, partition).replicas();
+    let replicas = |partition: PartitionRef| cx.shared.cluster.replicas(partition.group, partition.id).replicas();
     hashed_partitions(cx).flat_map(replicas).map(|replica| replica.node).collect()
 }
 
@@ -362,7 +362,7 @@ fn may_use_index(cx: &Context<'_>, partition: PartitionRef) -> bool {
 
 /// Returns the hashed partitions of which this node and `peer` are both in-sync replicas, with no move in progress.
 fn shared_partitions<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Item = PartitionAtEpoch> + 'a {
-    hashed_partitions(cx).filter_map(move |(group, partition)| {
+    hashed_partitions(cx).filter_map(move |PartitionRef { group, id: partition }| {
         let replicas = cx.shared.cluster.replicas(group, partition);
         let is_compared = replicas.is_anti_entropy_pair(cx.shared.me, peer);
         is_compared.then_some(PartitionAtEpoch { group, partition, epoch: replicas.epoch })
@@ -371,7 +371,7 @@ fn shared_partitions<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Ite
 
 /// Returns whether this node has Merkle hashes for every partition that it shares with `peer`.
 fn has_all_hashes(cx: &Context<'_>, peer: NodeId) -> bool {
-    shared_partitions(cx, peer).all(|of| cx.shared.merkle.tree((of.group, of.partition)).is_some())
+    shared_partitions(cx, peer).all(|of| cx.shared.merkle.tree(PartitionRef::new(of.group, of.partition)).is_some())
 }
 
 /// Returns the index of the bucket hash that a partition contributes to.
@@ -395,7 +395,7 @@ fn bucket_hashes(cx: &Context<'_>, peer: NodeId) -> Vec<u64> {
 
 fn roots<'a>(cx: &'a Context<'_>, peer: NodeId) -> impl Iterator<Item = Root> + 'a {
     let root_of = move |of: PartitionAtEpoch| {
-        cx.shared.merkle.tree((of.group, of.partition)).map(|tree| Root { of, sum: tree.root() })
+        cx.shared.merkle.tree(PartitionRef::new(of.group, of.partition)).map(|tree| Root { of, sum: tree.root() })
     };
     shared_partitions(cx, peer).filter_map(root_of)
 }
@@ -410,7 +410,8 @@ fn comparable_tree<'a>(
         && of.partition.0 < cx.shared.cluster.partitions();
     let replicas = is_known.then(|| cx.shared.cluster.replicas(of.group, of.partition))?;
     let are_replicas = replicas.replica_on(cx.shared.me).is_some() && replicas.replica_on(peer).is_some();
-    (are_replicas && replicas.epoch == of.epoch).then(|| cx.shared.merkle.tree((of.group, of.partition)))?
+    (are_replicas && replicas.epoch == of.epoch)
+        .then(|| cx.shared.merkle.tree(PartitionRef::new(of.group, of.partition)))?
 }
 
 /// Starts a scan of the next chunk of a partition's records.
@@ -418,12 +419,3 @@ fn scan_partition(cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Byte
     let range = crate::types::row::RowRange::data(of.group, of.partition);
     cx.store(Owner::Repair, StoreOp::Scan { range, after, bytes_max: SCAN_CHUNK_BYTES })
 }
-
-coverage_points! {
-    "repair: a partition cannot be read",
-    "repair: Merkle hashes are rebuilt from disk",
-    "repair: Merkle hashes are loaded from stored leaves",
-}
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[&COVERAGE_POINTS, &diff::COVERAGE_POINTS];

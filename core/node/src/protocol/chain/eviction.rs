@@ -13,9 +13,8 @@ use crate::cluster::{
 };
 use crate::io::message::{Body, ChainMessage};
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::NodeId;
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -107,7 +106,7 @@ impl Chain {
                 _ => {}
             }
             joining += usize::from(matches!(step, Some(ClusterStep::WriteBoth { .. })));
-            let (group, partition) = partition_ref;
+            let PartitionRef { group, id: partition } = partition_ref;
             steps.extend(step.map(|step| PartitionChange { group, partition, step }));
         }
         steps.truncate(PARTITIONS_PER_CHANGE_MAX);
@@ -155,7 +154,7 @@ impl Chain {
         }
         let rejoin_request =
             self.rejoin_requests.get(&partition).filter(|_| joins.is_none() && serving.last() == Some(&me));
-        let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+        let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
         let is_out = |node: NodeId| replicas.replica_on(node).is_some_and(|replica| !replica.counted);
         let (node, _) = *rejoin_request.filter(|(node, _)| is_out(*node) && !self.rejoin_backoff.contains_key(node))?;
         if replicas.stage() != Move::Settled {
@@ -175,10 +174,4 @@ fn is_slow(link: &Link, now: Instant, timeout: Duration) -> bool {
 
 fn times(duration: Duration, count: u64) -> Duration {
     Duration::from_micros(duration.as_micros() * count)
-}
-
-coverage_points! {
-    "chain: a member responds but is too slow",
-    "chain: the local node was paused",
-    "chain: a non-member suspects the head",
 }

@@ -14,10 +14,9 @@ use super::Chain;
 use super::link::{LinkState, WriteRequest};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Boot, Incarnation, Key, RequestId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Boot, Incarnation, Key, PartitionRef, RequestId};
 use crate::types::operation::{Environment, KeyState};
 use crate::types::transaction::{ChainWrite, Observation};
 use crate::types::version::{Content, Expiry, Hlc, Version, VersionedValue};
@@ -144,10 +143,4 @@ pub(super) fn schedule_sweep(cx: &mut Context<'_>, partition: PartitionRef, at: 
 fn sweep_again(cx: &mut Context<'_>, partition: PartitionRef) {
     let at = Hlc::of_wall_clock(cx.now.wall).later_by(cx.shared.config.resend_interval);
     schedule_sweep(cx, partition, at);
-}
-
-coverage_points! {
-    "chain expiry: the head deletes an overdue value",
-    "chain expiry: a sweep checks a key",
-    "chain expiry: another head set the expiry time",
 }

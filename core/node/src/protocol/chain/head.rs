@@ -18,11 +18,10 @@ use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::dedup::Verdict;
-use crate::types::id::{Key, NodeId, Owner};
+use crate::types::id::{Key, NodeId, Owner, PartitionRef};
 use crate::types::row::Row;
 use crate::types::transaction::{ChainWrite, Transaction, Written};
 use crate::types::version::{Content, Expiry, VersionedValue};
@@ -70,7 +69,7 @@ impl Chain {
             RequestStatus::New | RequestStatus::Unverified(_) => return false,
             // The other write may still be lost with this head, and the id is then free.
             RequestStatus::Queued | RequestStatus::Reused { is_committed: false } => {
-                Self::send_keepalive(cx, (link.chain.group, link.chain.partition), order.from);
+                Self::send_keepalive(cx, PartitionRef::new(link.chain.group, link.chain.partition), order.from);
             }
             RequestStatus::Sequenced(verdict) => Self::on_retry(cx, link, order, verdict),
             RequestStatus::Reused { is_committed: true } | RequestStatus::Unknown => {
@@ -99,7 +98,7 @@ impl Chain {
             sometimes!(cx, "chain: a retried request was sequenced by an earlier head");
             entry.requester = Some((order.from, None));
         }
-        Self::send_keepalive(cx, (link.chain.group, link.chain.partition), order.from);
+        Self::send_keepalive(cx, PartitionRef::new(link.chain.group, link.chain.partition), order.from);
     }
 
     /// Tells a coordinator that this node is alive, and at which epoch, when there is no result to send.
@@ -145,7 +144,7 @@ impl Chain {
             let mut status = link.client_id_status(order, &key, cx.now.wall);
             let current = link.newest(&key).map(Update::written).or(found.take());
             if (transaction.needs_read() || matches!(status, RequestStatus::Unverified(_))) && current.is_none() {
-                let row = Row::data(partition.0, partition.1, key.clone());
+                let row = Row::data(partition.group, partition.id, key.clone());
                 let token = cx.store(Owner::Chain, StoreOp::Read { row });
                 self.in_flight
                     .insert(token, (ReplicaInstance { partition, instance: born }, StorePurpose::ReadForWrite(key)));
@@ -231,12 +230,4 @@ fn to_answer(Verdict { version, is_met }: Verdict, previous: Option<ObservedValu
         true => ChainAnswer::Done { version, before: previous },
         false => ChainAnswer::Unmet { held: previous },
     }
-}
-
-coverage_points! {
-    "chain: a client retries a request id that has committed",
-    "chain: a condition fails",
-    "chain: a TTL waits for a trusted wall clock",
-    "chain: a request is retried after it committed",
-    "chain: a retried request was sequenced by an earlier head",
 }

@@ -17,11 +17,11 @@ use crate::io::message::{Body, ChainMessage, JoinBase};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::{PartitionRef, round_robin_ranges};
+use crate::state::merkle::round_robin_ranges;
 use crate::types::chain_update::{ChainCheckpoint, Forgotten, Update, forget, row_at, update_range};
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::dedup::CLIENT_KEY_BYTES;
-use crate::types::id::{Key, NodeId, Owner};
+use crate::types::id::{Key, NodeId, Owner, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
@@ -37,7 +37,7 @@ impl Chain {
     /// Handles a change to the replica sets or replica states of some partitions.
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
         for &partition in partitions {
-            if !cx.shared.cluster.is_chain(partition.0) {
+            if !cx.shared.cluster.is_chain(partition.group) {
                 continue;
             }
             self.last_proposed_at = None;
@@ -50,7 +50,7 @@ impl Chain {
 
     /// Updates this node's role in a partition's chain to match the current epoch.
     pub(super) fn sync_membership(&mut self, shared: &NodeState, partition: PartitionRef, now: Instant) {
-        let replicas = shared.cluster.replicas(partition.0, partition.1);
+        let replicas = shared.cluster.replicas(partition.group, partition.id);
         let (members, replica) = (replicas.chain(), replicas.replica_on(shared.me));
         self.rejoin_requests.remove(&partition);
         let is_member = members.all().any(|member| member == shared.me);
@@ -127,7 +127,7 @@ impl Chain {
             sometimes!(cx, "joining: a chain replica has lost rows");
             return;
         }
-        let op = StoreOp::Scan { range: update_range(partition.0, partition.1), after, bytes_max: SCAN_BYTES_MAX };
+        let op = StoreOp::Scan { range: update_range(partition.group, partition.id), after, bytes_max: SCAN_BYTES_MAX };
         let token = cx.store(Owner::Chain, op);
         self.in_flight.insert(
             token,
@@ -144,7 +144,7 @@ impl Chain {
         };
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         // A replica without a stored checkpoint starts at its group's initial sequence number.
-        link.checkpoint.settled = link.checkpoint.settled.max(cx.shared.cluster.initial_sequence(partition.0));
+        link.checkpoint.settled = link.checkpoint.settled.max(cx.shared.cluster.initial_sequence(partition.group));
         let before = link.unapplied_bytes;
         let mut gap = None;
         for (row_key, value) in rows {
@@ -183,7 +183,7 @@ impl Chain {
 
     /// Deletes the updates after sequence number `from`.
     fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
-        let range = update_range(partition.0, partition.1);
+        let range = update_range(partition.group, partition.id);
         let step = Step::DeleteRange { range, after: Some(row_at(range, from).key), bytes_max: SCAN_BYTES_MAX };
         let token = cx.store(Owner::Chain, StoreOp::step(step));
         self.in_flight.insert(
@@ -223,7 +223,7 @@ impl Chain {
                 super::expiry::schedule_sweep(cx, partition, expires_at);
             }
             // A partition that was never written has no updates in flight.
-            if link.last_sequence() > cx.shared.cluster.initial_sequence(partition.0) {
+            if link.last_sequence() > cx.shared.cluster.initial_sequence(partition.group) {
                 self.send_ready(cx, partition);
             }
             return self.resume(cx, partition);
@@ -284,7 +284,8 @@ impl Chain {
         }
         let Some((to, above, after)) = link.pending_fetch.take() else { return };
         let instance = link.instance;
-        let (range, from) = (RowRange::data(partition.0, partition.1), after.as_ref().map(|key| key.bytes().clone()));
+        let (range, from) =
+            (RowRange::data(partition.group, partition.id), after.as_ref().map(|key| key.bytes().clone()));
         let bytes_max = cx.shared.config.hint_window_bytes;
         let token = cx.store(Owner::Chain, StoreOp::Scan { range, after: from, bytes_max });
         self.in_flight
@@ -360,7 +361,7 @@ impl Chain {
             link.pending_checkpoint = Some(next);
         }
         let merge =
-            |(key, record): (Key, Record)| Step::Merge { row: Row::data(partition.0, partition.1, key), record };
+            |(key, record): (Key, Record)| Step::Merge { row: Row::data(partition.group, partition.id, key), record };
         let bytes = rows.iter().map(|(key, record)| key.bytes().len() + record.encoded_bytes()).sum();
         cx.rebuilds.on_received(cx.now.monotonic, bytes);
         steps.extend(rows.into_iter().map(merge));
@@ -533,7 +534,7 @@ impl Chain {
         let batch: Vec<PartitionRef> = batch.collect();
         self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
         for partition in batch {
-            let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+            let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             let last = replicas.chain().serving.last().copied();
             if let Some(last) = last.filter(|_| replicas.stage() == Move::Settled) {
                 let chain = super::chain_id(&cx.shared.cluster, partition);
@@ -545,11 +546,4 @@ impl Chain {
 
 pub(super) fn half(duration: Duration) -> Duration {
     Duration::from_micros(duration.as_micros() / 2)
-}
-
-coverage_points! {
-    "chain: updates are resent",
-    "joining: a chain replica has lost rows",
-    "joining: a partition moves back before its old copy is deleted",
-    "joining: a node restarts while joining",
 }

@@ -51,16 +51,16 @@ mod scan;
 mod watch;
 
 use crate::cluster::ClusterState;
+use crate::cluster::Metadata;
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ConfigurationMessage, ObservedValue};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::{Update, row_at, update_range};
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::dedup::row_of;
-use crate::types::id::{Key, NodeId, Owner, RequestId, StoreToken};
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -154,7 +154,7 @@ impl StorePurpose {
 }
 
 /// Returns the id of a partition's chain at this node's current epoch.
-fn chain_id(cluster: &ClusterState, (group, partition): PartitionRef) -> ChainId {
+fn chain_id(cluster: &ClusterState, PartitionRef { group, id: partition }: PartitionRef) -> ChainId {
     ChainId { group, partition, epoch: cluster.partition_epoch(group, partition) }
 }
 
@@ -173,7 +173,7 @@ impl Chain {
         let mut chain = Self { request_counter, ..Self::default() };
         if shared.cluster.has_chains() {
             let partitions: Vec<PartitionRef> =
-                shared.cluster.all_partitions().filter(|(group, _)| shared.cluster.is_chain(*group)).collect();
+                shared.cluster.each_partition().filter(|partition| shared.cluster.is_chain(partition.group)).collect();
             partitions.into_iter().for_each(|partition| chain.sync_membership(shared, partition, Instant::ZERO));
         }
         chain
@@ -241,11 +241,16 @@ impl Chain {
         {
             return;
         }
-        let partition_ref = message.of().map_or_else(Default::default, |chain| (chain.group, chain.partition));
+        let partition_ref =
+            message.of().map_or_else(Default::default, |chain| PartitionRef::new(chain.group, chain.partition));
         match message {
             // The key is going, or has gone, to a new keyspace, which the coordinator did not know.
             ChainMessage::Order { key, .. }
-                if cx.shared.cluster.locate_served(&key).is_none_or(|location| location.group != partition_ref.0) =>
+                if cx
+                    .shared
+                    .cluster
+                    .locate_served(&key)
+                    .is_none_or(|location| location.group != partition_ref.group) =>
             {
                 Self::send_keepalive(cx, partition_ref, from)
             }
@@ -281,7 +286,7 @@ impl Chain {
         if !cluster.has_partition(chain.group, chain.partition) || !cluster.is_chain(chain.group) {
             return false;
         }
-        let current = chain_id(cluster, (chain.group, chain.partition));
+        let current = chain_id(cluster, PartitionRef::new(chain.group, chain.partition));
         if chain.epoch < current.epoch {
             sometimes!(cx, "chain: a message has a stale epoch");
             let config = cx.shared.cluster.config_of(chain.group, chain.partition);
@@ -357,7 +362,7 @@ impl Chain {
 
     fn write(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let row = row_at(update_range(partition.0, partition.1), at);
+        let row = row_at(update_range(partition.group, partition.id), at);
         let value = link.updates[&at].update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
         if link.should_apply() {
@@ -628,23 +633,3 @@ fn checkpoint_steps(
     });
     core::iter::once(checkpoint).chain(clients)
 }
-
-coverage_points! {
-    "chain: writing an update fails",
-    "chain: an update arrives out of order",
-    "chain: a message has an epoch that is not known yet",
-    "chain: a message has a stale epoch",
-}
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[
-    &COVERAGE_POINTS,
-    &expiry::COVERAGE_POINTS,
-    &head::COVERAGE_POINTS,
-    &join::COVERAGE_POINTS,
-    &resume::COVERAGE_POINTS,
-    &eviction::COVERAGE_POINTS,
-    &read::COVERAGE_POINTS,
-    &read_errors::COVERAGE_POINTS,
-    &requests::COVERAGE_POINTS,
-];

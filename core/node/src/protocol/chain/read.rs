@@ -21,10 +21,9 @@ use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::Update;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::NodeId;
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::row::{Row, RowValue};
 use crate::types::version::{Content, Record, VersionedValue};
 use alloc::collections::BTreeSet;
@@ -52,7 +51,7 @@ impl Chain {
         match link.newest_committed(&reader.key).and_then(Update::written) {
             Some(current) => self.reply_when_confirmed(cx, partition, reader, Some(current)),
             None => {
-                let row = Row::data(partition.0, partition.1, reader.key.clone());
+                let row = Row::data(partition.group, partition.id, reader.key.clone());
                 let instance = ReplicaInstance { partition, instance: link.instance };
                 let token = cx.store(crate::types::id::Owner::Chain, StoreOp::Read { row });
                 self.in_flight.insert(token, (instance, StorePurpose::Read(reader)));
@@ -164,7 +163,7 @@ impl Chain {
 /// The row is unreadable or is not a chain record.
 pub(super) fn stored_state(
     cx: &Context<'_>,
-    (group, partition): PartitionRef,
+    PartitionRef { group, id: partition }: PartitionRef,
     outcome: StoreOutcome,
 ) -> Result<Option<VersionedValue>, ()> {
     match outcome {
@@ -180,9 +179,4 @@ pub(super) fn stored_state(
             unreachable!("a single-row read cannot return a scan or write outcome")
         }
     }
-}
-
-coverage_points! {
-    "reading: a member serves a local read under its lease",
-    "reading: a key's latest update is not committed yet",
 }

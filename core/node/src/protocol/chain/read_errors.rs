@@ -8,9 +8,8 @@ use super::link::LinkState;
 use super::{Chain, StorePurpose};
 use crate::io::message::ChainAnswer;
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::Key;
+use crate::types::coverage::sometimes;
+use crate::types::id::{Key, PartitionRef};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -55,8 +54,4 @@ impl Chain {
         let failed: Vec<Key> = link.awaiting_read.keys().filter(|key| !being_read.contains(key)).cloned().collect();
         failed.into_iter().for_each(|key| self.sequence_queued(cx, partition, key, None));
     }
-}
-
-coverage_points! {
-    "chain: a read fails with a transient error",
 }

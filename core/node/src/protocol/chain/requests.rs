@@ -18,11 +18,10 @@ use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue, Sender};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_update::{Attempt, Condition, Edit};
 use crate::types::config::Config;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{CallId, ClientId, Key, NamedRequest, NodeId, OperationId, RequestId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{CallId, ClientId, Key, NamedRequest, NodeId, OperationId, PartitionRef, RequestId};
 use crate::types::non_empty::NonEmpty;
 use crate::types::operation::{Operation, Ttl, TtlCondition};
 use crate::types::time::{Duration, Instant};
@@ -79,7 +78,7 @@ impl Chain {
         let request_id = self.request_id(cx, self.request_counter);
         cx.trace_request(|| ChainNotice::Begun { call, request_id });
         let location = cx.shared.cluster.locate(&key).expect("the keyspace was checked during validation");
-        let (partition, now) = ((location.group, location.partition), cx.instant());
+        let (partition, now) = (PartitionRef::new(location.group, location.partition), cx.instant());
         let request =
             ChainRequest { call, partition, key, write, named, deadline: now + timeout, resend_at: now, tries: 0 };
         self.request_bytes += request.bytes();
@@ -198,7 +197,7 @@ impl Chain {
         let Some(request) = self.requests.get_mut(&counter) else { return };
         let (now, chain) = (cx.instant(), chain_id(&cx.shared.cluster, request.partition));
         request.resend_at = now + cx.shared.config.resend_interval;
-        let serving = cx.shared.cluster.replicas(request.partition.0, request.partition.1).chain().serving;
+        let serving = cx.shared.cluster.replicas(request.partition.group, request.partition.id).chain().serving;
         let me = cx.shared.me;
         let target = match request.write {
             Some(_) => serving.first().copied(),
@@ -365,7 +364,8 @@ impl Chain {
     fn finish(&mut self, cx: &mut Context<'_>, counter: u64, response: ClientResponse) {
         let request = self.requests.remove(&counter).expect("the caller has checked that the request exists");
         self.request_bytes -= request.bytes();
-        let member_count = cx.shared.cluster.replicas(request.partition.0, request.partition.1).chain().all().count();
+        let member_count =
+            cx.shared.cluster.replicas(request.partition.group, request.partition.id).chain().all().count();
         let is_done = matches!(
             response.outcome,
             Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. }
@@ -415,12 +415,4 @@ fn single(operation: Operation) -> ChainWrite {
 /// then resent as if the answer had been lost.
 fn observation_in(previous: &ObservedValue) -> Option<Observation> {
     Observation::decode(previous.value.as_ref()?)
-}
-
-coverage_points! {
-    "chain: a write times out with an unknown outcome",
-    "chain: a write is resent",
-    "chain: a request id is reused for another write",
-    "chain: a read of an overdue value goes to the head",
-    "chain: a write was applied but its previous value is unknown",
 }

@@ -12,10 +12,9 @@ use crate::cluster::ClusterVersion;
 use crate::io::message::ChainId;
 use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::types::codec;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, Key, Owner};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, Key, Owner, PartitionRef};
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,7 +41,7 @@ impl Chain {
     pub(super) fn on_cursor_read(&mut self, cx: &mut Context<'_>, partition: PartitionRef, outcome: StoreOutcome) {
         // A join that was complete before a restart can be committed meanwhile.
         let Some(link) = self.links.get(&partition).filter(|link| link.stage != LinkState::Open) else { return };
-        if Some(link.checkpoint.joined) < cx.shared.cluster.replicas(partition.0, partition.1).recovered_at() {
+        if Some(link.checkpoint.joined) < cx.shared.cluster.replicas(partition.group, partition.id).recovered_at() {
             self.joining(partition).above = 0;
             return self.drop_rows(cx, partition, None);
         }
@@ -56,7 +55,7 @@ impl Chain {
                 unreachable!("a read returns one row or fails")
             }
         };
-        let floor = cx.shared.cluster.gc_floor(partition.0, partition.1).as_ticks();
+        let floor = cx.shared.cluster.gc_floor(partition.group, partition.id).as_ticks();
         let copied = cursor
             .filter(|cursor| cursor.joined == link.checkpoint.joined && link.checkpoint.lacks.is_some())
             .map(|cursor| {
@@ -76,7 +75,7 @@ impl Chain {
     }
 
     fn drop_rows(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<Bytes>) {
-        let range = RowRange::data(partition.0, partition.1);
+        let range = RowRange::data(partition.group, partition.id);
         let step = Step::DeleteRange { range, after, bytes_max: cx.shared.config.hint_window_bytes };
         self.submit(cx, partition, StoreOp::step(step), StorePurpose::DropRows);
     }
@@ -125,16 +124,12 @@ impl Joining {
     pub(super) fn cursor_step(&self, chain: ChainId, last_key: Key) -> Step {
         let earlier = self.copied.clone().filter(|copied| copied.last_key > last_key);
         let value = codec::encode(&Cursor { joined: chain.epoch, last_key, earlier });
-        Step::Put { row: cursor_row((chain.group, chain.partition)), value }
+        Step::Put { row: cursor_row(PartitionRef::new(chain.group, chain.partition)), value }
     }
 }
 
-fn cursor_row((group, partition): PartitionRef) -> Row {
+fn cursor_row(PartitionRef { group, id: partition }: PartitionRef) -> Row {
     RowRange { kind: RowKind::Progress, group, partition }.row(Bytes::from_static(b"fetched"))
-}
-
-coverage_points! {
-    "joining: a joiner is behind the GC floor",
 }
 
 #[cfg(test)]

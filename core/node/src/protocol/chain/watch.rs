@@ -6,9 +6,8 @@
 use super::Chain;
 use super::link::LinkState;
 use crate::cluster::ClusterState;
-use crate::state::merkle::PartitionRef;
 use crate::types::chain_position::ChainPosition;
-use crate::types::id::Key;
+use crate::types::id::{Key, PartitionRef};
 use crate::types::transaction::Transaction;
 use crate::types::version::Version;
 
@@ -17,7 +16,7 @@ impl Chain {
     pub(crate) fn position(&self, cluster: &ClusterState, key: &Key) -> Option<ChainPosition> {
         let location = cluster.locate(key).filter(|location| cluster.is_chain(location.group))?;
         let (group, partition) = (location.group, location.partition);
-        let link = self.links.get(&(group, partition)).filter(|link| link.stage == LinkState::Open);
+        let link = self.links.get(&PartitionRef::new(group, partition)).filter(|link| link.stage == LinkState::Open);
         // A node outside the chain knows only the floor.
         let sequence = link.map_or(0, |link| link.committed).max(cluster.gc_floor(group, partition).as_ticks());
         Some(ChainPosition { group, epoch: cluster.partition_epoch(group, partition), sequence })
@@ -28,7 +27,7 @@ impl Chain {
 /// cannot have been written since the watch began.
 pub(super) fn version_without_record(
     cluster: &ClusterState,
-    (group, partition): PartitionRef,
+    PartitionRef { group, id: partition }: PartitionRef,
     transaction: &Transaction,
 ) -> Version {
     let Some((watched, since)) = transaction.watched_absence() else { return Version::ABSENT };

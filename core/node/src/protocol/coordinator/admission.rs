@@ -9,7 +9,7 @@ use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::TimestampRule;
 use crate::state::context::Context;
 use crate::types::config::Config;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{GroupId, Key, OperationId, PartitionId};
 use crate::types::keyspace::{Consistency, Need, NoSuchLevel, Rules, Versions};
 use crate::types::time::Duration;
@@ -222,12 +222,3 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
 /// Assumed bound on clock skew within a cluster, deliberately measured in years. A register is correct under any
 /// clocks; this only limits the damage from a forged version.
 const VERSION_SKEW_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-
-coverage_points! {
-    "coordinator: a retry that fails admission is reported as unknown",
-    "coordinator: a request overrides a fixed consistency level",
-    "coordinator: a local level is requested in a region without replicas",
-    "coordinator: a value is too large",
-    "coordinator: a request needs more replicas than exist",
-    "coordinator: a request is rejected as overloaded",
-}

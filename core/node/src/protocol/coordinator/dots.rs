@@ -18,7 +18,8 @@ use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefus
 use crate::io::message::QueryDetail;
 use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, FallbackRecord, ToSelf};
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
+use crate::types::id::PartitionRef;
 use crate::types::id::{NodeId, Owner, RequestId, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
@@ -34,7 +35,7 @@ impl Coordinator {
     pub(super) fn dot_actor(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
         match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
-            Some(_) if !cx.is_screened((pending.group, pending.partition)) => None,
+            Some(_) if !cx.is_screened(PartitionRef::new(pending.group, pending.partition)) => None,
             Some(replica) => replica.counted.then(|| cx.actor().for_generation(replica.life)),
             None => {
                 let is_fallback = sloppy::is_local_fallback(cx, pending);
@@ -47,8 +48,8 @@ impl Coordinator {
     /// Stores a put that has its version. On a fallback, hints for the replicas must be written with it.
     pub(super) fn assign_dot(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
-        let partition = (pending.group, pending.partition);
-        let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+        let partition = PartitionRef::new(pending.group, pending.partition);
+        let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
         pending.epoch = replicas.epoch;
         pending.phase = Phase::AssignDot;
         if replicas.replica_on(cx.shared.me).is_some() {
@@ -238,12 +239,4 @@ impl Coordinator {
             self.respond(cx, call, ClientResponse::of(Outcome::Unknown, Version::ABSENT));
         }
     }
-}
-
-coverage_points! {
-    "dots: a key has too many siblings",
-    "dots: a storage error leaves a put's outcome unknown",
-    "dots: a fallback assigns a dot because no replica is reachable",
-    "dots: the disk is full",
-    "dots: the replicas changed during the assignment",
 }

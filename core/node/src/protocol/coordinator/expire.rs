@@ -12,7 +12,7 @@ use crate::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use crate::io::input::Lifetime;
 use crate::io::message::TimestampRule;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::RequestId;
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
@@ -94,10 +94,4 @@ impl Coordinator {
             Lifetime::AsBefore => unreachable!("an inherited TTL is resolved before the version is chosen"),
         }
     }
-}
-
-coverage_points! {
-    "expire: a write inherits the previous value's TTL",
-    "expire: there is no value, or no TTL to remove",
-    "expire: the key has multiple siblings",
 }

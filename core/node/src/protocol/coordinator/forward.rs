@@ -25,7 +25,7 @@ use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefus
 use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::version::Hlc;
@@ -277,18 +277,4 @@ impl Coordinator {
             cx.send(node, Body::Forward(ForwardMessage::Ended { request, end }));
         }
     }
-}
-
-coverage_points! {
-    "forward: a delete without context queries first",
-    "forward: the delegate declines",
-    "forward: the delegate reports too many siblings",
-    "forward: a second delegate is tried",
-    "forward: a write gives up waiting for a slow disk",
-    "forward: a write queries first because of a future version",
-    "forward: a write is addressed to an earlier boot",
-    "forward: a duplicate arrives for a finished write",
-    "forward: a duplicate arrives for a write in progress",
-    "forward: the delegate stores the write",
-    "forward: the delegate reports an unknown outcome",
 }

@@ -12,7 +12,7 @@ use super::{Coordinator, LINGERING_WRITES_MAX};
 use crate::cluster::quorum::Tally;
 use crate::io::message::{Body, HintMessage};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, RequestId};
 use crate::types::version::Summary;
 use alloc::vec::Vec;
@@ -90,9 +90,4 @@ fn request_hints(cx: &mut Context<'_>, key: Key, tally: &Tally) {
         sometimes!(cx, hint_holder != me, "late acks: another node is asked to hold the hint");
         cx.send(hint_holder, Body::Hint(HintMessage::Keep { key, replicas }));
     }
-}
-
-coverage_points! {
-    "late acks: a replica is known to be unreachable",
-    "late acks: another node is asked to hold the hint",
 }

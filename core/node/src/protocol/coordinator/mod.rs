@@ -55,7 +55,8 @@ use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{QueryDetail, ReplicaRefusal, ReplicaReply, Round, Sender};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::{Context, NodeState};
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
+use crate::types::coverage::sometimes;
+use crate::types::id::PartitionRef;
 use crate::types::id::{CallId, Epoch, GroupId, NodeId, PartitionId, RequestId, StoreToken};
 use crate::types::keyspace::Need;
 use crate::types::version::{CausalContext, Summary, Version};
@@ -154,9 +155,10 @@ impl Coordinator {
             RetryAction::Attempted(attempt) => Some(attempt),
             RetryAction::Handled => return,
         };
-        let (partition, need, scaling) = ((admitted.group, admitted.partition), admitted.need, admitted.scaling);
+        let (partition, need, scaling) =
+            (PartitionRef::new(admitted.group, admitted.partition), admitted.need, admitted.scaling);
         let NodeState { cluster, reachability, me, .. } = &mut *cx.shared;
-        let replicas = cluster.replicas(partition.0, partition.1);
+        let replicas = cluster.replicas(partition.group, partition.id);
         if let Need::Homes(need) = need
             && !replicas.can_reach_quorum_by_size(|size| scaling.needed(need, size))
         {
@@ -250,7 +252,7 @@ impl Coordinator {
             Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
                 return None;
             }
-            Command::Put { presented, value, ttl: lasts, .. } => (*presented, Some(&value[..]), *lasts),
+            Command::Put { presented, value, ttl, .. } => (*presented, Some(&value[..]), *ttl),
             Command::Delete { presented, .. } => (*presented, None, Lifetime::Forever),
         };
         presented
@@ -589,57 +591,3 @@ impl Coordinator {
         assert!(self.in_flight.iter().map(|(_, pending)| pending.write_bytes()).sum::<usize>() == self.write_bytes);
     }
 }
-
-coverage_points! {
-    "coordinator: a client disconnects after its response",
-    "coordinator: a replica has a newer epoch",
-    "coordinator: a replica has an older epoch",
-    "coordinator: a replica stays silent after a write is answered",
-    "coordinator: a read fails in its write-back",
-    "coordinator: a read fails in its query phase",
-    "coordinator: a read is cancelled when its client disconnects",
-    "coordinator: a request timed out",
-    "coordinator: no replica covers a read's causal context",
-    "coordinator: a retry fails before it stored anything",
-    "coordinator: a rejected retry is reported as unknown",
-    "coordinator: a retry joined its first attempt",
-    "coordinator: a retry repeats the store phase",
-    "coordinator: a write has an unknown outcome",
-    "coordinator: a write fails before it stored anything",
-    "coordinator: a write continues without its client",
-    "coordinator: a write is forwarded again",
-    "coordinator: a write is resent",
-    "coordinator: a write-back is resent",
-    "coordinator: a reply is for an earlier boot",
-    "coordinator: a reply is for an earlier phase",
-    "coordinator: an operation id is released",
-    "coordinator: an operation id is rejected",
-    "coordinator: a request completes with no client waiting",
-    "coordinator: the coordinator is not a replica",
-    "coordinator: one response goes to multiple calls",
-    "coordinator: one of a request's clients disconnects",
-    "coordinator: a replica refuses but a quorum is still possible",
-    "coordinator: a query is resent to silent replicas",
-    "coordinator: a write is still waiting for a timestamp lease",
-    "coordinator: a lingering read ends before all replicas respond",
-    "coordinator: the in-flight limit is reached",
-    "coordinator: the oldest operation id is evicted",
-    "coordinator: too few replicas are in sync",
-    "coordinator: too many refusals",
-    "coordinator: a forwarded write has an unknown outcome",
-}
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[
-    &COVERAGE_POINTS,
-    &admission::COVERAGE_POINTS,
-    &phase::COVERAGE_POINTS,
-    &old_values::COVERAGE_POINTS,
-    &expire::COVERAGE_POINTS,
-    &forward::COVERAGE_POINTS,
-    &dots::COVERAGE_POINTS,
-    &read::COVERAGE_POINTS,
-    &sloppy::COVERAGE_POINTS,
-    &late_acks::COVERAGE_POINTS,
-    &write::COVERAGE_POINTS,
-];

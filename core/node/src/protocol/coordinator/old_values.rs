@@ -8,7 +8,7 @@ use super::{Coordinator, PendingRequest, Phase, Query};
 use crate::io::effect::Unavailable;
 use crate::io::message::QueryDetail;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::RequestId;
 use crate::types::version::{Hlc, Record, Summary};
 
@@ -71,8 +71,4 @@ impl Query {
         let has_newest = !is_sloppy && context.events().is_some() && self.seen.newest() >= context.newest();
         floor > Hlc::ZERO && (context.newest().hlc <= floor || has_newest) && self.tally.unanswered().next().is_none()
     }
-}
-
-coverage_points! {
-    "coordinator: a value at or below the GC floor is read again",
 }

@@ -14,8 +14,8 @@ use crate::io::timers::CoordinatorTimer;
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{GroupId, NodeId, PartitionId, RequestId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, PartitionRef, RequestId};
 use crate::types::keyspace::{Need, Regional};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -33,11 +33,12 @@ pub(super) enum Recipients {
 
 impl Coordinator {
     /// Restarts the open phases of requests whose partition's replicas have changed.
-    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<(GroupId, PartitionId)>) {
+    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
         if partitions.is_empty() {
             return;
         }
-        let is_affected = |pending: &PendingRequest| partitions.contains(&(pending.group, pending.partition));
+        let is_affected =
+            |pending: &PendingRequest| partitions.contains(&PartitionRef::new(pending.group, pending.partition));
         let stale = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
         let stale: Vec<RequestId> = stale.map(|(_, pending)| pending.request).collect();
         for request in stale {
@@ -69,8 +70,10 @@ impl Coordinator {
 
     /// Resends a partition's requests at once to a replica that has just caught up with the epoch.
     pub(crate) fn on_replica_configured(&mut self, cx: &mut Context<'_>, configured: &ReplicaConfigured) {
-        let is_affected =
-            |pending: &PendingRequest| (pending.group, pending.partition) == (configured.group, configured.partition);
+        let is_affected = |pending: &PendingRequest| {
+            PartitionRef::new(pending.group, pending.partition)
+                == PartitionRef::new(configured.group, configured.partition)
+        };
         let open = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
         let open: Vec<RequestId> = open.map(|(_, pending)| pending.request).collect();
         for request in open {
@@ -113,7 +116,7 @@ impl Coordinator {
             sometimes!(cx, "coordinator: a read uses only the local replica");
             return Tally::simple(1, &[cx.shared.me]);
         }
-        let (partition, me) = ((pending.group, pending.partition), cx.shared.me);
+        let (partition, me) = (PartitionRef::new(pending.group, pending.partition), cx.shared.me);
         let mut tally = match cx.shared.cluster.scaled_tally(partition, (pending.need, pending.scaling), me, is_read) {
             Some(tally) => tally,
             None => {
@@ -224,14 +227,4 @@ impl Coordinator {
         let at = resend_at.min(pending.deadline);
         cx.shared.timers.set(CoordinatorTimer::Request(request), at);
     }
-}
-
-coverage_points! {
-    "coordinator: a query phase restarts in a new epoch",
-    "coordinator: the local region has lost its replicas",
-    "coordinator: a store phase restarts in a new epoch",
-    "coordinator: the delegate of a forwarded write is lost",
-    "coordinator: a read uses only the local replica",
-    "coordinator: a failed local read falls back to other replicas",
-    "coordinator: a phase cannot start because too few replicas are in sync",
 }

@@ -12,7 +12,7 @@ use crate::io::input::Lifetime;
 use crate::io::message::{Body, Found, QueryDetail, ReplicaRequest, Round, Route, TimestampRule};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::time::Duration;
@@ -412,23 +412,4 @@ impl Query {
     pub(super) fn up_to_date_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.reported.iter().filter(|(_, summary)| summary.covers(&self.seen)).map(|&(replica, _)| replica)
     }
-}
-
-coverage_points! {
-    "coordinator: a replica responds twice",
-    "coordinator: a replica lags behind another",
-    "coordinator: a later response has a newer version",
-    "coordinator: a newer version is reported after the read was answered",
-    "coordinator: a read waits for the value",
-    "coordinator: a late value is requested from a second replica",
-    "coordinator: a late value is requested from all replicas",
-    "coordinator: summaries differ and all replicas are asked for values",
-    "coordinator: a read finds a tombstone",
-    "coordinator: a read finds an expired value",
-    "coordinator: a read writes back a tombstone",
-    "coordinator: a read writes back a value",
-    "coordinator: a quorum does not cover a read's causal context",
-    "coordinator: a writer's context is newer than the quorum's result",
-    "coordinator: a query response arrives after its phase",
-    "coordinator: all replicas responded before the read was answered",
 }

@@ -16,16 +16,16 @@ use super::{Coordinator, PendingRequest, Phase, Query};
 use crate::cluster::Scaling;
 use crate::cluster::quorum::Tally;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{GroupId, NodeId, PartitionId, RequestId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, PartitionRef, RequestId};
 use crate::types::keyspace::Need;
 use alloc::vec::Vec;
 
 /// Adds a fallback for each of the given replicas, preferring the replica's region and then the local one. Returns true
 /// if any was added.
-fn add_fallbacks(cx: &Context<'_>, partition: (GroupId, PartitionId), tally: &mut Tally, down: &[NodeId]) -> bool {
+fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, down: &[NodeId]) -> bool {
     let (cluster, me) = (&cx.shared.cluster, cx.shared.me);
-    let mut candidates = cluster.fallbacks(partition.0, partition.1);
+    let mut candidates = cluster.fallbacks(partition.group, partition.id);
     candidates.retain(|&node| cx.shared.reachability.is_reachable(node));
     let mut is_any_added = false;
     for &replica in down {
@@ -54,7 +54,7 @@ fn unreachable_replicas(cx: &Context<'_>, tally: &Tally) -> Vec<NodeId> {
 /// Returns whether the reachable replicas and fallbacks together can form a quorum.
 pub(super) fn is_quorum_reachable(
     cx: &Context<'_>,
-    partition: (GroupId, PartitionId),
+    partition: PartitionRef,
     need: (Need, Scaling),
     is_read: bool,
 ) -> bool {
@@ -91,7 +91,7 @@ pub(super) fn add_initial_fallbacks(cx: &mut Context<'_>, pending: &PendingReque
         return;
     }
     let down = unreachable_replicas(cx, tally);
-    let is_any_added = add_fallbacks(cx, (pending.group, pending.partition), tally, &down);
+    let is_any_added = add_fallbacks(cx, PartitionRef::new(pending.group, pending.partition), tally, &down);
     sometimes!(cx, is_any_added, "sloppy: fallbacks replace unreachable replicas");
 }
 
@@ -104,7 +104,7 @@ pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut PendingRequest) -
     }
     let down: Vec<NodeId> =
         tally.unfilled().filter(|replica| tally.counts_toward_quorum(*replica) && !is_reachable(replica)).collect();
-    let is_any_added = add_fallbacks(cx, (pending.group, pending.partition), tally, &down);
+    let is_any_added = add_fallbacks(cx, PartitionRef::new(pending.group, pending.partition), tally, &down);
     sometimes!(cx, is_any_added, "sloppy: a fallback replaces a replica whose connection was lost");
     is_any_added
 }
@@ -113,7 +113,7 @@ impl Coordinator {
     /// Adds fallbacks for replicas that have timed out or refused. Returns true if any was added.
     pub(super) fn replace_silent(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
         let pending = self.pending(request).expect("only a request in flight can send");
-        let partition = (pending.group, pending.partition);
+        let partition = PartitionRef::new(pending.group, pending.partition);
         let is_sloppy = pending.is_sloppy;
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
         let unanswered: Vec<NodeId> = tally.unfilled().filter(|&replica| tally.counts_toward_quorum(replica)).collect();
@@ -121,10 +121,4 @@ impl Coordinator {
         sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");
         is_any_added
     }
-}
-
-coverage_points! {
-    "sloppy: a fallback replaces a replica whose connection was lost",
-    "sloppy: fallbacks replace unreachable replicas",
-    "sloppy: fallbacks replace replicas that time out or refuse",
 }

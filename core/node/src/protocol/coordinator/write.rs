@@ -11,7 +11,7 @@ use crate::io::message::TimestampRule;
 use crate::io::timers::CoordinatorTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::time::Duration;
@@ -253,21 +253,4 @@ impl Coordinator {
             PhaseKind::Query | PhaseKind::WriteBack => self.finish(cx, request),
         }
     }
-}
-
-coverage_points! {
-    "coordinator: a replica holds a future version",
-    "coordinator: a client presents a future version that the quorum does not have",
-    "coordinator: a tombstone is stored",
-    "coordinator: a write is forwarded so that a replica assigns its dot",
-    "coordinator: a version directly follows one from a faster clock",
-    "coordinator: the restart hold outlasts a write's deadline",
-    "coordinator: a write resumes after waiting for a timestamp",
-    "coordinator: a write is hidden by a future version",
-    "coordinator: a write is rejected because the local wall clock is untrusted",
-    "coordinator: a write waits for a timestamp lease",
-    "coordinator: a write waits for the restart hold to end",
-    "coordinator: a write waits for clock readings from a majority",
-    "coordinator: a write-back completes",
-    "coordinator: a replica with a newer record acks a write",
 }

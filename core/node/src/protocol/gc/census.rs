@@ -2,9 +2,8 @@
 
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::storage::store::{decode_tombstone_count, tombstone_count_row};
-use crate::types::id::{Owner, StoreToken};
+use crate::types::id::{Owner, PartitionRef, StoreToken};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

@@ -45,9 +45,7 @@ use crate::io::storage_op::StoreOutcome;
 use crate::protocol::chain::Chain;
 use crate::protocol::hints::Hints;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
-use crate::types::coverage::CoverageTable;
-use crate::types::id::{NodeId, StoreToken};
+use crate::types::id::{NodeId, PartitionRef, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -208,7 +206,3 @@ impl Gc {
         }
     }
 }
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] =
-    &[&round::COVERAGE_POINTS, &participant::COVERAGE_POINTS, &screening::COVERAGE_POINTS];

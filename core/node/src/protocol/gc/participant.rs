@@ -7,9 +7,8 @@ use crate::io::message::gc::{Action, GcMessage, Page, Request};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::protocol::hints::Hints;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Key, NodeId, Owner, RequestId, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::version::Record;
 use alloc::collections::BTreeMap;
@@ -57,8 +56,8 @@ impl Participant {
         let Request { partition, epoch, action } = request;
         let cluster = &cx.shared.cluster;
         // An epoch that is only learned from a peer is not enough: a forced recovery could give it up.
-        let is_current = cluster.has_partition(partition.0, partition.1)
-            && cluster.partition_epoch(partition.0, partition.1) == epoch
+        let is_current = cluster.has_partition(partition.group, partition.id)
+            && cluster.partition_epoch(partition.group, partition.id) == epoch
             && cluster.epoch() >= epoch;
         let is_usable = || cx.is_screened(partition) && !cx.shared.damaged_partitions.contains_key(&partition);
         if !is_current || self.jobs.contains_key(&from) || !is_usable() {
@@ -76,7 +75,7 @@ impl Participant {
         let Some(operations) = operations.filter(|operations| !operations.is_empty()) else { return };
         self.jobs.insert(from, Job { id, partition, operations_left: operations.len(), has_failed: false });
         // The owner decides whether the Merkle hashes follow a write, and chains have none.
-        let owner = if cx.shared.cluster.is_chain(partition.0) { Owner::ChainGc } else { Owner::Gc };
+        let owner = if cx.shared.cluster.is_chain(partition.group) { Owner::ChainGc } else { Owner::Gc };
         self.in_flight.extend(operations.into_iter().map(|operation| (cx.store(owner, operation), from)));
     }
 
@@ -115,14 +114,14 @@ impl Participant {
     }
 }
 
-fn fallback_rows((group, partition): PartitionRef) -> RowRange {
+fn fallback_rows(PartitionRef { group, id: partition }: PartitionRef) -> RowRange {
     RowRange { kind: RowKind::Hint, group, partition }
 }
 
 /// Returns one operation per tombstone, or `None` unless all of them are tombstones of this node's replica.
 fn steps(
     NodeState { cluster, me, .. }: &NodeState,
-    (group, partition): PartitionRef,
+    PartitionRef { group, id: partition }: PartitionRef,
     page: Page,
     step: impl Fn(Row, Record) -> Step,
 ) -> Option<Vec<StoreOp>> {
@@ -130,13 +129,8 @@ fn steps(
     let operation = |(key, encoded): (Key, Bytes)| {
         let record = Record::decode(encoded).filter(Record::is_deleted)?;
         cluster
-            .is_record_of((group, partition), &key, &record)
+            .is_record_of(PartitionRef::new(group, partition), &key, &record)
             .then(|| StoreOp::step(step(Row::data(group, partition, key), record)))
     };
     page.into_iter().map(operation).collect()
-}
-
-coverage_points! {
-    "gc: a round waits for hints",
-    "gc: a tombstone is purged",
 }

@@ -9,9 +9,8 @@ use crate::cluster::{Change, Fence, ReplicaSlot};
 use crate::io::message::Body;
 use crate::io::message::gc::{Action, GcMessage, Request};
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, NodeId, RequestId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, NodeId, PartitionRef, RequestId};
 use crate::types::time::Instant;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -93,14 +92,14 @@ impl Rounds {
     pub(super) fn begin(&mut self, cx: &Context<'_>, batches: BTreeMap<PartitionRef, Batch>) {
         let (mut fenced, mut sloppy, mut purges) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for (partition, batch) in batches {
-            let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+            let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             let (pages, ask) = (0..batch.pages.len(), |question| Task::Ask(partition, question));
             if is_sloppy(cx.shared, partition) {
                 // Not needed for safety. It keeps the floor from passing a hinted write, which sessions could then miss.
                 self.tasks.push_back(ask(Question::Drain));
                 sloppy.insert(partition);
             }
-            if cx.shared.cluster.is_chain(partition.0) {
+            if cx.shared.cluster.is_chain(partition.group) {
                 fenced.extend((batch.newest > replicas.floor()).then_some(partition));
                 purges.extend(pages.map(Question::PurgeOwn).map(ask));
             } else {
@@ -220,7 +219,7 @@ impl Rounds {
             Some(Task::Ask(..)) | None => None,
         };
         self.partitions.retain(|partition, progress| {
-            let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+            let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             if replicas.epoch == progress.epoch {
                 return true;
             }
@@ -237,7 +236,7 @@ impl Rounds {
 }
 
 fn recipients(NodeState { cluster, me, .. }: &NodeState, task: &Task) -> BTreeSet<NodeId> {
-    let Task::Ask((group, partition), question) = task else { return BTreeSet::new() };
+    let Task::Ask(PartitionRef { group, id: partition }, question) = task else { return BTreeSet::new() };
     let replicas = cluster.replicas(*group, *partition).replicas().map(|slot| slot.node);
     match question {
         Question::Drain => cluster.members().map(|member| member.id).collect(),
@@ -245,10 +244,4 @@ fn recipients(NodeState { cluster, me, .. }: &NodeState, task: &Task) -> BTreeSe
         Question::PurgeOthers(_) => replicas.filter(|node| node != me).collect(),
         Question::PurgeOwn(_) => [*me].into(),
     }
-}
-
-coverage_points! {
-    "gc: a member does not answer in time",
-    "gc: a fence takes effect",
-    "gc: a partition changes during its round",
 }

@@ -6,12 +6,12 @@
 //!
 //! State: one row per partition with the generation that was screened, so that a restart does not delete rebuilt data.
 
+use crate::cluster::Metadata;
 use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
 use crate::types::codec;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, Owner, PartitionRef, StoreToken};
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::time::Instant;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -51,7 +51,7 @@ enum Next {
 
 impl Screening {
     pub(super) fn recover(shared: &NodeState) -> Self {
-        let partitions = shared.cluster.changed_partitions().chain(shared.cluster.learned_partitions());
+        let partitions = shared.cluster.each_changed_partition().chain(shared.cluster.learned_partitions());
         Self {
             waiting: partitions.filter(|partition| shared.generation_to_screen(*partition).is_some()).collect(),
             ..Self::default()
@@ -105,7 +105,7 @@ impl Screening {
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => {}
         }
         if job.in_flight.is_empty() {
-            let (row, range) = (marker_row(partition), RowRange::data(partition.0, partition.1));
+            let (row, range) = (marker_row(partition), RowRange::data(partition.group, partition.id));
             let operation;
             (operation, job.next) = match job.next {
                 Next::Barrier => (StoreOp::step(Step::Delete { row }), Next::Scan(None)),
@@ -129,7 +129,7 @@ impl Screening {
 
 fn delete_old_values(
     cx: &mut Context<'_>,
-    (group, partition): PartitionRef,
+    PartitionRef { group, id: partition }: PartitionRef,
     rows: Vec<(Bytes, RowValue)>,
 ) -> BTreeSet<StoreToken> {
     let (floor, range) = (cx.shared.cluster.gc_floor(group, partition), RowRange::data(group, partition));
@@ -138,12 +138,8 @@ fn delete_old_values(
     old.map(|(row, record)| cx.store(Owner::Gc, StoreOp::step(Step::Purge { row, expected: record }))).collect()
 }
 
-fn marker_row((group, partition): PartitionRef) -> Row {
+fn marker_row(PartitionRef { group, id: partition }: PartitionRef) -> Row {
     RowRange { kind: RowKind::Progress, group, partition }.row(Bytes::from_static(b"screened"))
-}
-
-coverage_points! {
-    "gc: a new generation of a replica is screened",
 }
 
 #[cfg(test)]

@@ -8,9 +8,8 @@ use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
 use crate::storage::store::{decode_tombstone_entry, tombstone_scan};
-use crate::types::id::{Key, NodeId, Owner, StoreToken};
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
 use crate::types::row::{Row, RowValue};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::{Hlc, Record};
@@ -81,11 +80,11 @@ impl Selection {
         // A wrong clock cannot make GC unsafe, but it could cut the delay short.
         let is_trusted = cx.wall_clock_trust() == Trust::Trusted;
         for partition in partitions {
-            let replicas = cx.shared.cluster.replicas(partition.0, partition.1);
+            let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             let can_fence = replicas.old_replicas().next().is_some_and(|first| first.node == cx.shared.me)
                 && replicas.is_collectable()
                 && obstacles(cx.shared, partition).is_empty();
-            let cutoff = match cx.shared.cluster.is_chain(partition.0) {
+            let cutoff = match cx.shared.cluster.is_chain(partition.group) {
                 true => chain.progress(cx, partition).map(|(committed, _)| {
                     let aged = self.age_chain(partition, (committed, cx.instant()), delay);
                     if can_fence { aged.max(replicas.floor()) } else { replicas.floor() }
@@ -156,7 +155,7 @@ impl Selection {
             if timestamp > cursor.cutoff {
                 return;
             }
-            let row = Row::data(cursor.partition.0, cursor.partition.1, key.clone());
+            let row = Row::data(cursor.partition.group, cursor.partition.id, key.clone());
             self.reads.insert(cx.store(Owner::Gc, StoreOp::Read { row }), (cursor.clone(), key));
         }
         self.remaining.extend(resume.map(|after| Cursor { after: Some(after), ..cursor }));
@@ -180,13 +179,13 @@ impl Selection {
 }
 
 /// Returns whether members other than a partition's replicas may hold its records.
-pub(super) fn is_sloppy(shared: &NodeState, (group, _): PartitionRef) -> bool {
+pub(super) fn is_sloppy(shared: &NodeState, PartitionRef { group, .. }: PartitionRef) -> bool {
     shared.cluster.keyspaces_of(group).any(|keyspace| keyspace.sloppy)
 }
 
 /// Returns the members that a round of this partition needs, but that are unreachable or not in sync.
 pub(super) fn obstacles(shared: &NodeState, partition: PartitionRef) -> Vec<NodeId> {
-    let replicas = shared.cluster.replicas(partition.0, partition.1);
+    let replicas = shared.cluster.replicas(partition.group, partition.id);
     let is_obstacle =
         |node: &NodeId| !shared.reachability.is_reachable(*node) || replicas.pending_transfer(*node).is_some();
     match is_sloppy(shared, partition) {

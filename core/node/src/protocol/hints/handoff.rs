@@ -21,7 +21,8 @@ use crate::io::message::{Body, HintMessage};
 use crate::io::storage_op::{Fact, HintTarget, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, is_durable};
 use crate::state::merkle::contains_leaf;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
+use crate::types::id::PartitionRef;
 use crate::types::id::{Key, NodeId, Owner, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowRange, RowValue};
@@ -238,7 +239,7 @@ impl Hints {
             sometimes!(cx, "handoff: fallback record is retargeted to the current replicas");
             let replicas = cx.shared.cluster.replicas(target.group, target.partition);
             let nodes: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).collect();
-            self.record_hints(cx, (target.group, target.partition), &nodes, hint);
+            self.record_hints(cx, PartitionRef::new(target.group, target.partition), &nodes, hint);
         }
     }
 
@@ -558,16 +559,4 @@ impl RecordLocation {
     fn range(self, HintTarget { group, partition, .. }: HintTarget) -> RowRange {
         RowRange { kind: self.kind(), group, partition }
     }
-}
-
-coverage_points! {
-    "handoff: full transfer of a partition completes",
-    "handoff: key is hinted again during replay",
-    "handoff: hinted record is missing",
-    "handoff: hinted record cannot be read",
-    "handoff: partition is scanned again for new hints",
-    "handoff: remaining differences are left to anti-entropy",
-    "handoff: full transfer must be repeated",
-    "handoff: scan of the backlog fails",
-    "handoff: fallback record is retargeted to the current replicas",
 }

@@ -14,8 +14,9 @@ use crate::io::message::{Body, HintMessage, PartitionAtEpoch};
 use crate::io::storage_op::{HintBacklog, HintTarget};
 use crate::state::context::Context;
 use crate::state::merkle::{HashTree, LEAVES, contains_leaf};
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::NodeId;
+use crate::types::id::PartitionRef;
 use alloc::vec::Vec;
 
 impl Hints {
@@ -44,7 +45,7 @@ impl Hints {
             .expect("the caller checked that the handoff has a transfer");
         let HintTarget { group, partition, .. } = transfer.target;
         if transfer.phase == TransferPhase::AllRecords(RecordLocation::DataRows)
-            && cx.shared.merkle.tree((group, partition)).is_some()
+            && cx.shared.merkle.tree(PartitionRef::new(group, partition)).is_some()
         {
             transfer.matching_leaves = None;
             let epoch = cx.shared.cluster.partition_epoch(group, partition);
@@ -61,13 +62,13 @@ impl Hints {
         leaves: [u64; 4],
         hashes: &[u64],
     ) {
-        let partition_key = (compared.group, compared.partition);
+        let partition_key = PartitionRef::new(compared.group, compared.partition);
         let Some(Handoff { transfer: Some(transfer), last_progress, .. }) = self.handoffs.get_mut(&replica) else {
             return;
         };
         // Ignore a reply that was not requested, or that describes an earlier epoch's replica.
-        let is_expected =
-            transfer.matching_leaves.is_none() && (transfer.target.group, transfer.target.partition) == partition_key;
+        let is_expected = transfer.matching_leaves.is_none()
+            && PartitionRef::new(transfer.target.group, transfer.target.partition) == partition_key;
         if !is_expected || compared.epoch != cx.shared.cluster.partition_epoch(compared.group, compared.partition) {
             return;
         }
@@ -93,7 +94,7 @@ pub(super) fn send_leaf_hashes(cx: &mut Context<'_>, to: NodeId, compared: Parti
     let PartitionAtEpoch { group, partition, epoch } = compared;
     let is_known = cx.shared.cluster.has_partition(group, partition)
         && cx.shared.cluster.partition_epoch(group, partition) == epoch;
-    let tree = if is_known { cx.shared.merkle.tree((group, partition)) } else { None };
+    let tree = if is_known { cx.shared.merkle.tree(PartitionRef::new(group, partition)) } else { None };
     let (leaves, hashes) = tree.map(HashTree::non_empty_leaves).unwrap_or_default();
     cx.send(to, Body::Hint(HintMessage::Weighed { of: compared, leaves, hashes }));
 }
@@ -106,8 +107,4 @@ fn is_first_source(cx: &Context<'_>, target: &HintTarget) -> bool {
     let mut sources: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).filter(is_source).collect();
     sources.sort_unstable();
     sources.get(usize::from(target.partition.0) % sources.len().max(1)) == Some(&cx.shared.me)
-}
-
-coverage_points! {
-    "leaf filter: target already has the whole partition from another source",
 }

@@ -47,12 +47,14 @@ mod transfer;
 use crate::cluster::{KeyLocation, PartitionConfig};
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage, ReplicaRequest};
-use crate::io::storage_op::{DurableState, Fact, HintBacklog, HintTarget, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{
+    DurableState, Fact, HintBacklog, HintTarget, Step, StoreError, StoreOp, StoreOutcome, WrittenOff,
+};
 use crate::io::timers::HintTimer;
 use crate::protocol::replica::Admitted;
 use crate::state::context::{Context, FallbackRecord, NodeState};
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
-use crate::types::id::{Boot, Epoch, GroupId, Key, NodeId, Owner, PartitionId, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Boot, Epoch, GroupId, Key, NodeId, Owner, PartitionId, PartitionRef, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::time::Duration;
@@ -99,7 +101,7 @@ pub(crate) enum HintEvent {
     /// The partition has a newer configuration.
     NewerConfig(PartitionConfig),
     /// The sender has streamed all its data to this node's replica of the partition, of the given generation.
-    RebuildSourceDone((GroupId, PartitionId), Epoch),
+    RebuildSourceDone(PartitionRef, Epoch),
 }
 
 /// The purpose of a storage operation in flight.
@@ -171,7 +173,7 @@ impl Hints {
                 self.on_rebuild_request(cx, HintTarget { home: from, group, partition }, generation)
             }
             HintMessage::Filled { group, partition, generation } => {
-                return HintEvent::RebuildSourceDone((group, partition), generation);
+                return HintEvent::RebuildSourceDone(PartitionRef::new(group, partition), generation);
             }
         }
         HintEvent::None
@@ -232,10 +234,12 @@ impl Hints {
 
     /// Marks the backlogs of these partitions as overflowed, because some of their hints may have been lost. Returns
     /// the steps that persist this.
-    pub(crate) fn overflow_partitions(&mut self, partitions: &[(GroupId, PartitionId)]) -> Vec<Step> {
+    pub(crate) fn overflow_partitions(&mut self, written_off: &WrittenOff) -> Vec<Step> {
         let mut steps = Vec::new();
-        let backlog =
-            self.backlogs.iter_mut().filter(|(target, _)| partitions.contains(&(target.group, target.partition)));
+        let backlog = self
+            .backlogs
+            .iter_mut()
+            .filter(|(target, _)| written_off.partitions.contains(&(target.group, target.partition)));
         for (&target, backlog) in backlog {
             backlog.everything = true;
             steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
@@ -246,21 +250,24 @@ impl Hints {
 
     /// Handles changed replica sets. If this node holds fallback records for a partition, its new replicas may lack all
     /// of them.
-    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<(GroupId, PartitionId)>) {
-        self.comparisons.retain(|target, _| !partitions.contains(&(target.group, target.partition)));
+    pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
+        self.comparisons.retain(|target, _| !partitions.contains(&PartitionRef::new(target.group, target.partition)));
         // A record that was read under an earlier epoch may have been deleted since, and its tombstone purged.
         let is_outdated = |HintTarget { group, partition, .. }| {
-            partitions.contains(&(group, partition)) && cx.shared.cluster.gc_floor(group, partition) > Hlc::ZERO
+            partitions.contains(&PartitionRef::new(group, partition))
+                && cx.shared.cluster.gc_floor(group, partition) > Hlc::ZERO
         };
         self.handoffs.retain(|_, handoff| !handoff.current_target().is_some_and(is_outdated));
-        for &(group, partition) in partitions {
+        for &PartitionRef { group, id: partition } in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
             self.rebuilds.retain(|target, (generation, _)| {
                 let is_current_rebuild = || replicas.pending_transfer(target.home) == Some(*generation);
-                (target.group, target.partition) != (group, partition) || is_current_rebuild()
+                PartitionRef::new(target.group, target.partition) != PartitionRef::new(group, partition)
+                    || is_current_rebuild()
             });
             let holds_fallback_records = |(target, backlog): (&HintTarget, &HintBacklog)| {
-                backlog.stands_in && (target.group, target.partition) == (group, partition)
+                backlog.stands_in
+                    && PartitionRef::new(target.group, target.partition) == PartitionRef::new(group, partition)
             };
             if !self.backlogs.iter().any(holds_fallback_records) {
                 continue;
@@ -292,7 +299,7 @@ impl Hints {
             replica_ids.iter().copied().filter(|&replica| replica != me && replicas.replica_on(replica).is_some());
         let replica_ids: Vec<NodeId> = replica_ids.collect();
         let hint = KeyHint { location: RecordLocation::DataRows, key: key.clone() };
-        self.record_hints(cx, (group, partition), &replica_ids, &hint);
+        self.record_hints(cx, PartitionRef::new(group, partition), &replica_ids, &hint);
         self.schedule_check(cx);
     }
 
@@ -318,7 +325,8 @@ impl Hints {
     /// Accepts a record as a fallback. Returns the hint steps to apply atomically with it, so that no record is stored
     /// without its targets. Returns `None` if there is no space or this node is leaving.
     pub(crate) fn accept_as_fallback(&mut self, cx: &mut Context<'_>, fallback: &FallbackRecord) -> Option<Vec<Step>> {
-        let FallbackRecord { partition: (group, partition), key, bytes, targets: replicas } = fallback;
+        let FallbackRecord { partition: PartitionRef { group, id: partition }, key, bytes, targets: replicas } =
+            fallback;
         let &first = replicas.first().expect("a fallback record has at least one target");
         let hint_bytes = replicas.len() * (HINT_OVERHEAD_BYTES + key.bytes().len());
         let config = &cx.shared.config;
@@ -347,16 +355,12 @@ impl Hints {
         Some(steps)
     }
 
-    fn record_hints(
-        &mut self,
-        cx: &mut Context<'_>,
-        partition: (GroupId, PartitionId),
-        replicas: &[NodeId],
-        hint: &KeyHint,
-    ) {
-        for target in
-            replicas.iter().map(|&replica| HintTarget { home: replica, group: partition.0, partition: partition.1 })
-        {
+    fn record_hints(&mut self, cx: &mut Context<'_>, partition: PartitionRef, replicas: &[NodeId], hint: &KeyHint) {
+        for target in replicas.iter().map(|&replica| HintTarget {
+            home: replica,
+            group: partition.group,
+            partition: partition.id,
+        }) {
             let previous = self.backlogs.get(&target).copied();
             let mut steps = Vec::new();
             self.add_hint(cx, target, hint, replicas, &mut steps);
@@ -498,8 +502,8 @@ impl Hints {
     }
 
     /// Returns whether any hints for a partition are still to be replayed.
-    pub(crate) fn has_hints_for(&self, partition: (GroupId, PartitionId)) -> bool {
-        self.backlogs.keys().any(|target| (target.group, target.partition) == partition)
+    pub(crate) fn has_hints_for(&self, partition: PartitionRef) -> bool {
+        self.backlogs.keys().any(|target| PartitionRef::new(target.group, target.partition) == partition)
     }
 
     /// Returns whether this node holds any records as a fallback.
@@ -580,21 +584,3 @@ pub fn hint_target(row_key: &[u8], key: &[u8]) -> Option<NodeId> {
     let (replica, rest) = row_key.split_first_chunk::<4>()?;
     (rest.get(1..)? == key).then(|| NodeId(u32::from_be_bytes(*replica)))
 }
-
-coverage_points! {
-    "hints: a partition moves while this node holds fallback records for it",
-    "hints: a non-replica is asked to hold a hint",
-    "hints: a fallback write exceeds the hint quota",
-    "hints: an overflowed target misses another write",
-    "hints: a replayed record could not be stored",
-}
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[
-    &COVERAGE_POINTS,
-    &overflow::COVERAGE_POINTS,
-    &handoff::COVERAGE_POINTS,
-    &receiver::COVERAGE_POINTS,
-    &region_fanout::COVERAGE_POINTS,
-    &leaf_filter::COVERAGE_POINTS,
-];

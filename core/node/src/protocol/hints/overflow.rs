@@ -7,7 +7,7 @@ use super::{Hints, KeyHint, RecordLocation, StorePurpose};
 use crate::io::effect::HintNotice;
 use crate::io::storage_op::{Fact, HintBacklog, HintTarget};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -114,11 +114,4 @@ impl Hints {
             }
         }
     }
-}
-
-coverage_points! {
-    "hints: a replica has been down longer than the hint age limit",
-    "hints: an overflowed replica is found equal",
-    "hints: writing a hint fails",
-    "hints: a backlog overflows for lack of space",
 }

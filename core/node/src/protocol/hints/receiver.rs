@@ -21,8 +21,8 @@ use crate::io::timers::HintTimer;
 use crate::state::context::{Context, NodeState};
 #[cfg(doc)]
 use crate::types::config::Config;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{GroupId, NodeId, Owner, PartitionId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, Owner, PartitionRef};
 use crate::types::keyspace::Versions;
 use crate::types::row::Row;
 use crate::types::time::{Duration, Instant};
@@ -133,7 +133,9 @@ impl Hints {
             }
             Route::Direct | Route::HandOn(_) => (from, self.receiver.renew_grant(cx, from)),
         };
-        let Some((group, partition)) = is_admitted.then(|| accepting_partition(cx, from, &replayed)).flatten() else {
+        let Some(PartitionRef { group, id: partition }) =
+            is_admitted.then(|| accepting_partition(cx, from, &replayed)).flatten()
+        else {
             return;
         };
         if let Route::HandOn(forward_to) = route {
@@ -160,11 +162,7 @@ impl Hints {
 
 /// Returns the partition of a replayed record, or `None` if this node is not a replica of the key or disagrees with the
 /// sender about the replica set.
-fn accepting_partition(
-    cx: &mut Context<'_>,
-    from: NodeId,
-    replayed: &ReplayedRecord,
-) -> Option<(GroupId, PartitionId)> {
+fn accepting_partition(cx: &mut Context<'_>, from: NodeId, replayed: &ReplayedRecord) -> Option<PartitionRef> {
     let KeyLocation { keyspace, group, partition } = cx.shared.cluster.locate_served(&replayed.key)?;
     let is_acceptable = matches!(replayed.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Home);
     let replicas = cx.shared.cluster.replicas(group, partition);
@@ -179,12 +177,6 @@ fn accepting_partition(
     // If the sender's epoch is newer, drop the record. It is replayed again after this node catches up.
     let is_acceptable =
         is_acceptable && replayed.epoch == replicas.epoch && replicas.replica_on(cx.shared.me).is_some();
-    (is_acceptable && cx.is_screened((group, partition))).then_some((group, partition))
-}
-
-coverage_points! {
-    "hint receiver: forwarded record is dropped for lack of capacity",
-    "hint receiver: sender must wait for a grant",
-    "hint receiver: replica set has changed since the sender's epoch",
-    "hint receiver: acknowledgements are delayed to throttle replay",
+    (is_acceptable && cx.is_screened(PartitionRef::new(group, partition)))
+        .then_some(PartitionRef::new(group, partition))
 }

@@ -16,8 +16,8 @@ use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage, Route};
 use crate::io::storage_op::{HintBacklog, HintTarget, Step};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, Key, NodeId, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
 use crate::types::version::Record;
@@ -43,7 +43,7 @@ pub(super) struct FanoutTracker(BTreeMap<u64, ForwardedRecord>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ForwardedRecord {
-    partition_key: (GroupId, PartitionId),
+    partition_key: PartitionRef,
     hint: KeyHint,
     /// The replicas that have not acknowledged it yet.
     unacknowledged: Vec<NodeId>,
@@ -96,7 +96,7 @@ impl FanoutTracker {
         }
         sometimes!(cx, "region fanout: record is replayed once for a whole region");
         let deadline = cx.instant() + cx.shared.config.request_timeout;
-        let partition_key = (target.group, target.partition);
+        let partition_key = PartitionRef::new(target.group, target.partition);
         self.0.insert(
             number,
             ForwardedRecord { partition_key, hint: hint.clone(), unacknowledged: to.clone(), deadline },
@@ -113,7 +113,7 @@ impl FanoutTracker {
 
     /// Records a replica's acknowledgement of a forwarded record, and returns the hint to delete.
     fn on_ack(&mut self, replica: NodeId, number: u64) -> Option<(HintTarget, KeyHint)> {
-        let ForwardedRecord { partition_key: (group, partition), hint, unacknowledged: to, .. } =
+        let ForwardedRecord { partition_key: PartitionRef { group, id: partition }, hint, unacknowledged: to, .. } =
             self.0.get_mut(&number)?;
         let acked = to.extract_if(.., |other| *other == replica).next()?;
         let acked = (HintTarget { home: acked, group: *group, partition: *partition }, hint.clone());
@@ -181,8 +181,4 @@ pub(super) fn forward_in_region(
             cx.send(replica, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
         }
     }
-}
-
-coverage_points! {
-    "region fanout: record is replayed once for a whole region",
 }

@@ -42,7 +42,7 @@ use crate::io::message::{Body, IdentityMessage, IdentityRefusal, Sender};
 use crate::io::storage_op::{DurableState, Fact, IdentityRecord, IdentityStage, KnownPeer, Lineage, StoreOutcome};
 use crate::io::timers::IdentityTimer;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition, NodeId, Owner, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -656,30 +656,3 @@ fn is_current(cluster: &ClusterState, node: NodeId, incarnation: Incarnation) ->
     cluster.is_member(node)
         && cluster.admitted_incarnation(node).is_none_or(|admission| admission.incarnation == incarnation)
 }
-
-coverage_points! {
-    "identity: start is retried after a failed write",
-    "identity: bootstrap or join resumes after a restart",
-    "identity: peer's incarnation is removed or replaced",
-    "identity: join request is received",
-    "identity: join request from an already admitted node",
-    "identity: restarted node has an outdated member list",
-    "identity: restarted node stops waiting for the remaining peers",
-    "identity: joining node is admitted",
-    "identity: node admitted before its last restart waits for confirmation",
-    "identity: duplicate acceptance from a peer",
-    "identity: peer that accepted this boot has forgotten it",
-    "identity: introduction is repeated",
-    "identity: client request to a fenced node",
-    "identity: client request before the node is serving",
-    "identity: client request before the node is admitted",
-    "identity: write fails to become durable",
-    "identity: introduction backoff reaches its maximum",
-    "identity: all members have already accepted this boot",
-    "identity: node is rejected during bootstrap",
-    "identity: bootstrap completion is already in progress",
-    "identity: message about an earlier boot",
-}
-
-/// The coverage tables of this module.
-pub(crate) const COVERAGE_TABLES: &[&CoverageTable] = &[&COVERAGE_POINTS, &peers::COVERAGE_POINTS];

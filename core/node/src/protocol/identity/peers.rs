@@ -5,7 +5,7 @@ use crate::io::effect::IdentityNotice;
 use crate::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
 use crate::io::storage_op::{Fact, KnownPeer};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Incarnation, LogPosition, NodeId, Owner};
 use alloc::collections::VecDeque;
 use serde::{Deserialize, Serialize};
@@ -308,21 +308,4 @@ impl Identity {
 
 fn carries_committed_changes(body: &Body) -> bool {
     matches!(body, Body::ConfigLog(ConfigLogMessage::Entries { .. } | ConfigLogMessage::State { .. }))
-}
-
-coverage_points! {
-    "identity: boot number is reused",
-    "identity: recorded boot introduces itself again",
-    "identity: recorded peer has restarted",
-    "identity: member is bootstrapped a second time",
-    "identity: peer returns with lost data",
-    "identity: accepted peer has restarted",
-    "identity: message from a boot that was not accepted",
-    "identity: unknown incarnation from a peer with a newer epoch",
-    "identity: data message before a restart is confirmed",
-    "identity: data message before bootstrap is complete",
-    "identity: introduction from an earlier boot",
-    "identity: message to a fenced node",
-    "identity: message before the node is admitted",
-    "identity: message before the boot is durable",
 }

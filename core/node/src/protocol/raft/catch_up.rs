@@ -8,7 +8,7 @@ use super::{Raft, Role};
 use crate::cluster::{ClusterRow, Entry};
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId};
 use crate::types::time::Instant;
 use alloc::vec::Vec;
@@ -119,9 +119,4 @@ impl Raft {
             self.fetching = None;
         }
     }
-}
-
-coverage_points! {
-    "catch-up: a peer has applied more changes",
-    "catch-up: a snapshot is sent",
 }

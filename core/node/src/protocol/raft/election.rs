@@ -10,7 +10,7 @@ use crate::io::message::ConfigLogMessage;
 use crate::io::storage_op::Vote;
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, NodeId, Term};
 use crate::types::time::Duration;
 use alloc::collections::BTreeSet;
@@ -151,12 +151,4 @@ impl Raft {
             }
         }
     }
-}
-
-coverage_points! {
-    "election: a candidate's log is behind a voter's",
-    "election: leadership is transferred",
-    "election: a pre-vote reply has a newer term",
-    "election: a voter ignores a candidate after recent leader contact or a restart",
-    "election: a round ends without a leader",
 }

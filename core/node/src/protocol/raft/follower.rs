@@ -4,7 +4,7 @@ use super::{Raft, Role};
 use crate::cluster::Entry;
 use crate::io::message::ConfigLogMessage;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId, Term};
 use crate::types::time::Instant;
 use alloc::vec::Vec;
@@ -91,10 +91,4 @@ impl Raft {
         }
         self.log.push(entry);
     }
-}
-
-coverage_points! {
-    "follower: a message comes from a stale leader",
-    "follower: an append fails the log consistency check",
-    "follower: conflicting entries of an earlier leader are truncated",
 }

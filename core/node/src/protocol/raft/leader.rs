@@ -12,7 +12,7 @@ use crate::io::effect::ConfigLogNotice;
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId, Term};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
@@ -350,15 +350,4 @@ impl Raft {
             self.append(cx, epoch, change);
         }
     }
-}
-
-coverage_points! {
-    "leader: steps down after losing contact with a majority",
-    "leader: a voter is added or removed",
-    "leader: a voter rejects an append",
-    "leader: a voter needs a snapshot",
-    "leader: a reply has a newer term",
-    "leader: partition moves are proposed",
-    "leader: a duplicate proposal is ignored",
-    "leader: an invalid or premature proposal is dropped",
 }

@@ -16,7 +16,7 @@ use super::{Raft, Role};
 use crate::cluster::Change;
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::state::context::Context;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
@@ -116,9 +116,4 @@ impl Raft {
         sometimes!(cx, !is_safe, "leases: an exclusion waits because a lease may still be valid");
         is_safe
     }
-}
-
-coverage_points! {
-    "leases: a lease request is denied",
-    "leases: an exclusion waits because a lease may still be valid",
 }

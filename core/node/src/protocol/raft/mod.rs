@@ -45,7 +45,7 @@ use crate::io::storage_op::{DurableState, StoreOutcome, Vote};
 use crate::io::timers::ConfigLogTimer;
 use crate::state::context::{Context, NodeState, is_durable};
 use crate::state::history::Recoveries;
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId, StoreToken, Term};
 use crate::types::time::{Duration, Instant};
 use alloc::borrow::Cow;
@@ -339,18 +339,3 @@ impl Raft {
         );
     }
 }
-
-coverage_points! {
-    "raft: a non-leader drops a proposal",
-}
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[
-    &COVERAGE_POINTS,
-    &election::COVERAGE_POINTS,
-    &follower::COVERAGE_POINTS,
-    &leases::COVERAGE_POINTS,
-    &leader::COVERAGE_POINTS,
-    &catch_up::COVERAGE_POINTS,
-    &recovery::COVERAGE_POINTS,
-];

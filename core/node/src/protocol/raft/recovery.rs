@@ -20,7 +20,7 @@ use crate::io::message::{Body, ConfigLogMessage};
 use crate::state::context::{Context, NodeState};
 use crate::state::history::History;
 use crate::state::read_lease::ReadLease;
-use crate::types::coverage::{coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId, Term};
 use alloc::vec::Vec;
 
@@ -136,9 +136,4 @@ fn apply_next(state: &mut ClusterState, entry: &Entry) {
     let id = EntryId { term: entry.term, epoch: state.epoch().next() };
     let (rows, _) = state.rows_for(id, entry.known, &entry.change);
     rows.into_iter().for_each(|row| state.merge_row(row));
-}
-
-coverage_points! {
-    "recovery: a node has changes that a forced recovery gave up",
-    "recovery: a node follows the history of a forced recovery",
 }

@@ -4,6 +4,7 @@ use crate::cluster::quorum::Tally;
 use crate::cluster::{ClusterState, Scaling};
 use crate::io::effect::RequestRefusal;
 use crate::io::scan::{ScanCursor, ScanQuery};
+use crate::types::id::PartitionRef;
 use crate::types::id::{GroupId, NodeId, PartitionId};
 use crate::types::keyspace::{Consistency, Keyspace, Levels, Need};
 use alloc::vec::Vec;
@@ -111,6 +112,6 @@ pub(super) fn tallies(
         // The prefix has just gone to an added keyspace, so this group holds none of its keys.
         needs.push((Need::Homes(1), Scaling::Fixed));
     }
-    let tally = |need| cluster.scaled_tally((group, partition), need, coordinator, true);
+    let tally = |need| cluster.scaled_tally(PartitionRef::new(group, partition), need, coordinator, true);
     needs.into_iter().map(|need| tally(need).ok_or(RequestRefusal::NoLocalCopies)).collect()
 }

@@ -10,9 +10,8 @@ use crate::io::message::{Body, ChainId, ConfigurationMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::state::context::Context;
-use crate::state::merkle::PartitionRef;
 use crate::types::config::Config;
-use crate::types::id::{Key, NodeId, Owner, RequestId, StoreToken};
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::row::{RowRange, RowValue, key_before};
 use crate::types::time::Instant;
 use crate::types::version::Record;
@@ -143,7 +142,7 @@ fn store_op(request: &RowsRequest) -> StoreOp {
 }
 
 fn partition_of(request: &RowsRequest) -> PartitionRef {
-    (request.of.group, request.of.partition)
+    PartitionRef::new(request.of.group, request.of.partition)
 }
 
 /// Returns whether this node has a readable replica in the request's epoch. If not, it tells the coordinator why.
@@ -154,8 +153,8 @@ fn admits(cx: &mut Context<'_>, from: NodeId, request: &RowsRequest) -> bool {
     } else if epoch < cluster.partition_epoch(group, partition) {
         Body::Configuration(ConfigurationMessage::Newer { config: cluster.config_of(group, partition) })
     } else if cluster.replicas(group, partition).replica_on(cx.shared.me).is_none()
-        || cx.shared.damaged_partitions.contains_key(&(group, partition))
-        || cx.shared.clearing == Some((group, partition))
+        || cx.shared.damaged_partitions.contains_key(&PartitionRef::new(group, partition))
+        || cx.shared.clearing == Some(PartitionRef::new(group, partition))
     {
         Body::Scan(ScanMessage::Reply(request.id, RowsReply::Refused(epoch)))
     } else {

@@ -10,10 +10,10 @@
 mod source;
 mod target;
 
+use crate::cluster::Metadata;
 use crate::io::message::stream::StreamMessage;
 use crate::io::storage_op::StoreOutcome;
 use crate::state::context::{Context, NodeState};
-use crate::types::coverage::CoverageTable;
 use crate::types::id::{NodeId, StoreToken};
 use serde::{Deserialize, Serialize};
 use source::StreamSource;
@@ -28,7 +28,9 @@ pub(crate) struct Streams {
 impl Streams {
     pub(crate) fn recover(shared: &NodeState) -> Self {
         let mut streams = Self::default();
-        streams.target.track(shared, shared.cluster.changed_partitions().chain(shared.cluster.learned_partitions()));
+        streams
+            .target
+            .track(shared, shared.cluster.each_changed_partition().chain(shared.cluster.learned_partitions()));
         streams
     }
 
@@ -55,6 +57,3 @@ impl Streams {
         }
     }
 }
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[&target::COVERAGE_POINTS];

@@ -4,6 +4,7 @@ use crate::io::message::Body;
 use crate::io::message::stream::{Batch, Pull, StreamMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
+use crate::types::id::PartitionRef;
 use crate::types::id::{Key, NodeId, Owner, StoreToken};
 use crate::types::row::RowRange;
 use alloc::collections::BTreeMap;
@@ -21,7 +22,7 @@ pub(crate) struct StreamSource {
 
 impl StreamSource {
     pub(super) fn on_pull(&mut self, cx: &mut Context<'_>, from: NodeId, pull: Pull) {
-        let (NodeState { cluster, me, .. }, (group, partition)) = (&*cx.shared, pull.partition);
+        let (NodeState { cluster, me, .. }, PartitionRef { group, id: partition }) = (&*cx.shared, pull.partition);
         let replicas = cluster.has_partition(group, partition).then(|| cluster.replicas(group, partition));
         // Tombstone GC requires that old values come from a complete replica, under the target's epoch.
         let is_source = replicas.is_some_and(|replicas| {

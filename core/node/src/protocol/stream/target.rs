@@ -7,10 +7,9 @@ use crate::io::message::Body;
 use crate::io::message::stream::{Batch, Pull, StreamMessage};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::PartitionRef;
 use crate::types::codec;
-use crate::types::coverage::{coverage_points, sometimes};
-use crate::types::id::{Epoch, Key, NodeId, Owner, StoreToken};
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
@@ -77,8 +76,8 @@ enum State {
 impl StreamTarget {
     /// Notes which of these partitions have a new local replica.
     pub(crate) fn track(&mut self, shared: &NodeState, partitions: impl Iterator<Item = PartitionRef>) {
-        for partition in partitions.filter(|(group, _)| !shared.cluster.is_chain(*group)) {
-            let replicas = shared.cluster.replicas(partition.0, partition.1);
+        for partition in partitions.filter(|partition| !shared.cluster.is_chain(partition.group)) {
+            let replicas = shared.cluster.replicas(partition.group, partition.id);
             let is_streamed = replicas.needs_rebuild(shared.me) && shared.cluster.version() > ClusterVersion::INITIAL;
             match replicas.pending_transfer(shared.me).filter(|_| is_streamed) {
                 Some(generation) if self.replicas.get(&partition).is_some_and(|(known, _)| *known == generation) => {}
@@ -180,7 +179,7 @@ impl StreamTarget {
             }
             let state = State::Loading(cx.store(Owner::Stream, StoreOp::Read { row: cursor_row(partition) }));
             let cursor = Cursor { generation, after: None, is_complete: false };
-            self.streams.push(Stream { partition, cursor, source_turn: partition.1.0.into(), state });
+            self.streams.push(Stream { partition, cursor, source_turn: partition.id.0.into(), state });
         }
     }
 
@@ -193,7 +192,7 @@ impl StreamTarget {
         };
         // A duplicate needs no action, and rows of an earlier epoch may have been deleted since.
         let Some(at) = self.streams.iter().position(is_awaited) else { return };
-        let (stream, (group, partition)) = (&mut self.streams[at], pull.partition);
+        let (stream, PartitionRef { group, id: partition }) = (&mut self.streams[at], pull.partition);
         let rows = batch.as_ref().and_then(Batch::decode).unwrap_or_default();
         let are_valid = rows.iter().all(|(key, record)| cx.shared.cluster.is_record_of(pull.partition, key, record));
         let Some((batch, (last, _))) = batch.zip(rows.last()).filter(|_| are_valid) else {
@@ -260,13 +259,16 @@ impl Stream {
         // A batch may exceed its size by one record, and must still fit in a log record.
         let bytes_max = config.hint_window_bytes.min(config.record_bytes_max / 32);
         let bytes_max = if config.refill_share < 100 { bytes_max.min(SHARED_BATCH_BYTES) } else { bytes_max };
-        let epoch = cluster.partition_epoch(self.partition.0, self.partition.1);
+        let epoch = cluster.partition_epoch(self.partition.group, self.partition.id);
         Pull { partition: self.partition, epoch, after: self.cursor.after.clone(), bytes_max }
     }
 }
 
 /// Returns the reachable in-sync replicas; only those of this node's region, if it has any.
-fn sources(NodeState { cluster, reachability, me, .. }: &NodeState, (group, partition): PartitionRef) -> Vec<NodeId> {
+fn sources(
+    NodeState { cluster, reachability, me, .. }: &NodeState,
+    PartitionRef { group, id: partition }: PartitionRef,
+) -> Vec<NodeId> {
     let in_sync = cluster.replicas(group, partition).old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
     let (near, far): (Vec<_>, Vec<_>) = in_sync
         .filter(|node| reachability.is_reachable(*node))
@@ -274,13 +276,8 @@ fn sources(NodeState { cluster, reachability, me, .. }: &NodeState, (group, part
     if near.is_empty() { far } else { near }
 }
 
-fn cursor_row((group, partition): PartitionRef) -> Row {
+fn cursor_row(PartitionRef { group, id: partition }: PartitionRef) -> Row {
     RowRange { kind: RowKind::Progress, group, partition }.row(Bytes::from_static(b"streamed"))
-}
-
-coverage_points! {
-    "stream: a source does not answer",
-    "stream: a batch is stored",
 }
 
 #[cfg(test)]

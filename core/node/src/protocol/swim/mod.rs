@@ -35,7 +35,7 @@ use crate::io::effect::MembershipNotice;
 use crate::io::message::{Body, MembershipMessage};
 use crate::io::timers::MembershipTimer;
 use crate::state::context::{Context, NodeState};
-use crate::types::coverage::{CoverageTable, coverage_points, sometimes};
+use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, NodeId};
 use crate::types::member_state::{MemberState, Rank, Rumour};
 use crate::types::time::{Duration, Instant};
@@ -405,13 +405,3 @@ fn random_members(cx: &mut Context<'_>, count: usize, except: Option<NodeId>) ->
     }
     chosen
 }
-
-coverage_points! {
-    "membership: a node refutes a suspicion about itself",
-    "membership: a node's local health worsens",
-    "membership: a probe is answered late or indirectly",
-    "membership: a member is probed indirectly",
-}
-
-/// The coverage tables of this module.
-pub(crate) const TABLES: &[&CoverageTable] = &[&COVERAGE_POINTS];

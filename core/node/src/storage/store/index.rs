@@ -15,7 +15,7 @@
 
 use crate::io::storage_op::StoreOp;
 use crate::types::codec;
-use crate::types::id::{GroupId, Key, PartitionId};
+use crate::types::id::{Key, PartitionRef};
 use crate::types::key_hash::LEAVES;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::Hlc;
@@ -84,12 +84,12 @@ impl IndexHeader {
 }
 
 /// Returns the scan of the first index row, which is the header if there is one.
-pub(crate) fn header_scan(partition: (GroupId, PartitionId)) -> StoreOp {
+pub(crate) fn header_scan(partition: PartitionRef) -> StoreOp {
     StoreOp::Scan { range: index_range(partition), after: None, bytes_max: 1 }
 }
 
 /// Returns the scan of the header and, if the index is complete, of all its leaves.
-pub(crate) fn leaves_scan(partition: (GroupId, PartitionId)) -> StoreOp {
+pub(crate) fn leaves_scan(partition: PartitionRef) -> StoreOp {
     StoreOp::Scan { range: index_range(partition), after: None, bytes_max: TOTALS_PAGE_BYTES }
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn decode_leaf((key, value): &(Bytes, RowValue)) -> Option<(usize, u6
 
 /// Returns a scan of hash entries that starts in `leaf`, after the key `after`. It continues into later leaves and
 /// other index rows.
-pub(crate) fn hash_entry_scan(partition: (GroupId, PartitionId), leaf: usize, after: &[u8], bytes_max: u32) -> StoreOp {
+pub(crate) fn hash_entry_scan(partition: PartitionRef, leaf: usize, after: &[u8], bytes_max: u32) -> StoreOp {
     let Row { range, key } = hash_entry_row(partition, leaf, after);
     StoreOp::Scan { range, after: Some(key), bytes_max }
 }
@@ -119,7 +119,7 @@ pub(crate) fn decode_hash_entry((index_key, value): &(Bytes, RowValue)) -> Optio
 
 /// Returns a scan of tombstone entries, oldest first. While a discarded index is being cleared, an entry may have no
 /// tombstone.
-pub(crate) fn tombstone_scan(partition: (GroupId, PartitionId), after: Option<Bytes>, bytes_max: u32) -> StoreOp {
+pub(crate) fn tombstone_scan(partition: PartitionRef, after: Option<Bytes>, bytes_max: u32) -> StoreOp {
     let after = after.unwrap_or(Bytes::from_static(&[TOMBSTONE_ENTRY]));
     StoreOp::Scan { range: index_range(partition), after: Some(after), bytes_max }
 }
@@ -131,7 +131,7 @@ pub(crate) fn decode_tombstone_entry(index_key: &Bytes) -> Option<(Hlc, Key)> {
 }
 
 /// Returns the row with the number of tombstone entries. It is absent if there are none.
-pub(crate) fn tombstone_count_row(partition: (GroupId, PartitionId)) -> Row {
+pub(crate) fn tombstone_count_row(partition: PartitionRef) -> Row {
     index_range(partition).row(Bytes::from_static(&[TOMBSTONE_COUNT]))
 }
 
@@ -140,23 +140,23 @@ pub(crate) fn decode_tombstone_count(value: &RowValue) -> u64 {
     decode_number(value).unwrap_or(0)
 }
 
-pub(super) fn index_range((group, partition): (GroupId, PartitionId)) -> RowRange {
+pub(super) fn index_range(PartitionRef { group, id: partition }: PartitionRef) -> RowRange {
     RowRange { kind: RowKind::Index, group, partition }
 }
 
-pub(super) fn header_row(partition: (GroupId, PartitionId)) -> Row {
+pub(super) fn header_row(partition: PartitionRef) -> Row {
     index_range(partition).row(Bytes::from_static(HEADER_KEY))
 }
 
-pub(super) fn leaf_row(partition: (GroupId, PartitionId), leaf: usize) -> Row {
+pub(super) fn leaf_row(partition: PartitionRef, leaf: usize) -> Row {
     index_range(partition).row(Bytes::from_static(&LEAF_KEYS[leaf]))
 }
 
-pub(super) fn hash_entry_row(partition: (GroupId, PartitionId), leaf: usize, key: &[u8]) -> Row {
+pub(super) fn hash_entry_row(partition: PartitionRef, leaf: usize, key: &[u8]) -> Row {
     index_range(partition).row([&[HASH_ENTRY, leaf as u8], key].concat().into())
 }
 
-pub(super) fn tombstone_entry_row(partition: (GroupId, PartitionId), deleted_at: Hlc, key: &[u8]) -> Row {
+pub(super) fn tombstone_entry_row(partition: PartitionRef, deleted_at: Hlc, key: &[u8]) -> Row {
     index_range(partition).row([&[TOMBSTONE_ENTRY][..], &deleted_at.as_ticks().to_be_bytes(), key].concat().into())
 }
 
@@ -193,7 +193,7 @@ mod tests {
     fn rows_have_golden_bytes() {
         let mut tree = MapTree::default();
         for (key, record) in [("apple", record()), ("pear", tombstone())] {
-            let row = RowRange::data(PARTITION.0, PARTITION.1).row(key.into());
+            let row = RowRange::data(PARTITION.group, PARTITION.id).row(key.into());
             tree.execute(StoreOp::step(Step::Merge { row, record }));
         }
         tree.execute(StoreOp::step(Step::Backfill(Backfill {

@@ -6,9 +6,10 @@ use super::index::{
     HEADER_KEY, TOTALS, TOTALS_PAGE_BYTES, decode_number, encode_total, header_row, index_range, total_slot,
 };
 use super::tree::{Piece, Tree, TreeBatch};
+use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::storage_op::{DurableState, LostRows, StoreError, WrittenOff};
-use crate::types::id::{GroupId, LogPosition, PartitionId};
+use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -47,7 +48,7 @@ impl<T: Tree> CachedTree<T> {
         if let Some(identity) = &facts.identity
             && facts.cluster.all().any(|row| row.version() > ClusterVersion::INITIAL)
         {
-            for partition in ClusterState::recover(identity.founding.clone(), facts.cluster.clone()).all_partitions() {
+            for partition in ClusterState::recover(identity.founding.clone(), facts.cluster.clone()).each_partition() {
                 if tree.load(partition).is_err() {
                     tree.unreadable.insert(index_range(partition));
                 }
@@ -56,7 +57,7 @@ impl<T: Tree> CachedTree<T> {
         tree
     }
 
-    pub(super) fn load(&mut self, partition: (GroupId, PartitionId)) -> Result<(), StoreError> {
+    pub(super) fn load(&mut self, partition: PartitionRef) -> Result<(), StoreError> {
         let row = header_row(partition);
         let Some(header) = self.inner.get(&row)? else { return Ok(()) };
         let mut index = CachedIndex { header: Some(header), totals: Vec::new() };
@@ -127,7 +128,7 @@ impl<T: Tree> Tree for CachedTree<T> {
     }
 
     fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
-        written_off.partitions.iter().for_each(|partition| self.forget(index_range(*partition)));
+        written_off.partitions.iter().for_each(|&partition| self.forget(index_range(partition.into())));
         self.inner.write_off(written_off, at)
     }
 }

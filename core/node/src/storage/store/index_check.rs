@@ -4,7 +4,7 @@ use super::index::{
     HEADER_KEY, IndexHeader, Progress, encode_number, hash_entry_row, leaf_row, tombstone_count_row,
     tombstone_entry_row,
 };
-use crate::types::id::{GroupId, PartitionId};
+use crate::types::id::{GroupId, PartitionId, PartitionRef};
 use crate::types::key_hash::KeyHash;
 use crate::types::row::RowValue;
 use alloc::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub fn check_index<'a>(
         Some(header) => header,
     };
     let is_covered = |key: &Bytes| !matches!(&header.progress, Progress::IndexedTo(last) if key > last);
-    let mut expected = recompute(partition, header.seed, data.take_while(|(key, _)| is_covered(key)));
+    let mut expected = recompute(partition.into(), header.seed, data.take_while(|(key, _)| is_covered(key)));
     let wrong = index.find(|(key, value)| expected.remove(*key).as_ref() != Some(value));
     match wrong.map(|(key, _)| key).or(expected.keys().next()) {
         Some(key) => IndexStatus::Wrong(key.clone()),
@@ -46,7 +46,7 @@ pub fn check_index<'a>(
 }
 
 fn recompute<'a>(
-    partition: (GroupId, PartitionId),
+    partition: PartitionRef,
     seed: Option<u64>,
     data: impl Iterator<Item = (&'a Bytes, &'a RowValue)>,
 ) -> BTreeMap<Bytes, RowValue> {

@@ -4,15 +4,15 @@ use super::index::index_range;
 use super::*;
 use crate::io::storage_op::Backfill;
 use crate::io::storage_op::WrittenOff;
-use crate::types::id::{GroupId, PartitionId};
+use crate::types::id::{GroupId, PartitionId, PartitionRef};
 use crate::types::version::{Expiry, Hlc, Record, Version};
 use alloc::boxed::Box;
 use alloc::vec;
 use core::cell::Cell;
 use proptest::prelude::*;
 
-const PARTITION: (GroupId, PartitionId) = (GroupId(1), PartitionId(3));
-const DATA: RowRange = RowRange::data(PARTITION.0, PARTITION.1);
+const PARTITION: PartitionRef = PartitionRef::new(GroupId(1), PartitionId(3));
+const DATA: RowRange = RowRange::data(PARTITION.group, PARTITION.id);
 const SEED: Option<u64> = Some(7);
 
 /// A tree that counts its point reads, and can fail those of one kind of row.
@@ -77,7 +77,7 @@ fn backfill_all(tree: &mut impl Tree, seed: Option<u64>) {
 }
 
 fn status(tree: &MapTree) -> IndexStatus {
-    check_index(PARTITION, tree.rows(index_range(PARTITION)), tree.rows(DATA))
+    check_index(PARTITION.into(), tree.rows(index_range(PARTITION)), tree.rows(DATA))
 }
 
 fn open<T: Tree>(tree: T) -> CachedTree<T> {
@@ -118,7 +118,7 @@ proptest! {
                 let rows = tree.inner.of_kind(RowKind::Data).chain(tree.inner.of_kind(RowKind::Index));
                 let rows = rows.skip(lost).take(2).map(|(range, key, _)| (range.row(key.clone()), None)).collect();
                 tree.inner.change(TreeBatch { rows, applied: tree.inner.applied(), keys_more: 0 });
-                let written_off = WrittenOff { up_to: 0, partitions: vec![PARTITION], is_all: true };
+                let written_off = WrittenOff { up_to: 0, partitions: vec![PARTITION.into()], is_all: true };
                 steps.insert(0, Step::WriteOff(Box::new(written_off)));
             } else if event == 1 {
                 tree = open(tree.inner);

@@ -10,7 +10,7 @@ use super::index::{
 use super::tree::Piece;
 use crate::io::storage_op::Backfill;
 use crate::io::storage_op::{SCAN_BYTES_MAX, StoreError};
-use crate::types::id::{GroupId, PartitionId};
+use crate::types::id::PartitionRef;
 use crate::types::key_hash::KeyHash;
 use crate::types::row::{Row, RowRange, RowValue};
 use crate::types::version::{Hlc, Record, Summary};
@@ -46,7 +46,7 @@ impl IndexedState {
 
 /// Updates the index for a data row that changes from the first state to the second.
 pub(super) fn on_replaced(rows: &mut impl RowAccess, Row { range, key }: &Row, change: [&IndexedState; 2]) {
-    let partition = (range.group, range.partition);
+    let partition = PartitionRef::new(range.group, range.partition);
     let updated = read_header(rows, partition).and_then(|header| match header {
         Some(header) if header.covers(key) => update(rows, partition, header.seed, key, change),
         Some(_) | None => Ok(()),
@@ -89,7 +89,7 @@ fn clear_chunk(rows: &mut impl RowAccess, step: Backfill, after: &Bytes) -> Resu
 
 fn index_chunk(rows: &mut impl RowAccess, step: Backfill, after: Option<&Bytes>) -> Result<Progress, StoreError> {
     let Backfill { partition, seed, bytes_max } = step;
-    let chunk = rows.scan(RowRange::data(partition.0, partition.1), after, bytes_max.min(SCAN_BYTES_MAX))?;
+    let chunk = rows.scan(RowRange::data(partition.group, partition.id), after, bytes_max.min(SCAN_BYTES_MAX))?;
     for (key, value) in &chunk.rows {
         update(rows, partition, seed, key, [&IndexedState::default(), &IndexedState::of(value.record())])?;
     }
@@ -98,7 +98,7 @@ fn index_chunk(rows: &mut impl RowAccess, step: Backfill, after: Option<&Bytes>)
 
 fn update(
     rows: &mut impl RowAccess,
-    partition: (GroupId, PartitionId),
+    partition: PartitionRef,
     seed: Option<u64>,
     key: &[u8],
     change: [&IndexedState; 2],
@@ -131,6 +131,6 @@ fn update_total(rows: &mut impl RowAccess, row: Row, change: impl FnOnce(u64) ->
     Ok(())
 }
 
-fn read_header(rows: &impl RowAccess, partition: (GroupId, PartitionId)) -> Result<Option<IndexHeader>, StoreError> {
+fn read_header(rows: &impl RowAccess, partition: PartitionRef) -> Result<Option<IndexHeader>, StoreError> {
     Ok(rows.get(&header_row(partition))?.as_ref().and_then(IndexHeader::decode))
 }

@@ -44,7 +44,7 @@ use crate::io::storage_op::{
 };
 use crate::storage::wal::{self, Batch, BatchId, Committed, Disk, DiskError, Log, Lost, Prepare, Prepared, SegmentId};
 use crate::types::chain_update::Update;
-use crate::types::coverage::{Reached, coverage_points, sometimes};
+use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::{LogPosition, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
@@ -463,23 +463,4 @@ fn scan<T: Tree + ?Sized>(
         Ok(Piece { rows, resume, .. }) => StoreOutcome::Scanned { rows, resume, at },
         Err(error) => StoreOutcome::Failed { error },
     }
-}
-
-coverage_points! {
-    after wal::RECOVERY_COVERAGE_POINTS;
-    "store: a batch has no records",
-    "store: a deletion replaces a value",
-    "store: a put exceeds the sibling limit",
-    "store: a full disk acknowledges a write it already has",
-    "store: a full disk rejects a write before logging it",
-    "store: a full disk rejects multiple operations at once",
-    "store: a full disk accepts a deletion or a node-local row",
-    "store: a merge changes nothing",
-    "store: a put creates a sibling",
-    "store: replay starts after the tree's flushed position",
-    "store: more operations wait behind the committed batch",
-    "store: nothing to replay",
-    "store: one batch writes a key twice",
-    "store: expired values are removed",
-    "store: lost rows are written off",
 }

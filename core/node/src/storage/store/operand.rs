@@ -27,6 +27,7 @@
 use crate::io::storage_op::{Fact, Step};
 use crate::storage::wal::Log;
 use crate::types::id::LogPosition;
+use crate::types::id::PartitionRef;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Label, Row, RowKind, RowRange};
 use crate::types::version::{CausalContext, Expiry, Hlc, Put, Record, VersionedValue};
@@ -93,7 +94,8 @@ fn label(steps: &NonEmpty<Step>) -> Label {
         if range.kind.is_own() {
             label = range;
         } else if !label.kind.is_own() {
-            let is_same = (range.group, range.partition) == (label.group, label.partition);
+            let is_same =
+                PartitionRef::new(range.group, range.partition) == PartitionRef::new(label.group, label.partition);
             assert!(is_same, "the steps of an operation must be in one partition");
         }
     }
@@ -349,7 +351,7 @@ mod tests {
         use crate::io::storage_op::Backfill;
         use crate::tests::{PARTITION, assert_golden, key, record, tombstone};
 
-        let row = Row::data(PARTITION.0, PARTITION.1, key());
+        let row = Row::data(PARTITION.group, PARTITION.id, key());
         let steps = [
             ("purge_tombstone", Step::Purge { row: row.clone(), expected: tombstone() }),
             ("purge_value", Step::Purge { row, expected: record() }),

@@ -6,13 +6,13 @@
 //!
 //! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
 
-use super::COVERAGE_POINTS;
 use super::index::header_row;
 use super::index_update::{self, IndexedState, RowAccess};
 use super::tree::{Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
 use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
+use crate::types::id::PartitionRef;
 use crate::types::id::{Key, LogPosition};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
@@ -210,7 +210,7 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> 
             // An unreadable row can still be deleted. It was not included in the key count, but its index rows are
             // unknown, so the index is discarded.
             let stored = stored.unwrap_or_else(|_| {
-                changes.insert(header_row((row.range.group, row.range.partition)), None);
+                changes.insert(header_row(PartitionRef::new(row.range.group, row.range.partition)), None);
                 None
             });
             changes.replace(tree, row, IndexedState::of(stored.as_ref().and_then(RowValue::record)), None);
@@ -265,7 +265,7 @@ pub(super) fn write_off<T: Tree + ?Sized>(
     }
     sometimes!(changes.reached, "store: lost rows are written off");
     // Data and index rows are lost independently, so the index no longer describes the data.
-    written_off.partitions.iter().for_each(|partition| changes.insert(header_row(*partition), None));
+    written_off.partitions.iter().for_each(|&partition| changes.insert(header_row(partition.into()), None));
     tree.write_off(written_off, at)
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::format::{Entry, Header, batch_bytes};
-use crate::types::coverage::{Reached, coverage_points, sometimes};
+use crate::types::coverage::{Reached, sometimes};
 
 use super::{Batch, BatchId, DiskError, Options, Prepare, SegmentId};
 
@@ -496,21 +496,4 @@ fn mix(word: u64) -> u64 {
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     word ^ (word >> 31)
-}
-
-coverage_points! {
-    from 0;
-    "log: a batch starts a preallocated segment",
-    "log: a batch allocates its own segment",
-    "log: a batch waits for segment allocation",
-    "log: segment allocation is retried on a full disk",
-    "log: a full disk rejects a batch",
-    "log: a commit marker follows the newest batch",
-    "log: preallocation fails with a disk error",
-    "log: a released segment is deleted",
-    "log: a released segment is kept for recycling",
-    "log: a segment is recycled",
-    "log: pending records exceed one batch",
-    "log: preallocation fails on a full disk",
-    "log: the disk fails and the log stops",
 }

@@ -53,7 +53,6 @@ mod log;
 mod reader;
 mod recovery;
 
-use crate::types::coverage::CoverageTable;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -63,11 +62,6 @@ pub use disk::{Disk, DiskError, SegmentId};
 pub use format::FORMAT;
 pub use log::{Committed, Log, Prepared};
 pub use recovery::{Lost, OpenError, Record, Recovered, TornTail, foreign_format, read_format_1};
-
-pub(crate) use recovery::COVERAGE_POINTS as RECOVERY_COVERAGE_POINTS;
-
-/// The coverage tables of the WAL modules.
-pub(crate) const COVERAGE_TABLES: &[&CoverageTable] = &[&log::COVERAGE_POINTS, &recovery::COVERAGE_POINTS];
 
 /// Size limits of a log. The host supplies them and validates them once, at configuration time, with
 /// [`Options::check`].

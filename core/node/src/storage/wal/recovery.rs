@@ -14,7 +14,7 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::coverage::{Reached, coverage_points, sometimes};
+use crate::types::coverage::{Reached, sometimes};
 
 use super::format::{self, Header, SECTOR_BYTES};
 use super::log::RetainedSegment;
@@ -507,24 +507,4 @@ fn record_locations(header: &Header) -> impl Iterator<Item = (LogPosition, usize
         *from += entry.bytes as usize;
         Some(item)
     })
-}
-
-coverage_points! {
-    after super::log::COVERAGE_POINTS;
-    "recovery: a batch is already applied to the tree",
-    "recovery: a corrupt record is reported",
-    "recovery: a loss without a commit marker is left untouched",
-    "recovery: a commit marker overwrites the torn tail",
-    "recovery: a commit marker is read",
-    "recovery: an unused segment is kept as a spare",
-    "recovery: a torn batch is truncated",
-    "recovery: batches are missing before a valid one",
-    "recovery: no commit marker is written after the newest batch",
-    "recovery: old segments are skipped without being read",
-    "recovery: the log ends before the tree's flushed position",
-    "recovery: the log continues in the next segment",
-    "recovery: the newest batch still needs a commit marker",
-    "recovery: the newest batch is incomplete",
-    "recovery: the start of a later segment is cleared",
-    "recovery: unused segments wait for the first release",
 }
