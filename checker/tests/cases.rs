@@ -8,7 +8,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::options::options;
-use quorate_checker::{ReadOptions, Source, Verdict, check_history, read_with, run, write_jepsen_edn, write_jsonl};
+use quorate_checker::txn::is_transactional;
+use quorate_checker::{
+    FileVerdict, ReadOptions, RunOptions, Source, Verdict, check_history, read_with, run, write_jepsen_edn, write_jsonl,
+};
 
 fn cases_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases")
@@ -48,6 +51,33 @@ fn every_case_has_expected_exit_code_and_message() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn run_case(file: &str, flags: &str) -> FileVerdict {
+    let options = RunOptions { keep: true, ..options(flags) };
+    let mut report = run(&[Source::File(cases_dir().join(file))], &options, &|_| {});
+    report.files.remove(0).outcome.expect("the case has a verdict")
+}
+
+#[test]
+fn json_names_the_check_and_counts_what_it_left_out() {
+    for (file, flags, expected) in [
+        ("weak-read-stale.jsonl", "-", r#""left_out":{"weak_reads":1,"levels":["local_quorum"],"stale":1,"#),
+        ("weak-read-stale.jsonl", "--level causal", r#""left_out":{"weak_reads":0,"#),
+        ("weak-read-stale.jsonl", "--level causal", r#""checks":["causal"]"#),
+        ("only-weak-reads.jsonl", "--stream", r#""left_out":{"weak_reads":1,"levels":["one"],"stale":null,"#),
+        ("no-final-read.edn", "-", r#""reads_without_result":1,"#),
+        ("broadcast-stale.edn", "--model broadcast", r#""checks":["broadcast"]"#),
+    ] {
+        let json = run_case(file, flags).json;
+        assert!(json.contains(expected), "{file} {flags}: {json}");
+    }
+}
+
+#[test]
+fn finding_for_an_early_swap_has_only_the_swap() {
+    let checked = run_case("early-cas.edn", "-").judged.expect("the history is kept");
+    assert_eq!(checked.findings[0].operations, [0]);
 }
 
 #[test]
@@ -90,9 +120,8 @@ fn export_round_trip_preserves_verdict() {
             assert_eq!(rechecked, verdict, "{file} {flags}\n{exported}");
             assert_eq!(again.history.len(), recorded.history.len(), "{file} {flags}\n{exported}");
         }
-        assert!(
-            exit != 0 || verdict != Verdict::Violation || flags.contains("--level") || flags.contains("--model"),
-            "{file} {flags}"
-        );
+        let has_other_check =
+            flags.contains("--level") || flags.contains("--model") || is_transactional(&recorded.history);
+        assert!(exit != 0 || verdict != Verdict::Violation || has_other_check, "{file} {flags}");
     }
 }

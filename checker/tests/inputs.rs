@@ -195,12 +195,12 @@ fn transactions_need_no_particular_name() {
     for input in [
         edn(&[":f nil :value [[:w 1 1]]", ":value []"]),
         edn(&[":f :append :value [[:append 1 1]]", ":f :read-only :value [[:r 1 [1]]]"]),
-        edn(&[":value [[:w 1 1]]>", ":value [[:w 1 2]]>"]).replace(":ok", ":fail"),
         native(&["'f':'write','v':[['w',1,1]]", "'f':'read','v':[['r',1,1]]"]),
         "0\t:invoke\tnil\t[[:r 1 nil]]\n0\t:ok\tnil\t[[:r 1 nil]]\n".repeat(2),
     ] {
         expect(input, "", 0, "2 transactions");
     }
+    expect(edn(&[":value [[:w 1 1]]>", ":value [[:w 1 2]]>"]).replace(":ok", ":fail"), "", 3, "2 transactions");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::common::Random;
 use crate::common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
 use crate::common::final_state::is_final_state_valid;
-use crate::common::generators::generate_for_types;
+use crate::common::generators::{generate_for_types, with_mixed_reads};
 use crate::common::reference_models::{calls, is_linearizable, is_sequential, is_sequential_per_key};
 use quorate_checker::levels::{CheckMethod, Ladder, Level, LevelReport, Object, check_level, ladder, verify};
 use quorate_checker::{History, Kind, ModelKind, Options, Verdict, check_history, verify_all, write_jsonl};
@@ -19,7 +19,7 @@ fn history_count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)
 }
 
-fn model(object: Object) -> ModelKind {
+pub(crate) fn model(object: Object) -> ModelKind {
     match object {
         Object::Register => ModelKind::Register,
         Object::Text => ModelKind::Kv,
@@ -36,12 +36,13 @@ fn model(object: Object) -> ModelKind {
 }
 
 /// Returns whether each level holds by its definition, or `None` where the definition does not decide.
-fn expected(objects: &[Object], history: &History) -> BTreeMap<Level, Option<bool>> {
+pub(crate) fn expected(objects: &[Object], history: &History) -> BTreeMap<Level, Option<bool>> {
     let all = calls(history);
-    let linearizable = is_linearizable(objects, &all);
+    let sequential = is_sequential(objects, &all);
     let mut levels = BTreeMap::from([
-        (Level::Linearizable, Some(linearizable)),
-        (Level::Sequential, Some(is_sequential(objects, &all))),
+        // Real time does not order a client's operations that meet at one instant, but program order does.
+        (Level::Linearizable, Some(sequential && is_linearizable(objects, &all))),
+        (Level::Sequential, Some(sequential)),
         (Level::PerKeySequential, Some(is_sequential_per_key(objects, &all))),
     ]);
     let mut set_level = |level: Level, holds: Option<bool>| {
@@ -84,9 +85,6 @@ fn expected(objects: &[Object], history: &History) -> BTreeMap<Level, Option<boo
         });
         set_level(Level::NoThinAir, ends.reduce(worst).flatten());
     }
-    if linearizable && !objects.contains(&Object::TotalQueue) {
-        levels.values_mut().for_each(|holds| *holds = Some(true));
-    }
     levels
 }
 
@@ -99,9 +97,16 @@ fn check_generated(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<
     let mut tally: BTreeMap<Level, [u64; 3]> = BTreeMap::new();
     for seed in seeds {
         let mut random = Random(seed);
-        let history = generate_for_types(&mut random, objects, 7);
-        let model_kind =
-            if objects.iter().all(|object| *object == objects[0]) { model(objects[0]) } else { ModelKind::Auto };
+        let mut history = generate_for_types(&mut random, objects, 7);
+        if seed % 3 == 0 {
+            history = with_mixed_reads(&history, &mut random);
+        }
+        let model_kind = match objects[0] {
+            // The levels must not depend on whether a workload checker ran first.
+            first if objects.iter().any(|object| *object != first) => ModelKind::Auto,
+            Object::GrowOnlySet if seed % 4 == 0 => ModelKind::SetFull,
+            first => model(first),
+        };
         let options = Options { model: model_kind, certificates: true, ..Options::deterministic(1_000_000) };
         // The data type is inferred from a key's operations, so each key needs at least one update.
         let has_update =
@@ -136,7 +141,7 @@ fn check_generated(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<
         );
         let holding: Vec<Level> =
             all.levels.iter().filter(|found| found.verdict == Verdict::Ok).map(|found| found.level).collect();
-        if !holding.is_empty() && !has_back_to_back_calls(&history) {
+        if !holding.is_empty() {
             let level = holding[random.below(holding.len() as u64) as usize];
             assert_forgery_is_rejected(&history, level, &options, &mut random, &show);
         }
@@ -145,6 +150,7 @@ fn check_generated(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<
             let is_correct = match (wanted[&found.level], found.verdict) {
                 (Some(true), Verdict::Ok) | (Some(false), Verdict::Violation) | (None, Verdict::Unknown) => true,
                 // If reads are ambiguous, a stronger level may still imply this one.
+                (None, Verdict::Ok) if found.level == Level::NoThinAir => false,
                 (None, Verdict::Ok) => [Level::Sequential, Level::CausalConvergence, Level::Causal]
                     .iter()
                     .any(|stronger| *stronger < found.level && wanted[stronger] == Some(true)),
@@ -175,13 +181,6 @@ fn check_generated(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<
     tally
 }
 
-/// Returns whether a client invokes an operation at the instant its previous one completes. Real time leaves those two
-/// unordered but program order does not, so a linearizable history, which passes every level, could still be refuted.
-fn has_back_to_back_calls(history: &History) -> bool {
-    let calls = history.operations();
-    calls.iter().any(|one| calls.iter().any(|other| one.client == other.client && one.end() == other.invoke))
-}
-
 /// Asserts that the verifier rejects a random set of operations offered as a refutation of a level that holds.
 fn assert_forgery_is_rejected(
     history: &History,
@@ -203,7 +202,7 @@ fn assert_forgery_is_rejected(
 
 /// Returns each key's data type as its operations imply: text without appends is a register, and a set without removals
 /// is grow-only.
-fn inferred_types(history: &History, objects: &[Object]) -> Vec<Object> {
+pub(crate) fn inferred_types(history: &History, objects: &[Object]) -> Vec<Object> {
     let has = |key: u32, kind| history.operations().iter().any(|call| call.key.0 == key && call.kind == kind);
     let inferred = |(object, key): (&Object, u32)| match object {
         Object::Text if !has(key, Kind::Append) => Object::Register,
@@ -344,7 +343,8 @@ is an error (exit code 2). `checker/tests/levels.rs` compares each cell with bru
 | data type |";
 
 const LEGEND: &str = "
-- **real time**: each key has a valid order of operations that respects real time. This implies every other level.
+- **real time**: each key has a valid order of operations that respects real time. If that order covers every read and
+  each client's program order, it implies the other levels, except those decided by final reads or total queue.
 - **total order**: one valid order across all keys respects each client's program order. Near-linear for grow-only sets
   whose elements are added once; otherwise a search within the budget.
 - **order per key**: the same for each key separately. Near-linear for registers, texts and grow-only sets.

@@ -334,7 +334,7 @@ fn eventual_reads_count_for_session_guarantees_and_staleness() {
     let text = "a put 1 0-1\n a put 2 2-3\n b get 2 4-5\n b get 1 6-7 ~one";
     expect_ok(text);
     let history = history(text);
-    assert_eq!(level(&history, levels::Level::Linearizable), Verdict::Ok);
+    assert_eq!(level(&history, levels::Level::Linearizable), Verdict::Violation, "a level covers every read");
     assert_eq!(level(&history, levels::Level::MonotonicReads), Verdict::Violation);
     let measured = staleness::measure(&history, &Options::default());
     assert_eq!((measured.reads, measured.versions), (2, vec![1]));

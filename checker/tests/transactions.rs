@@ -3,8 +3,8 @@
 use crate::common::Random;
 use crate::common::isolation::holds;
 use crate::common::txns::{ALL_MODES, ExecutionMode, Mop, Tx, Workload, generate_txns, history};
-use quorate_checker::Verdict;
 use quorate_checker::txn::{Isolation, Level, TxnOptions, TxnReport, check_transactions, verify};
+use quorate_checker::{Outcome, Verdict};
 
 fn count() -> u64 {
     std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)
@@ -37,6 +37,11 @@ fn is_fully_read(txs: &[Tx]) -> bool {
     })
 }
 
+/// Returns the verdict on a history without anomalies. It is unknown if no transaction committed.
+fn verdict_if_valid(txs: &[Tx]) -> Verdict {
+    if txs.iter().any(|tx| tx.outcome == Outcome::Ok) { Verdict::Ok } else { Verdict::Unknown }
+}
+
 /// Checks the transactions and verifies every finding.
 fn check_and_verify(txs: &[Tx], options: &TxnOptions) -> TxnReport {
     let history = history(txs);
@@ -63,7 +68,7 @@ fn list_verdicts_match_brute_force_at_every_level() {
                 format!("{} seed {seed} {runs:?} {load:?}\n{}{:#?}", level.name(), format_txs(&txs), report.findings)
             };
             if expected {
-                assert_eq!(verdict, Verdict::Ok, "soundness: {}", case());
+                assert_eq!(verdict, verdict_if_valid(&txs), "soundness: {}", case());
             } else {
                 *violated.entry(level.name()).or_default() += 1;
                 // With unread elements, the definition of snapshot isolation can be stricter than what the reads
@@ -96,7 +101,7 @@ fn register_verdicts_have_no_false_positives() {
             if expected {
                 let case =
                     || format!("{} seed {seed} {runs:?}\n{}{:#?}", level.name(), format_txs(&txs), report.findings);
-                assert_eq!(verdict, Verdict::Ok, "soundness: {}", case());
+                assert_eq!(verdict, verdict_if_valid(&txs), "soundness: {}", case());
             }
         }
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use crate::common::Random;
 use quorate_checker::{
-    Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history, verify,
+    Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history,
+    read_edn_value, verify,
 };
 
 fn history_count() -> u64 {
@@ -255,11 +256,127 @@ fn log_must_keep_every_message_once_and_in_order() {
         list(vec![Value::Int(3), Value::text("d")]),
     ])]);
     assert_eq!(found(&[c.clone(), other_log]), None);
+    // An equal message in another log does not stand for a lost or unsent one.
+    let elsewhere = |kind, value| (kind, read_edn_value(value).expect("the value is valid EDN"), 0, 1, Outcome::Ok);
+    let sent = elsewhere(Kind::Send, r#"[[:send "another" [0 "a"]]]"#);
+    let polled = elsewhere(Kind::Poll, r#"[[:poll {"another" [[0 "a"]]}]]"#);
+    assert_eq!(found(&[a, b, poll(&[(1, "b")], 4, 5), sent.clone(), polled]), Some((Anomaly::Lost, vec![0, 2])));
+    assert_eq!(found(&[sent, poll(&[(0, "a")], 4, 5)]), Some((Anomaly::NeverWritten, vec![1])));
     // A polled send with an unknown outcome also took effect after it began.
     let late = [c, send("u", None, 4, 5), poll(&[(3, "u")], 6, 7)];
     assert_eq!(found(&late), Some((Anomaly::OutOfOrder, vec![0, 1, 2])));
     // A send with an unknown outcome gets its offset from the poll that returned it.
     assert_eq!(found(&[send("u", None, 0, 1), send("v", Some(1), 0, 1), poll(&[(0, "u"), (1, "v")], 2, 3)]), None);
+}
+
+/// A send or a poll of one log: its client, interval, outcome and messages with their offsets.
+struct LogCall {
+    kind: Kind,
+    client: u64,
+    span: (i64, i64),
+    outcome: Outcome,
+    messages: Vec<(i64, i64)>,
+}
+
+/// Decides the `kafka` check by comparing all pairs of operations. Every send has its own message.
+fn is_valid_log(calls: &[LogCall]) -> bool {
+    let ok = |kind| calls.iter().filter(move |call: &&LogCall| call.kind == kind && call.outcome == Outcome::Ok);
+    let known: Vec<(i64, i64)> = ok(Kind::Send).chain(ok(Kind::Poll)).flat_map(|call| call.messages.clone()).collect();
+    let polled: Vec<(i64, i64)> = ok(Kind::Poll).flat_map(|poll| poll.messages.clone()).collect();
+    let send_of = |message: i64| {
+        calls
+            .iter()
+            .find(|send| send.kind == Kind::Send && send.outcome != Outcome::Fail && send.messages[0].1 == message)
+    };
+    let is_one_to_one = known.iter().all(|a| known.iter().all(|b| (a.0 == b.0) == (a.1 == b.1)));
+    let was_sent = ok(Kind::Poll)
+        .all(|poll| poll.messages.iter().all(|one| send_of(one.1).is_some_and(|send| send.span.0 <= poll.span.1)));
+    let precedes = |a: i64, b: i64| {
+        send_of(a).zip(send_of(b)).is_some_and(|(a, b)| a.outcome == Outcome::Ok && a.span.1 < b.span.0)
+    };
+    let follows_real_time = known.iter().all(|a| known.iter().all(|b| !precedes(a.1, b.1) || a.0 < b.0));
+    let is_complete = known.iter().all(|one| polled.contains(one) || polled.iter().all(|other| other.0 < one.0));
+    let is_continuous = calls.iter().all(|of| {
+        let polls: Vec<&LogCall> =
+            calls.iter().filter(|poll| poll.kind == Kind::Poll && poll.client == of.client).collect();
+        polls.split(|poll| poll.outcome != Outcome::Ok).all(|run| {
+            let offsets: Vec<i64> = run.iter().flat_map(|poll| &poll.messages).map(|one| one.0).collect();
+            offsets.windows(2).all(|two| two[0] < two[1] && !known.iter().any(|one| two[0] < one.0 && one.0 < two[1]))
+        })
+    });
+    is_one_to_one && was_sent && follows_real_time && is_complete && is_continuous
+}
+
+/// Generates a correct run of a log with sparse offsets, in which some polls begin too early or too late.
+fn generate_log_calls(random: &mut Random) -> Vec<LogCall> {
+    let (mut calls, mut now, mut positions) = (Vec::new(), [0i64; 2], [0usize; 2]);
+    let mut sent = 0;
+    for step in 0..2 + random.below(7) as i64 {
+        let client = random.below(2);
+        let start = now[client as usize].max(step);
+        now[client as usize] = start + 1 + random.below(2) as i64;
+        let outcome = match random.below(12) {
+            0 => Outcome::Fail,
+            1 => Outcome::Unknown,
+            _ => Outcome::Ok,
+        };
+        let (kind, numbers) = if random.chance(50) {
+            sent += 1;
+            (Kind::Send, sent - 1..sent)
+        } else {
+            let position = &mut positions[client as usize];
+            let first = if random.chance(20) { random.below(3) as usize } else { *position };
+            *position = (first + 1 + random.below(2) as usize).min(sent + usize::from(random.chance(10)));
+            (Kind::Poll, first..*position)
+        };
+        let mut offset = |number: usize| if random.chance(4) { random.below(6) as i64 } else { number as i64 * 2 };
+        let messages = numbers.map(|number| (offset(number), number as i64)).collect();
+        calls.push(LogCall { kind, client, span: (start, now[client as usize]), outcome, messages });
+    }
+    calls
+}
+
+#[test]
+fn kafka_agrees_with_its_definition() {
+    let mut count = [0u64; 2];
+    for seed in 0..history_count() / 5 {
+        let calls = generate_log_calls(&mut Random(seed));
+        let mut history = History::new();
+        for call in &calls {
+            let (client, key) = (history.client(&call.client.to_string()), history.key("log"));
+            let value = match call.kind {
+                Kind::Send => Value::Int(call.messages[0].1),
+                _ => list(call.messages.iter().map(|(offset, message)| ints(&[*offset, *message])).collect()),
+            };
+            let operation = Operation::new(client, key, call.kind, value, call.span.0, call.span.1);
+            history.push(match (call.outcome, call.kind) {
+                (Outcome::Ok, Kind::Send) => operation.with_version(Value::Int(call.messages[0].0)),
+                (Outcome::Ok, _) => operation,
+                (Outcome::Fail, _) => operation.failed(),
+                (Outcome::Unknown, _) => operation.unknown(),
+            });
+        }
+        let (report, is_valid) = (check_and_verify(&history, &options(ModelKind::Kafka, false)), is_valid_log(&calls));
+        assert_eq!(report.verdict == Verdict::Ok, is_valid, "seed {seed}: {report:?}\n{:#?}", history.operations());
+        count[usize::from(is_valid)] += 1;
+    }
+    assert!(count.iter().all(|count| *count > history_count() / 50), "{count:?}");
+}
+
+#[test]
+fn unique_ids_agrees_with_its_definition() {
+    for seed in 0..history_count() / 30 {
+        let mut random = Random(seed);
+        let mut generate = |at| {
+            let outcome = [Outcome::Ok, Outcome::Ok, Outcome::Unknown, Outcome::Fail][random.below(4) as usize];
+            (Kind::Generate, Value::Int(random.below(6) as i64), at / 2, at, outcome)
+        };
+        let calls: Vec<_> = (0..5).map(&mut generate).collect();
+        let ids: Vec<&Value> = calls.iter().filter(|call| call.4 == Outcome::Ok).map(|call| &call.1).collect();
+        let has_duplicate = (0..ids.len()).any(|at| ids[..at].contains(&ids[at]));
+        let report = check_and_verify(&history(&calls), &options(ModelKind::UniqueIds, false));
+        assert_eq!(report.verdict == Verdict::Violation, has_duplicate, "seed {seed}");
+    }
 }
 
 #[test]

@@ -57,6 +57,25 @@ impl KeyVerifier<'_> {
         reported_messages(operation.kind, &operation.value, operation.version()).unwrap_or_default()
     }
 
+    /// Returns the messages of one client's polls from `earlier` to `later`, in order. Returns none if its consumer may
+    /// have moved in between.
+    fn polled_since(&self, earlier: OperationId, later: OperationId) -> Vec<LogMessage<'_>> {
+        let position = |id: OperationId| (interval(self.history, id), id);
+        let is_between = |id: &OperationId| {
+            let poll = self.history.operation(*id);
+            poll.kind == Kind::Poll
+                && poll.client == self.history.operation(later).client
+                && (position(earlier)..=position(later)).contains(&position(*id))
+        };
+        let mut polls: Vec<OperationId> = self.ids.iter().copied().filter(is_between).collect();
+        polls.sort_by_key(|id| position(*id));
+        let is_continuous = polls.iter().all(|id| {
+            let poll = self.history.operation(*id);
+            poll.outcome == Outcome::Ok && (*id == earlier || !poll.follows_seek())
+        });
+        polls.into_iter().filter(|_| is_continuous).flat_map(|id| self.log_messages(id)).collect()
+    }
+
     /// Returns whether `calls` exhibit an anomaly of the Kafka workload, or `None` for any other anomaly.
     fn exhibits_log_anomaly(&self, anomaly: Anomaly, calls: &[OperationId]) -> Option<bool> {
         let first = *calls.first()?;
@@ -65,9 +84,10 @@ impl KeyVerifier<'_> {
         let pairs = || all.iter().flat_map(|one| all.iter().map(move |other| (one, other)));
         let is_same = |(one, other): &(&LogMessage<'_>, &LogMessage<'_>)| one.log == other.log;
         let is_relevant = |one: &LogMessage<'_>| self.restricted_to.contains(one.message);
-        let reports = |id: OperationId, kind: Kind, message: &Value| {
-            let operation = self.history.operation(id);
-            operation.kind == kind && self.log_messages(id).iter().any(|one| one.message == message)
+        // Different logs may hold equal messages.
+        let reports = |id: OperationId, kind: Kind, wanted: &LogMessage<'_>| {
+            self.history.operation(id).kind == kind
+                && self.log_messages(id).iter().any(|one| (one.log, one.message) == (wanted.log, wanted.message))
         };
         let has_outcome = |id: OperationId, outcome: Outcome| self.history.operation(id).outcome == outcome;
         Some(match anomaly {
@@ -81,21 +101,27 @@ impl KeyVerifier<'_> {
                     && one.offset < other.offset
             }),
             Anomaly::NeverWritten | Anomaly::AbortedRead => all.iter().filter(|one| is_relevant(one)).any(|one| {
-                let sends =
-                    |id: &OperationId| reports(*id, Kind::Send, one.message) && !has_outcome(*id, Outcome::Fail);
-                has_outcome(first, Outcome::Ok)
-                    && reports(first, Kind::Poll, one.message)
-                    && !self.ids.iter().any(sends)
+                let sends = |id: &OperationId| reports(*id, Kind::Send, one) && !has_outcome(*id, Outcome::Fail);
+                has_outcome(first, Outcome::Ok) && reports(first, Kind::Poll, one) && !self.ids.iter().any(sends)
+            }),
+            Anomaly::Torn => self.log_messages(first).iter().filter(|one| is_relevant(one)).any(|one| {
+                let may_be_source = |id: &OperationId| {
+                    reports(*id, Kind::Send, one)
+                        && !has_outcome(*id, Outcome::Fail)
+                        && interval(self.history, *id).0 <= interval(self.history, first).1
+                };
+                reports(first, Kind::Poll, one) && !self.ids.iter().any(may_be_source)
             }),
             Anomaly::Missing => {
-                let polled_messages = self.log_messages(first);
-                let hole = self.log_messages(last).into_iter().find(is_relevant)?;
-                let of_log: Vec<i128> =
-                    polled_messages.iter().filter(|one| one.log == hole.log).filter_map(|one| one.offset).collect();
-                of_log.windows(2).any(|two| Some(two[0]) < hole.offset && hole.offset < Some(two[1]))
+                let polled_messages = self.polled_since(calls[..calls.len() - 1].last().copied()?, first);
+                self.log_messages(last).into_iter().filter(is_relevant).any(|hole| {
+                    let of_log: Vec<i128> =
+                        polled_messages.iter().filter(|one| one.log == hole.log).filter_map(|one| one.offset).collect();
+                    of_log.windows(2).any(|two| Some(two[0]) < hole.offset && hole.offset < Some(two[1]))
+                })
             }
-            Anomaly::OutOfOrder if first == last => {
-                let polled_messages = self.log_messages(first);
+            Anomaly::OutOfOrder if self.history.operation(first).kind == Kind::Poll => {
+                let polled_messages = self.polled_since(last, first);
                 polled_messages.iter().enumerate().any(|(at, one)| {
                     let next = polled_messages[at + 1..].iter().find(|other| other.log == one.log);
                     next.is_some_and(|next| next.offset.is_some() && next.offset <= one.offset)
@@ -120,7 +146,7 @@ impl KeyVerifier<'_> {
             }
             Anomaly::Lost => {
                 let lost = self.log_messages(first).into_iter().find(is_relevant)?;
-                let polled = |id: &OperationId| has_outcome(*id, Outcome::Ok) && reports(*id, Kind::Poll, lost.message);
+                let polled = |id: &OperationId| has_outcome(*id, Outcome::Ok) && reports(*id, Kind::Poll, &lost);
                 let later = |one: &LogMessage<'_>| one.log == lost.log && one.offset > lost.offset;
                 has_outcome(first, Outcome::Ok)
                     && lost.offset.is_some()

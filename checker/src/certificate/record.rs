@@ -50,10 +50,7 @@ impl<'a> HistoryVerifier<'a> {
     pub(crate) fn new(history: &'a History, by_key: &'a ByKey, model: ModelKind, rules: &'a Rules) -> Self {
         let keys = (0..by_key.keys() as u32).map(|key| {
             let ids = by_key.of(KeyId(key));
-            let model = match model.resolved(history, ids) {
-                ModelKind::SetFull | ModelKind::Broadcast => ModelKind::Set,
-                model => model,
-            };
+            let model = model.resolved(history, ids).sequential();
             KeyVerifier::new(history, ids, rules, model, Identity::Version)
         });
         let mut record = HistoryVerifier {

@@ -36,7 +36,7 @@ pub fn write_jsonl(history: &History, mut to: impl Write) -> io::Result<()> {
 ///
 /// Checking the export gives the same verdict. To that end, the first line is a comment with the semantics that EDN
 /// cannot express: the meaning of nil reads and failed swaps, the initial value, and that events with equal times are
-/// concurrent. Events also carry fields that Jepsen does not have: `:version`, `:level`, `:seen`, and `:client` if a
+/// concurrent. Events also carry fields that Jepsen does not have: `:version`, `:level`, `:seen`, `:seek?`, and `:client` if a
 /// client continues as another process. Other checkers ignore these, so their verdict may be weaker. Times are
 /// converted to nanoseconds, as in Jepsen, if they fit.
 ///
@@ -198,6 +198,9 @@ fn optional_edn_fields(operation: &Operation, is_end: bool, client: Option<u32>)
     if operation.is_final {
         fields.push_str(", :final? true");
     }
+    if operation.follows_seek() {
+        fields.push_str(", :seek? true");
+    }
     if operation.level != Level::Unspecified {
         fields.push_str(&format!(", :level :{}", operation.level.name()));
     }
@@ -260,6 +263,9 @@ fn write_operation(history: &History, operation: &Operation, line: &mut String) 
     }
     if operation.is_final {
         line.push_str(",\"final\":true");
+    }
+    if operation.follows_seek() {
+        line.push_str(",\"seek\":true");
     }
     if operation.level != Level::Unspecified {
         line.push_str(",\"level\":\"");

@@ -22,6 +22,11 @@ fn is_named(value: &Value, name: &str) -> bool {
     }
 }
 
+/// Returns whether `step` is a send or a poll in Jepsen's form, according to `kind`.
+pub(crate) fn is_step(step: &Value, kind: Kind) -> bool {
+    step.items().and_then(|parts| parts.first()).is_some_and(|first| is_named(first, kind.name()))
+}
+
 fn pair(value: &Value) -> Option<(&Value, &Value)> {
     match value.items()? {
         [one, other] => Some((one, other)),
@@ -46,11 +51,8 @@ pub(crate) fn reported_messages<'a>(
         _ if value.is_absent() || *value == Value::Any => Some(Vec::new()),
         _ => value.items()?.iter().map(|item| message_at_offset(None, item)).collect(),
     };
-    let name = if kind == Kind::Send { "send" } else { "poll" };
     let steps = value.items().unwrap_or_default();
-    let is_step =
-        |step: &Value| step.items().and_then(|parts| parts.first()).is_some_and(|first| is_named(first, name));
-    if steps.is_empty() || !steps.iter().all(is_step) {
+    if steps.is_empty() || !steps.iter().all(|step| is_step(step, kind)) {
         return parse_native();
     }
     let mut all = Vec::new();

@@ -11,6 +11,7 @@ struct Extras {
     seen: Option<Value>,
     version: Option<Value>,
     error: Option<Arc<String>>,
+    follows_seek: bool,
 }
 
 impl Extras {
@@ -21,7 +22,8 @@ impl Extras {
     }
 }
 
-const NO_EXTRAS: Extras = Extras { expected: Value::Absent, seen: None, version: None, error: None };
+const NO_EXTRAS: Extras =
+    Extras { expected: Value::Absent, seen: None, version: None, error: None, follows_seek: false };
 
 /// One operation, with its time interval and outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,6 +163,17 @@ impl Operation {
         std::iter::once(&mut self.value).chain(extras.flatten())
     }
 
+    /// Returns whether this is a poll whose consumer may have moved since its client's previous poll.
+    pub(crate) fn follows_seek(&self) -> bool {
+        self.extras().follows_seek
+    }
+
+    pub(crate) fn mark_seek(&mut self, follows_seek: bool) {
+        if follows_seek {
+            self.extras_mut().follows_seek = true;
+        }
+    }
+
     pub(crate) fn set_expected(&mut self, expected: Value) {
         self.extras_mut().expected = expected;
     }
@@ -201,4 +214,9 @@ fn is_mismatch(error: &str) -> bool {
     MISMATCH_ERRORS
         .iter()
         .any(|known| normalized.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')))
+}
+
+/// Returns whether the linearizability check skips the operation because of its consistency level.
+pub(crate) fn is_weak_read(operation: &Operation) -> bool {
+    operation.kind == Kind::Read && operation.outcome == Outcome::Ok && operation.level.is_eventual()
 }

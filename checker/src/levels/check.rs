@@ -5,16 +5,20 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use super::observed_writes::RelationError;
+use super::real_time::{Steps, strict_copy};
 use super::relation::Relation;
 use super::table::{CheckMethod, Object, is_defined, objects};
 use super::{
-    Level, LevelFailure, LevelReport, LevelViolation, by_search, causal, final_reads, inclusion, origin, per_key,
-    sequential, session,
+    Level, LevelFailure, LevelReport, LevelViolation, STATES_MAX, by_search, causal, final_reads, inclusion, origin,
+    per_key, sequential, session,
 };
+use crate::check::check_history;
+use crate::format::read::ReadLimits;
+use crate::history::is_weak_read;
 use crate::history::{History, KeyId, OperationId};
 use crate::linearizable::search::Clock;
 use crate::model::rules::Rules;
-use crate::options::Options;
+use crate::options::{Budget, Options};
 use crate::report::{Conflict, Report, Verdict};
 use crate::workloads::total_queue::{self, TotalQueueOutcome, UnknownDequeue};
 
@@ -22,12 +26,15 @@ use crate::workloads::total_queue::{self, TotalQueueOutcome, UnknownDequeue};
 pub(crate) struct LevelChecker<'a> {
     history: &'a History,
     report: &'a Report,
-    options: &'a Options,
+    options: Options,
     objects: Vec<Object>,
     rules: Rules,
     clock: Clock,
     relation: OnceCell<Result<Relation<'a>, RelationError>>,
     thin_air: OnceCell<Result<(), LevelFailure>>,
+    /// The linearizability check of all operations, if `report` is not one.
+    recheck: OnceCell<Option<Report>>,
+    is_linearizable: OnceCell<bool>,
     cache: RefCell<BTreeMap<Level, LevelReport>>,
 }
 
@@ -35,16 +42,18 @@ pub(crate) struct LevelChecker<'a> {
 type LevelResult = Result<Option<Vec<OperationId>>, LevelFailure>;
 
 impl<'a> LevelChecker<'a> {
-    pub(crate) fn new(history: &'a History, report: &'a Report, options: &'a Options) -> Self {
+    pub(crate) fn new(history: &'a History, report: &'a Report, options: &Options) -> Self {
         LevelChecker {
             history,
             report,
-            options,
+            options: Options { model: options.model.sequential(), ..options.clone() },
             objects: objects(history, options.model),
             rules: Rules { includes_eventual_reads: true, ..options.rules() },
             clock: Clock::from_options(options),
             relation: OnceCell::new(),
             thin_air: OnceCell::new(),
+            recheck: OnceCell::new(),
+            is_linearizable: OnceCell::new(),
             cache: RefCell::new(BTreeMap::new()),
         }
     }
@@ -83,14 +92,15 @@ impl<'a> LevelChecker<'a> {
         found
     }
 
-    /// Returns whether `strong` implies `weak` for this history's data types. Final-read checks rely on real time, so
-    /// only linearizability implies them.
+    /// Returns whether `strong` implies `weak` for this history's data types. No level implies a final-read check, which
+    /// needs reads that the history may lack.
     fn implies(&self, strong: Level, weak: Level) -> bool {
         let by_origin =
             self.objects.iter().all(|object| object.check_method(Level::NoThinAir) == Some(CheckMethod::Origin));
         match strong {
+            _ if weak == Level::NoThinAir && !by_origin => false,
             Level::Linearizable => self.is_linearizable(),
-            _ if weak == Level::NoThinAir => by_origin,
+            _ if weak == Level::NoThinAir => true,
             Level::Sequential => weak > Level::Sequential,
             Level::CausalConvergence => weak == Level::Causal || weak.is_session(),
             Level::Causal => weak.is_session(),
@@ -98,11 +108,52 @@ impl<'a> LevelChecker<'a> {
         }
     }
 
-    /// Returns whether the whole history is linearizable. False if it has reads at an eventual level, which the
-    /// linearizability check skips.
+    /// Returns whether all operations have a linearization that also respects each client's program order.
     fn is_linearizable(&self) -> bool {
-        let strict = !self.history.operations().iter().any(|operation| operation.level.is_eventual());
-        self.report.verdict == Verdict::Ok && strict && is_defined(&self.objects, Level::Linearizable)
+        *self.is_linearizable.get_or_init(|| {
+            is_defined(&self.objects, Level::Linearizable)
+                && self.complete_report().verdict == Verdict::Ok
+                && Steps::of(self.history)
+                    .is_none_or(|steps| self.check_strict_copy(Some(&steps)).verdict == Verdict::Ok)
+        })
+    }
+
+    /// Returns the linearizability check of all operations. The given report is not one if it skipped reads or comes
+    /// from a workload checker, but a violation in it stands.
+    pub(super) fn complete_report(&self) -> &Report {
+        let recheck = self.recheck.get_or_init(|| {
+            let is_partial = self.report.keys.iter().any(|key| key.model.sequential() != key.model)
+                || self.history.operations().iter().any(is_weak_read);
+            (is_partial && self.report.verdict != Verdict::Violation).then(|| self.check_strict_copy(None))
+        });
+        recheck.as_ref().unwrap_or(self.report)
+    }
+
+    /// Checks a strict copy of the history for linearizability, and leaves time for the check of the level itself.
+    fn check_strict_copy(&self, steps: Option<&Steps>) -> Report {
+        let Budget { states, bytes, time } = self.options.budget;
+        let Some(bytes) = bytes.checked_sub(ReadLimits::history_bytes(self.history)) else {
+            return Report { verdict: Verdict::Unknown, keys: Vec::new(), operations: 0 };
+        };
+        let budget = Budget { states: states.min(STATES_MAX), bytes, time: time.map(|time| time / 4) };
+        check_history(
+            &strict_copy(self.history, steps),
+            &Options { budget, certificates: false, versions_grow: false, ..self.options.clone() },
+        )
+    }
+
+    /// Checks linearizability as the top of the hierarchy: it covers every read, and does not hold unless sequential
+    /// consistency does.
+    fn check_linearizable(&self) -> LevelReport {
+        let found = super::linearizable(self.history, self.complete_report());
+        if found.verdict != Verdict::Ok || self.is_linearizable() || !is_defined(&self.objects, Level::Sequential) {
+            return found;
+        }
+        let sequential = self.check_cached(Level::Sequential);
+        match sequential.verdict {
+            Verdict::Ok => found,
+            Verdict::Violation | Verdict::Unknown => LevelReport { level: Level::Linearizable, ..sequential },
+        }
     }
 
     fn check_cached(&self, level: Level) -> LevelReport {
@@ -116,10 +167,10 @@ impl<'a> LevelChecker<'a> {
 
     fn check_uncached(&self, level: Level) -> LevelReport {
         if level == Level::Linearizable {
-            return super::linearizable(self.history, self.report);
+            return self.check_linearizable();
         }
-        // Linearizability implies every weaker level, whichever write each read observed.
-        if self.is_linearizable() {
+        // This holds whichever write each read observed.
+        if self.implies(Level::Linearizable, level) {
             return LevelReport::ok(level);
         }
         let unsupported = self.history.operations().iter().zip(0..).find(|(operation, _)| {
@@ -159,7 +210,7 @@ impl<'a> LevelChecker<'a> {
     }
 
     fn relation(&self) -> Result<&Relation<'a>, LevelFailure> {
-        let built = self.relation.get_or_init(|| Relation::new(self.history, self.options));
+        let built = self.relation.get_or_init(|| Relation::new(self.history, &self.options));
         built.as_ref().map_err(|unrelated| match unrelated {
             RelationError::ThinAir(violation) => LevelFailure::Violation(violation.clone()),
             RelationError::Unknown(message) => LevelFailure::Unknown(message),
@@ -172,7 +223,7 @@ impl<'a> LevelChecker<'a> {
     }
 
     /// Checks for thin-air values, which violate every level.
-    fn check_thin_air(&self) -> Result<(), LevelFailure> {
+    pub(super) fn check_thin_air(&self) -> Result<(), LevelFailure> {
         let result = self.thin_air.get_or_init(|| {
             if let Err(LevelFailure::Violation(violation)) = self.relation() {
                 return Err(LevelFailure::Violation(violation));
@@ -228,7 +279,7 @@ impl<'a> LevelChecker<'a> {
     fn check_by_reads_from(&self, level: Level) -> Result<(), LevelFailure> {
         let relation = self.relation()?;
         let result = match level {
-            Level::CausalConvergence => causal::check_convergence(relation, self.options)
+            Level::CausalConvergence => causal::check_convergence(relation, &self.options)
                 .ok_or(LevelFailure::Unknown("the memory budget ran out"))?,
             Level::Causal => causal::check_causal(relation),
             Level::ReadYourWrites => session::read_your_writes(relation),
@@ -254,11 +305,11 @@ impl<'a> LevelChecker<'a> {
             return inclusion::check_grow_only_sets(relation, None).map(Some).map_err(LevelFailure::Violation);
         }
         // A history that violates causal convergence has no total order.
-        if let Some(Err(violation)) = causal::check_convergence(relation, self.options) {
+        if let Some(Err(violation)) = causal::check_convergence(relation, &self.options) {
             return Err(LevelFailure::Violation(violation));
         }
         if self.objects.iter().all(|object| matches!(object, Object::Register | Object::Text)) {
-            match sequential::check_sequential(relation, self.options) {
+            match sequential::check_sequential(relation, &self.options) {
                 Some(Err(violation)) => return Err(LevelFailure::Violation(violation)),
                 Some(Ok(order)) if relation.omitted_swaps == 0 => return Ok(Some(order)),
                 // Some failed compare-and-sets were omitted from the relation, so fall back to the general search.
@@ -296,6 +347,6 @@ impl<'a> LevelChecker<'a> {
     }
 
     fn search_order(&self, keys: &[KeyId]) -> LevelResult {
-        by_search::find_sequential_order(self.history, self.options, keys, &self.clock).map(Some)
+        by_search::find_sequential_order(self.history, &self.options, keys, &self.clock).map(Some)
     }
 }

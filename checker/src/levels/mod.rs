@@ -18,6 +18,7 @@ mod inclusion;
 mod observed_writes;
 mod origin;
 mod per_key;
+mod real_time;
 mod relation;
 mod sequential;
 mod session;
@@ -274,6 +275,21 @@ pub fn ladder(history: &History, report: &Report, options: &Options) -> Ladder {
     let levels = checker.defined_levels().map(|level| checker.check_level(level)).collect();
     let staleness = checker.has_registers().then(|| staleness::measure(history, options));
     Ladder { levels, staleness }
+}
+
+/// Returns the linearizability verdict with the reads at eventual levels included, and a read of a value that no
+/// operation produced, if there is one.
+pub(crate) fn check_weak_reads(
+    history: &History,
+    report: &Report,
+    options: &Options,
+) -> (Verdict, Option<LevelViolation>) {
+    let checker = LevelChecker::new(history, report, options);
+    let verdict = checker.complete_report().verdict;
+    match (verdict != Verdict::Ok).then(|| checker.check_thin_air()) {
+        Some(Err(LevelFailure::Violation(violation))) => (Verdict::Violation, Some(violation)),
+        Some(Ok(()) | Err(LevelFailure::Unknown(_))) | None => (verdict, None),
+    }
 }
 
 fn linearizable(history: &History, report: &Report) -> LevelReport {

@@ -53,6 +53,9 @@ impl Staleness {
         let share = |ppm: u64| format!("{}.{:04}%", ppm / 10_000, ppm % 10_000);
         let at = |percent: usize| percentile(&self.times, percent, Rank::Above);
         let _ = writeln!(text, "staleness of {} reads ({} not measured)", self.reads, self.unmeasured);
+        if self.reads == 0 {
+            return text;
+        }
         let _ = writeln!(text, "  stale reads       {}", share(self.ppm_behind(0)));
         if let (Some(median), Some(p99), Some(most)) = (at(50), at(99), self.times.last()) {
             let (median, p99, most) =
@@ -63,7 +66,8 @@ impl Staleness {
         }
         let delta = match self.delta {
             Some(delta) => {
-                format!("every key would be linearizable if reads began {} earlier", history.show_duration(delta))
+                let keys = if self.unmeasured > 0 { "every measured key" } else { "every key" };
+                format!("{keys} would be linearizable if reads began {} earlier", history.show_duration(delta))
             }
             None => "no shift of the reads makes every key linearizable".to_string(),
         };

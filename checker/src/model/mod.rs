@@ -122,6 +122,17 @@ impl ModelKind {
         kind == Kind::Read || mutations.contains(&kind)
     }
 
+    /// Returns whether the model is checked for one property of its workload, so that a pass does not mean linearizable.
+    pub(crate) fn is_workload(self) -> bool {
+        use ModelKind::{Broadcast, Kafka, SetFull, TotalQueue, UniqueIds};
+        matches!(self, SetFull | Broadcast | TotalQueue | UniqueIds | Kafka)
+    }
+
+    /// Returns the model whose sequential specification describes the same object.
+    pub(crate) fn sequential(self) -> Self {
+        if matches!(self, ModelKind::SetFull | ModelKind::Broadcast) { ModelKind::Set } else { self }
+    }
+
     /// Returns the concrete model for one key, inferring it for `Auto` and `Kv`. A text without appends is a register.
     pub(crate) fn resolved(self, history: &History, ids: &[OperationId]) -> Self {
         match self {

@@ -75,6 +75,7 @@ pub(crate) fn compile(
         let operation = history.operation(*id);
         let (op, pure) = match (operation.kind, operation.outcome, &operation.value) {
             (_, Outcome::Fail, _) | (Kind::Read, Outcome::Unknown, _) | (Kind::Read, _, Value::Any) => continue,
+            (Kind::Read, _, _) if operation.level.is_eventual() && !rules.includes_eventual_reads => continue,
             (Kind::Read, _, Value::List(items)) => (Op::Read(items.iter().map(&mut number).collect()), true),
             (Kind::Enqueue, _, value) => (Op::Enqueue(number(value)), false),
             (Kind::Dequeue, Outcome::Unknown, _) => (Op::DequeueAny, false),

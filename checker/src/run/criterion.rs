@@ -13,7 +13,7 @@ pub enum RequestedLevel {
     Weaker(Level),
     /// A transaction isolation level.
     Isolation(txn::Level),
-    /// Reports which levels hold. The verdict is still that of the linearizability check.
+    /// Reports which levels hold. The verdict is still that for linearizability.
     Strongest,
 }
 

@@ -5,7 +5,9 @@
 //! rendered.
 
 mod checked;
+mod coverage;
 pub(crate) mod criterion;
+mod early_swap;
 mod initial_value;
 mod outcome;
 mod remarks;
@@ -14,8 +16,9 @@ mod source;
 mod unused_options;
 
 pub use checked::{CheckedHistory, Finding};
+use coverage::Coverage;
 pub use outcome::{FileReport, FileVerdict, RunError, RunReport};
-use remarks::remarks;
+use remarks::{remarks, timeout_note};
 use source::ProgressReader;
 pub use source::Source;
 
@@ -30,7 +33,8 @@ use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
 use crate::format::read::{self, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background};
 use crate::format::write;
-use crate::history::{History, Kind, Meaning};
+use crate::history::value::FastSet;
+use crate::history::{History, Kind, Meaning, MicroOpKind, parse_micro_op};
 use crate::levels;
 use crate::levels::Ladder;
 use crate::levels::eventual::{Conflicts, Dump, EndReport, check_end};
@@ -81,6 +85,11 @@ impl RunOptions {
         let as_multi_register =
             self.options.model == ModelKind::MultiRegister && !matches!(self.asked, RequestedLevel::Isolation(_));
         history.contains_kind(Kind::Txn) && !as_multi_register
+    }
+
+    /// Returns whether linearizability was requested explicitly, and not merely as the default.
+    fn requires_linearizability(&self) -> bool {
+        self.options.strict && self.asked == RequestedLevel::Linearizable
     }
 
     /// Returns the options for checking again with another initial value, in the time that is left.
@@ -157,14 +166,15 @@ fn check_source(
             again.is_ok_and(|(again, _)| again.verdict == Verdict::Ok)
         };
         // A pipe has no size, and cannot be read again.
-        let illegal = details.first_illegal.filter(|_| opened.bytes.is_some());
-        let remark = illegal.and_then(|illegal| initial_value::suggest_stream_init(&illegal, is_valid_with));
+        let illegal = details.first_illegal.as_ref().filter(|_| opened.bytes.is_some());
+        let remark = illegal.and_then(|illegal| initial_value::suggest_stream_init(illegal, is_valid_with));
+        let remarks: Vec<String> = Coverage::of_stream(&details.skipped).remark().into_iter().chain(remark).collect();
         let took = started.elapsed();
         return Ok(FileVerdict {
             verdict: report.verdict,
             operations: report.operations as usize,
-            text: render::stream_text(name, &report, &details.times, remark.as_deref(), took),
-            json: render::stream_json(name, &report, remark.as_deref(), took),
+            text: render::stream_text(name, &report, &details, &remarks, took),
+            json: render::stream_json(name, &report, &details, &remarks, took),
             verified: 0,
             took,
             judged: None,
@@ -205,9 +215,8 @@ fn check_recorded(
         export(history, &effective, file)?;
     }
     let is_transactional = options.checks_isolation(history);
-    if let (RequestedLevel::Weaker(level), false) = (options.asked, is_transactional) {
-        levels::defined(history, options.options.model, level)
-            .map_err(|undefined| RunError::NotDefined(undefined.to_string()))?;
+    if !is_transactional {
+        check_level_is_defined(history, options)?;
     }
     progress(Progress::Judging(name, history.len()));
     effective.budget.bytes = memory.remaining_bytes();
@@ -227,9 +236,22 @@ fn check_recorded(
         let defined = levels::Level::ALL.iter().map(|level| level.name().to_string());
         return Err(not_defined(&level.name(), "non-transactional operations", defined));
     }
-    let mut report = check_history_with(history, &effective, &|done, all| progress(Progress::Keys(name, done, all)));
+    let on_key = |done, all| progress(Progress::Keys(name, done, all));
+    let mut report = check_history_with(history, &effective, &on_key);
+    // A set without lost or stale elements may still have no linearization.
+    if options.requires_linearizability()
+        && report.verdict != Verdict::Violation
+        && effective.model.sequential() != effective.model
+    {
+        (effective.model, effective.budget.time) = (effective.model.sequential(), time_left(&effective));
+        report = check_history_with(history, &effective, &on_key);
+    }
     effective.budget.time = time_left(&effective);
     let mut verified = minimize_and_verify(history, &mut report, &effective, options)?;
+    early_swap::narrow_violations(history, &mut report, &effective.init);
+    effective.budget.time = time_left(&effective);
+    let mut coverage = Coverage::of(history, &report, &effective, !matches!(options.asked, RequestedLevel::Weaker(_)));
+    coverage.check_weak_reads(history, &mut report, &effective);
     effective.budget.time = time_left(&effective);
     let ladder = match options.asked {
         RequestedLevel::Linearizable | RequestedLevel::Isolation(_) => None,
@@ -244,21 +266,23 @@ fn check_recorded(
     }
     let end =
         options.dump.as_ref().map(|file| check_replica_dump(history, file, options, &effective, memory)).transpose()?;
-    let operations_verdict = match (&ladder, options.asked) {
-        (Some(ladder), RequestedLevel::Weaker(level)) => ladder.verdict(level),
-        _ => report.verdict,
-    };
+    let (operations_verdict, caveat) = conclude(&report, ladder.as_ref(), &coverage, options);
     let verdict = end.as_ref().map_or(operations_verdict, |end| operations_verdict.max(end.verdict));
     let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
-    let remarks = remarks(recorded, options, &effective, operations_verdict, evidence, started);
+    let notes: Vec<String> = recorded.notes.iter().cloned().chain(timeout_note(history, evidence)).collect();
+    let mut all_remarks = Vec::from_iter(caveat.map(str::to_string).into_iter().chain(coverage.remark()));
+    if caveat.is_none() {
+        all_remarks.extend(remarks(recorded, options, &effective, &report, operations_verdict, started));
+    }
     let took = started.elapsed();
     let (ladder, end) = (ladder.as_ref(), end.as_ref());
     let shown = render::HistoryView {
         name,
         format,
         history,
-        notes: &recorded.notes,
-        remarks: &remarks,
+        notes: &notes,
+        remarks: &all_remarks,
+        coverage: &coverage,
         report: &report,
         requested: options.asked,
         ladder,
@@ -273,6 +297,58 @@ fn check_recorded(
     Ok(FileVerdict { verdict, operations: history.len(), text, json, verified, took, judged: effective })
 }
 
+/// Fails if the requested level is not defined for some key. The other workload checkers can still refute
+/// linearizability, so they accept it.
+fn check_level_is_defined(history: &History, options: &RunOptions) -> Result<(), RunError> {
+    let level = match options.asked {
+        RequestedLevel::Weaker(level) => level,
+        RequestedLevel::Linearizable if options.options.strict => levels::Level::Linearizable,
+        RequestedLevel::Linearizable | RequestedLevel::Strongest | RequestedLevel::Isolation(_) => return Ok(()),
+    };
+    match levels::defined(history, options.options.model, level) {
+        Err(undefined) if level != levels::Level::Linearizable || undefined.object != levels::Object::Named => {
+            Err(RunError::NotDefined(undefined.to_string()))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Returns the verdict on the client operations. If a check passed without showing what was requested, the verdict is
+/// unknown and comes with the reason.
+fn conclude(
+    report: &Report,
+    ladder: Option<&Ladder>,
+    coverage: &Coverage,
+    options: &RunOptions,
+) -> (Verdict, Option<&'static str>) {
+    let top = ladder.and_then(|ladder| ladder.levels.first()).filter(|top| top.level == levels::Level::Linearizable);
+    let verdict = match (options.asked, ladder, top) {
+        (RequestedLevel::Weaker(level), Some(ladder), _) => ladder.verdict(level),
+        // Reads at an eventual level may be stale, so they lower the strongest level but do not fail the run.
+        (RequestedLevel::Strongest, _, Some(top)) if !coverage.has_weak_reads() => top.verdict.max(report.verdict),
+        _ => report.verdict,
+    };
+    let has_log = || report.keys.iter().any(|key| key.model == ModelKind::Kafka);
+    let caveat = if verdict != Verdict::Ok {
+        None
+    } else if coverage.is_empty && options.dump.is_none() {
+        Some("no operation that the check covers succeeded")
+    } else if options.requires_linearizability() && has_log() {
+        Some("that check cannot show linearizability")
+    } else {
+        None
+    };
+    (if caveat.is_some() { Verdict::Unknown } else { verdict }, caveat)
+}
+
+/// Returns whether a transaction reads a list that is not the value of a register.
+fn reads_list(history: &History) -> bool {
+    let steps = || history.operations().iter().filter_map(|txn| txn.value.items()).flatten().filter_map(parse_micro_op);
+    let registers: FastSet<&Value> =
+        steps().filter_map(|(kind, key, _)| (kind == MicroOpKind::Write).then_some(key)).collect();
+    steps().any(|(_, key, value)| matches!(value, Value::List(_)) && !registers.contains(key))
+}
+
 /// Returns whether a search proves that register transactions have no valid serial order although no cycle was found.
 /// Cycle detection needs the version order, which register reads reveal only in part.
 fn has_no_serial_order(history: &History, asked: RequestedLevel, effective: &Options) -> bool {
@@ -280,7 +356,7 @@ fn has_no_serial_order(history: &History, asked: RequestedLevel, effective: &Opt
     const STATES_MAX: u64 = 200_000;
     let needs_total_order =
         matches!(asked, RequestedLevel::Linearizable | RequestedLevel::Isolation(txn::Level::STRICT_SERIALIZABLE));
-    if !needs_total_order || history.len() > MAX_OPERATIONS {
+    if !needs_total_order || history.len() > MAX_OPERATIONS || reads_list(history) {
         return false;
     }
     let budget = Budget { states: effective.budget.states.min(STATES_MAX), ..effective.budget };
@@ -317,6 +393,7 @@ fn check_transactional_history(
     let report = txn::check_transactions(history, &txn_options)?;
     let verified = if options.verify { txn::verify(history, &report, &txn_options)? } else { 0 };
     let evidence: Vec<_> = report.against(asked.level()).flat_map(|finding| &finding.operations).copied().collect();
+    notes.extend(timeout_note(history, &evidence));
     notes.extend(initial_value::suggest_init(history, &evidence, &effective.init, |init| {
         let other = options.for_recheck(effective, init.clone(), started);
         let again = txn::check_transactions(history, &TxnOptions { init, budget: other.budget, ..txn_options });

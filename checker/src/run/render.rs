@@ -11,13 +11,14 @@ use crate::escape::{escape, escape_leading_name};
 use crate::explain::describe;
 use crate::explain::timeline::{label, timeline};
 use crate::format::print::{format_duration, pluralize};
-use crate::format::read::{Format, StreamReport};
+use crate::format::read::{Format, StreamDetails, StreamReport};
 use crate::format::write::{push_json_operation, push_json_time_decimals, push_quoted};
 use crate::history::{History, KeyId, NEVER, OperationId};
 use crate::levels::Ladder;
 use crate::levels::eventual::EndReport;
 use crate::model::rules::Identity;
 use crate::report::{Blocked, KeyReport, Method, Report, Verdict, Violation};
+use crate::run::coverage::Coverage;
 use crate::run::criterion::RequestedLevel;
 
 /// Maximum number of anomalies shown in full.
@@ -44,6 +45,7 @@ pub(crate) struct HistoryView<'a> {
     pub(crate) notes: &'a [String],
     /// Remarks appended to the verdict on the last line.
     pub(crate) remarks: &'a [String],
+    pub(crate) coverage: &'a Coverage,
     pub(crate) report: &'a Report,
     pub(crate) requested: RequestedLevel,
     pub(crate) ladder: Option<&'a Ladder>,
@@ -96,6 +98,7 @@ impl HistoryView<'_> {
         for note in self.notes {
             let _ = writeln!(text, "  {note}");
         }
+        self.coverage.write_text(&mut text);
         self.write_search_reasons(&mut text);
         for key in self.report.keys.iter().filter(|key| !key.told.is_empty()).take(SHOWN_MAX) {
             let _ = writeln!(text, "  {}{}", key_prefix(self.history, key.key), key.told.join("; "));
@@ -162,17 +165,42 @@ impl HistoryView<'_> {
         }
     }
 
+    /// Groups the keys by the name of their workload checker. `None` is the linearizability check.
+    fn keys_by_check(&self) -> BTreeMap<Option<&'static str>, Vec<&KeyReport>> {
+        let mut groups: BTreeMap<_, Vec<&KeyReport>> = BTreeMap::new();
+        for key in &self.report.keys {
+            groups.entry(key.model.is_workload().then(|| key.model.name())).or_default().push(key);
+        }
+        groups
+    }
+
+    /// Returns the result of each check that ran on some key.
+    fn summarize_keys(&self) -> String {
+        let groups = self.keys_by_check();
+        let summarize = |(workload, keys): (&Option<&str>, &Vec<&KeyReport>)| {
+            let verdict = keys.iter().map(|key| key.verdict).max().expect("a group has a key");
+            let share = format!("{} of {} keys", keys.iter().filter(|key| key.verdict == verdict).count(), keys.len());
+            let scope = if groups.len() > 1 { format!(" on {}", pluralize(keys.len(), "key")) } else { String::new() };
+            match (verdict, workload) {
+                (Verdict::Ok, None) => format!("linearizable{scope}"),
+                (Verdict::Ok, Some(name)) => format!("passes the {name} check{scope}"),
+                (Verdict::Violation, None) => format!("{share} not linearizable"),
+                (Verdict::Violation, Some(name)) => format!("fails the {name} check on {share}"),
+                (Verdict::Unknown, None) => format!("no verdict on {share}"),
+                (Verdict::Unknown, Some(name)) => format!("no verdict of the {name} check on {share}"),
+            }
+        };
+        if groups.is_empty() {
+            return "no client operations".to_string();
+        }
+        groups.iter().map(summarize).collect::<Vec<String>>().join("; ")
+    }
+
     /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
-        let keys = self.report.keys.len();
-        let keys_with = |verdict| count_keys(self.report, |key| key.verdict == verdict);
-        let linearizable = match self.report.verdict {
-            Verdict::Ok => "linearizable".to_string(),
-            Verdict::Violation => format!("{} of {keys} keys not linearizable", keys_with(Verdict::Violation)),
-            Verdict::Unknown => format!("no verdict on {} of {keys} keys", keys_with(Verdict::Unknown)),
-        };
         let operations_summary = match (self.requested, self.ladder) {
-            (RequestedLevel::Linearizable | RequestedLevel::Isolation(_), _) | (_, None) => linearizable,
+            _ if self.coverage.is_empty && self.verdict == Verdict::Unknown => "nothing was checked".to_string(),
+            (RequestedLevel::Linearizable | RequestedLevel::Isolation(_), _) | (_, None) => self.summarize_keys(),
             (RequestedLevel::Weaker(level), Some(ladder)) => match ladder.verdict(level) {
                 Verdict::Ok => level.name().to_string(),
                 Verdict::Violation => format!("not {}", level.name()),
@@ -180,6 +208,10 @@ impl HistoryView<'_> {
             },
             (RequestedLevel::Strongest, Some(ladder)) => match ladder.strongest() {
                 Some(level) => format!("strongest level that holds: {}", level.name()),
+                None if ladder.levels.is_empty() => format!("{}; no level is defined", self.summarize_keys()),
+                None if ladder.levels.iter().all(|level| level.verdict == Verdict::Violation) => {
+                    "no level holds".to_string()
+                }
                 None => "no level is known to hold".to_string(),
             },
         };
@@ -239,7 +271,14 @@ impl HistoryView<'_> {
             verdict(Verdict::Unknown),
             verified = self.verified,
         );
-        for (name, texts) in [("notes", self.notes), ("remarks", self.remarks)] {
+        self.coverage.write_json(&mut json);
+        let checks: Vec<String> = match (self.requested, self.ladder) {
+            (RequestedLevel::Weaker(_) | RequestedLevel::Strongest, Some(ladder)) if !ladder.levels.is_empty() => {
+                ladder.levels.iter().map(|found| found.level.name().to_string()).collect()
+            }
+            _ => self.keys_by_check().into_keys().map(|check| check.unwrap_or("linearizable").to_string()).collect(),
+        };
+        for (name, texts) in [("checks", &checks[..]), ("notes", self.notes), ("remarks", self.remarks)] {
             let _ = write!(json, ",\"{name}\":[");
             for (at, text) in texts.iter().enumerate() {
                 json.push_str(if at > 0 { "," } else { "" });
@@ -308,7 +347,8 @@ impl HistoryView<'_> {
             push_quoted(self.history.key_name(key.key), json);
             let _ = write!(
                 json,
-                ",\"verdict\":\"{}\",\"method\":\"{}\",\"operations\":{},\"states\":{}",
+                ",\"model\":\"{}\",\"verdict\":\"{}\",\"method\":\"{}\",\"operations\":{},\"states\":{}",
+                key.model.name(),
                 key.verdict.name(),
                 key.method.name(),
                 key.operations,
@@ -370,12 +410,12 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
     json
 }
 
-/// Renders the result of a streaming check as text. `times` has the time of each illegal return.
+/// Renders the result of a streaming check as text.
 pub(crate) fn stream_text(
     name: &str,
     report: &StreamReport,
-    times: &[String],
-    remark: Option<&str>,
+    details: &StreamDetails,
+    remarks: &[String],
     elapsed: Duration,
 ) -> String {
     let name = escape_leading_name(name);
@@ -387,7 +427,7 @@ pub(crate) fn stream_text(
         report.keys.len(),
         report.held_max
     );
-    for (illegal, time) in report.illegal.iter().zip(times).take(SHOWN_MAX) {
+    for (illegal, time) in report.illegal.iter().zip(&details.times).take(SHOWN_MAX) {
         let others: Vec<String> =
             illegal.others.iter().filter(|other| **other != u64::MAX).map(|line| format!("line {line}")).collect();
         let _ = writeln!(
@@ -409,26 +449,34 @@ pub(crate) fn stream_text(
             status.undecided_keys, status.unjudged_calls
         );
     }
+    Coverage::of_stream(&details.skipped).write_text(&mut text);
+    let remarks: String = remarks.iter().map(|remark| format!("; {remark}")).collect();
     let _ = match report.verdict {
-        Verdict::Ok => writeln!(text, "OK  {name}: linearizable, {}", format_duration(elapsed)),
+        Verdict::Ok => writeln!(text, "OK  {name}: linearizable{remarks}, {}", format_duration(elapsed)),
         Verdict::Violation => {
-            let remark = remark.map_or(String::new(), |remark| format!("; {remark}"));
-            writeln!(text, "FAIL  {name}: {} illegal returns{remark}, {}", status.illegal, format_duration(elapsed))
+            writeln!(text, "FAIL  {name}: {} illegal returns{remarks}, {}", status.illegal, format_duration(elapsed))
         }
         Verdict::Unknown => {
             let reason = match (report.ended, status.verdict()) {
                 (Some(by), Verdict::Ok) => format!("linearizable until the check was stopped by {by}"),
                 (Some(by), _) => format!("some operations could not be checked, and the check was stopped by {by}"),
+                (None, Verdict::Ok) => "nothing was checked".to_string(),
                 (None, _) => "some operations could not be checked".to_string(),
             };
-            writeln!(text, "UNKNOWN  {name}: {reason}, {}", format_duration(elapsed))
+            writeln!(text, "UNKNOWN  {name}: {reason}{remarks}, {}", format_duration(elapsed))
         }
     };
     text
 }
 
 /// Renders the result of a streaming check as JSON.
-pub(crate) fn stream_json(name: &str, report: &StreamReport, remark: Option<&str>, elapsed: Duration) -> String {
+pub(crate) fn stream_json(
+    name: &str,
+    report: &StreamReport,
+    details: &StreamDetails,
+    remarks: &[String],
+    elapsed: Duration,
+) -> String {
     let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
     push_quoted(name, &mut json);
     let status = report.standing;
@@ -458,10 +506,12 @@ pub(crate) fn stream_json(name: &str, report: &StreamReport, remark: Option<&str
             lines.join(",")
         );
     }
-    if let Some(remark) = remark {
-        json.push_str("],\"remarks\":[");
+    for (at, remark) in remarks.iter().enumerate() {
+        json.push_str(if at > 0 { "," } else { "],\"remarks\":[" });
         push_quoted(remark, &mut json);
     }
-    json.push_str("]}");
+    json.push_str("],\"checks\":[\"linearizable\"]");
+    Coverage::of_stream(&details.skipped).write_json(&mut json);
+    json.push('}');
     json
 }

@@ -210,6 +210,9 @@ impl TxnReportView<'_> {
             levels => format!("strongest levels that hold: {}", level_names(levels)),
         };
         let mut summary = match (self.query, self.verdict()) {
+            (_, Verdict::Unknown) if self.report.ended.is_none() && self.report.outcomes[0] == 0 => {
+                "nothing was checked: no transaction succeeded".to_string()
+            }
             (TxnQuery::Strongest, _) => holds,
             (_, Verdict::Ok) => level,
             (_, Verdict::Violation) if self.report.ended.is_some() => format!("not {level}"),

@@ -57,12 +57,12 @@ pub struct TxnReport {
 }
 
 impl TxnReport {
-    /// Returns the verdict at a level. Without a violation, it is unknown if the budget ran out or the level's order
-    /// was not checked.
+    /// Returns the verdict at a level. Without a violation, it is unknown if the budget ran out, the level's order was
+    /// not checked, or no transaction committed.
     pub fn verdict(&self, level: Level) -> Verdict {
         if self.findings.iter().any(|finding| level.forbids(finding.anomaly)) {
             Verdict::Violation
-        } else if self.ended.is_some() || level.order > self.order {
+        } else if self.ended.is_some() || level.order > self.order || self.outcomes[0] == 0 {
             Verdict::Unknown
         } else {
             Verdict::Ok

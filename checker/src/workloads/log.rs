@@ -4,18 +4,19 @@
 //! - two messages at one offset, or one message at two offsets;
 //! - a message that was never sent, or whose only send definitely failed;
 //! - a poll whose offsets do not increase, or that skips a message known to lie between two that it returned;
+//! - the same between two successive polls of one client, unless its consumer may have moved in between;
+//! - a message that was polled before its send began;
 //! - a message with a lower offset than one whose send completed before its own send began;
 //! - an acknowledged message that no poll returned, although a poll returned a later message of its log (*lost*).
 //!
-//! Not checked: continuity between a client's successive polls (consumers can be reassigned), how consumer groups share
-//! logs, and transactions across logs.
+//! Not checked: how consumer groups share logs, and transactions across logs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::{Key, WorkloadResult};
 use crate::format::print::pluralize;
 use crate::history::log_messages::{Log, LogMessage, reported_messages};
-use crate::history::{Kind, OperationId, Outcome, Time};
+use crate::history::{ClientId, Kind, OperationId, Outcome, Time};
 use crate::linearizable::direct::Counterexample;
 use crate::report::Anomaly;
 use crate::{Value, explain};
@@ -25,6 +26,7 @@ struct Message<'a> {
     entry: LogMessage<'a>,
     /// The first operation that reported the message, or its offset once that is known.
     reported_by: OperationId,
+    /// The send that began first.
     sent_by: Option<OperationId>,
     /// Whether it was sent more than once, in which case it may have more than one offset.
     is_resent: bool,
@@ -34,7 +36,7 @@ struct Message<'a> {
 #[derive(Default)]
 struct Logs<'a> {
     messages: HashMap<(Log<'a>, &'a Value), Message<'a>>,
-    by_offset: HashMap<(Log<'a>, i128), (&'a Value, OperationId)>,
+    by_offset: BTreeMap<(Log<'a>, i128), (&'a Value, OperationId)>,
     failed: HashMap<(Log<'a>, &'a Value), OperationId>,
 }
 
@@ -52,11 +54,9 @@ pub(super) fn check_log(key: &Key<'_>) -> WorkloadResult {
             result.notes.push(format!("{messages}, {polled} polled, {repeated} sent more than once"));
         }
     }
-    result.notes.push(
-        "not checked: a client's successive polls, consumer groups, transactions, and the order of messages sent \
-         more than once"
-            .to_string(),
-    );
+    result
+        .notes
+        .push("not checked: consumer groups, transactions, and the order of messages sent more than once".to_string());
     result
 }
 
@@ -113,7 +113,8 @@ impl<'a> Logs<'a> {
             self.check_poll(key, *id, entries)?;
         }
         self.check_sends(key)?;
-        self.check_lost(key)
+        self.check_lost(key)?;
+        self.check_successive_polls(key)
     }
 
     fn record_send(&mut self, key: &Key<'a>, one: LogMessage<'a>, id: OperationId) -> Result<(), CheckError> {
@@ -125,7 +126,7 @@ impl<'a> Logs<'a> {
             polled_by: None,
         });
         known.is_resent |= known.sent_by.is_some();
-        known.sent_by = known.sent_by.or(Some(id));
+        known.sent_by = known.sent_by.into_iter().chain([id]).min_by_key(|send| key.start(*send));
         self.record_offset(key, one, id)
     }
 
@@ -171,6 +172,10 @@ impl<'a> Logs<'a> {
                 explanation: description,
             })));
         };
+        if let Some(send) = known.sent_by.filter(|send| key.end(id) < key.start(*send)) {
+            let detail = format!("{} was polled before its send began", one.message);
+            return violation(key, Anomaly::Torn, vec![id, send], vec![one.message.clone()], &detail);
+        }
         known.polled_by = known.polled_by.or(Some(id));
         self.record_offset(key, one, id)
     }
@@ -186,12 +191,56 @@ impl<'a> Logs<'a> {
                 let detail = format!("offset {offset} comes after offset {from} in one poll");
                 return violation(key, Anomaly::OutOfOrder, vec![id], about, &detail);
             }
-            const MAX_GAP_SCAN: i128 = 1 << 16;
-            let between = (from + 1..offset.min(from + MAX_GAP_SCAN))
-                .find_map(|at| Some((at, self.by_offset.get(&(one.log, at))?)));
-            if let Some((at, (message, by))) = between {
+            if let Some((at, message, by)) = self.first_between(one.log, from, offset) {
                 let detail = format!("the poll skips {message} at offset {at}, between offsets {from} and {offset}");
-                return violation(key, Anomaly::Missing, vec![id, *by], vec![(*message).clone()], &detail);
+                return violation(key, Anomaly::Missing, vec![id, by], vec![message.clone()], &detail);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first known message strictly between two offsets, with its offset and the operation that reported it.
+    fn first_between(&self, log: Log<'a>, from: i128, to: i128) -> Option<(i128, &'a Value, OperationId)> {
+        let ((_, offset), (message, by)) = self.by_offset.range((log, from + 1)..(log, to)).next()?;
+        Some((*offset, message, *by))
+    }
+
+    /// Checks that each poll continues every log where its client's previous poll of that log ended.
+    fn check_successive_polls(&self, key: &Key<'a>) -> Result<(), CheckError> {
+        let mut polls: Vec<OperationId> =
+            key.ids.iter().copied().filter(|id| key.history.operation(*id).kind == Kind::Poll).collect();
+        polls.sort_by_key(|id| (key.start(*id), key.end(*id)));
+        let mut positions: HashMap<ClientId, HashMap<Log<'a>, (i128, OperationId)>> = HashMap::new();
+        for id in polls {
+            let poll = key.history.operation(id);
+            let positions = positions.entry(poll.client).or_default();
+            // A poll without a result may still have advanced the consumer.
+            if poll.follows_seek() || poll.outcome != Outcome::Ok {
+                positions.clear();
+            }
+            if poll.outcome != Outcome::Ok {
+                continue;
+            }
+            for one in reported_messages(Kind::Poll, &poll.value, None).ok_or(CheckError::Malformed)? {
+                let Some(offset) = one.offset else {
+                    positions.remove(&one.log);
+                    continue;
+                };
+                let before = positions.insert(one.log, (offset, id));
+                let Some((from, previous)) = before.filter(|(_, by)| *by != id && key.end(*by) <= poll.invoke) else {
+                    continue;
+                };
+                if offset <= from {
+                    let detail = format!("a client polled offset {offset} after offset {from} (nonmonotonic-poll)");
+                    return violation(key, Anomaly::OutOfOrder, vec![id, previous], vec![one.message.clone()], &detail);
+                }
+                if let Some((at, message, by)) = self.first_between(one.log, from, offset) {
+                    let detail = format!(
+                        "a client polled offset {from} and then offset {offset}, without {message} at offset {at} \
+                         (poll-skip)"
+                    );
+                    return violation(key, Anomaly::Missing, vec![id, previous, by], vec![message.clone()], &detail);
+                }
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 //! other executions.
 
 use quorate_checker::levels::Object;
-use quorate_checker::{History, Kind, Operation, Outcome, Value};
+use quorate_checker::{History, Kind, Level, Operation, Outcome, Value};
 
 use super::Random;
 
@@ -115,6 +115,21 @@ pub(crate) fn generate_for_types(random: &mut Random, objects: &[Object], operat
         history.push(operation);
     }
     history
+}
+
+/// Returns a copy in which the reads have different consistency levels, and some have timed out.
+pub(crate) fn with_mixed_reads(history: &History, random: &mut Random) -> History {
+    let mut mixed = history.subset(&[]);
+    for operation in history.operations().iter().cloned() {
+        mixed.push(match (operation.kind, random.below(8)) {
+            (Kind::Read, 0) => operation.unknown(),
+            (Kind::Read, 1 | 2) => operation.at_level(Level::One),
+            (Kind::Read, 3) => operation.at_level(Level::LocalQuorum),
+            (Kind::Read, 4) => operation.at_level(Level::Quorum),
+            _ => operation,
+        });
+    }
+    mixed
 }
 
 /// Fills in every result. About `wrong_percent` percent of them are corrupted.

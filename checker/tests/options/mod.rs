@@ -12,7 +12,10 @@ pub(crate) fn options(args: &str) -> RunOptions {
     while let Some(flag) = args.next() {
         let mut value = || args.next().unwrap_or_else(|| panic!("{flag} needs a value"));
         match flag {
-            "--level" => options.asked = RequestedLevel::from_name(value()).expect("a valid level name"),
+            "--level" => {
+                options.asked = RequestedLevel::from_name(value()).expect("a valid level name");
+                options.options.strict = options.asked == RequestedLevel::Linearizable;
+            }
             "--model" => options.options.model = ModelKind::from_name(value()).expect("a valid model name"),
             "--stream" => options.stream = true,
             "--minimize" => options.minimize = true,

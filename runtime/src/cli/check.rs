@@ -47,7 +47,7 @@ pub(crate) struct Check {
     /// level that holds, shows why the next one fails, and measures staleness [default: linearizable]
     ///
     /// Finer-grained levels: causal-convergence, per-key-sequential, read-your-writes, monotonic-reads,
-    /// monotonic-writes, writes-follow-reads. With strongest, the exit code is the same as for linearizable.
+    /// monotonic-writes, writes-follow-reads. With strongest, the exit code is 0 only if linearizability holds.
     ///
     /// For transactions: read-uncommitted, read-committed, snapshot-isolation, repeatable-read, serializable, each
     /// optionally prefixed with strong-session- or strict-. The default for transactions is strict-serializable.

@@ -1,9 +1,10 @@
 //! Merges a completion event into its invocation.
 //!
 //! A completion supplies what the invocation left open: the value of a read, the value of a write that the server
-//! chose, or the old value of a swap. Anything that the invocation specified is kept.
+//! chose, or the old value of a swap. Anything that the invocation specified is kept, and a successful completion
+//! must not contradict it.
 
-use super::{NilReads, ReadError};
+use super::{NilReads, ReadError, reply};
 use crate::Value;
 use crate::history::value::FastSet;
 use crate::history::{History, Kind, Operation, OperationId, Outcome};
@@ -17,7 +18,8 @@ pub(crate) struct ValueTracker {
     with_key: FastSet<OperationId>,
     /// Whether some operation got its value only from its completion.
     has_late_values: bool,
-    /// Number of completions whose value differs from their invocation's. The next field is the line of the first.
+    /// Number of completions that have an acknowledgement in place of their value. The next field is the line of the
+    /// first.
     mismatches: u64,
     first_mismatch_line: u64,
 }
@@ -127,9 +129,12 @@ pub(crate) fn complete(
     nil: NilReads,
     tracker: &mut ValueTracker,
     line: u64,
-) -> Result<(), ReadError> {
+) -> Result<(), String> {
+    if operation.outcome == Outcome::Ok && operation.kind != Kind::Cas {
+        reply::check_value(operation, &value)?;
+    }
     match (operation.kind, operation.outcome) {
-        (Kind::Cas, _) => return complete_swap(operation, id, value, tracker, line),
+        (Kind::Cas, _) => return complete_swap(operation, id, value, tracker),
         (_, Outcome::Fail) => {}
         (kind, Outcome::Unknown) => {
             // An indeterminate completion may still carry the value. A token in that position is an error name.
@@ -158,8 +163,7 @@ fn complete_swap(
     id: OperationId,
     value: Value,
     tracker: &mut ValueTracker,
-    line: u64,
-) -> Result<(), ReadError> {
+) -> Result<(), String> {
     let pair = match &value {
         Value::List(items) if items.len() == 2 => Some((items[0].clone(), items[1].clone())),
         _ => None,
@@ -174,8 +178,9 @@ fn complete_swap(
                 operation.set_expected(old.clone());
             }
             tracker.missing_value.remove(&id);
-            if *operation.expected() != old || operation.value != new {
-                tracker.record_mismatch(line);
+            if operation.outcome == Outcome::Ok {
+                reply::check_argument("expected value", operation.expected(), &old)?;
+                reply::check_argument("value", &operation.value, &new)?;
             }
         }
         // Older logs put the error name in the value position.

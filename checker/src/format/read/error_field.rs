@@ -5,7 +5,7 @@ use crate::history::{History, Kind, Operation, Outcome, is_no_error};
 
 /// Infers the outcome of an operation that has an error field but no result. Returns `None` if the error does not say
 /// whether the operation took effect.
-pub(super) fn outcome_of_error(error: &str) -> Option<Outcome> {
+pub(crate) fn outcome_of_error(error: &str) -> Option<Outcome> {
     if is_no_error(error) {
         return Some(Outcome::Ok);
     }

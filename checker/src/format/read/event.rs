@@ -78,9 +78,23 @@ pub(crate) struct EventExtras<'a> {
     pub(crate) version: Option<Value>,
     pub(crate) seen: Option<Value>,
     pub(crate) level: crate::Level,
+    /// Set if the event operates on a consumer. Such events are removed before the others are paired.
+    pub(crate) consumer_operation: Option<ConsumerOperation>,
+    /// Whether the event is a poll that may begin at any offset.
+    pub(crate) follows_seek: bool,
 }
 
 impl Event<'_> {
+    /// Records the consumer operation that the event's function names, if any.
+    pub(super) fn with_function(mut self, name: &str) -> Self {
+        if self.kind == Kind::Poll
+            && let Some(operation) = ConsumerOperation::from_name(name)
+        {
+            self.extras.get_or_insert_default().consumer_operation = Some(operation);
+        }
+        self
+    }
+
     /// Returns the key, if it is a separate field.
     pub(crate) fn key(&self) -> Option<&str> {
         self.extras.as_ref()?.key.as_deref()
@@ -99,9 +113,41 @@ impl Event<'_> {
 }
 
 /// Returns the kind of an event with the function `name`. Micro-operations make it a transaction if the name is missing
-/// or unknown. Without a name, so does an empty list, or a completion that reports nothing.
+/// or unknown. Without a name, so does an empty list, or a completion that reports nothing. An operation on a
+/// consumer counts as a poll, and must be passed to [`Event::with_function`].
 pub(super) fn event_kind(name: Option<&str>, phase: Phase, value: &Value) -> Option<Kind> {
     let is_empty = value.items().map_or(value.is_absent() && phase != Phase::Invoke, <[Value]>::is_empty);
     let named = name.and_then(|name| Kind::from_name(name.as_bytes()));
+    let named = named.or_else(|| name.and_then(ConsumerOperation::from_name).map(|_| Kind::Poll));
     named.or_else(|| (is_transaction(value) || name.is_none() && is_empty).then_some(Kind::Txn))
+}
+
+/// An operation on a Kafka consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConsumerOperation {
+    /// Chooses the logs to poll.
+    Assign,
+    /// Joins a consumer group, which may move the consumer before any later poll.
+    Subscribe,
+    /// Replaces the consumer.
+    Crash,
+    /// Logs the state of the cluster.
+    Debug,
+}
+
+impl ConsumerOperation {
+    /// Parses a function name, with or without the colon of a keyword.
+    pub(super) fn from_name(name: &str) -> Option<Self> {
+        let all = [Self::Assign, Self::Subscribe, Self::Crash, Self::Debug];
+        all.into_iter().find(|operation| operation.name() == name.trim_start_matches(':'))
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Assign => "assign",
+            Self::Subscribe => "subscribe",
+            Self::Crash => "crash",
+            Self::Debug => "debug-topic-partitions",
+        }
+    }
 }

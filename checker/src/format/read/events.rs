@@ -8,13 +8,14 @@
 
 use super::clock_time::RawTime;
 use super::completion::{ValueTracker, complete};
+use super::consumers::apply_consumer_operations;
 use super::event::{Event, Phase, ValueField};
 use super::limits::ReadLimits;
 use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::missing_keys::{EmptyKey, check_keys};
 use super::missing_values::check_values;
 use super::time_scale::{TimeScale, TimeUnit};
-use super::{Keys, NilReads, Order, ReadError, ReadOptions, no_effect};
+use super::{Keys, NilReads, Order, ReadError, ReadOptions, no_effect, reply};
 use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{
@@ -59,6 +60,7 @@ pub(crate) fn pair_events(
     let has_keys = events.iter().any(|event| event.key().is_some());
     let names_empty_key = events.iter().any(|event| event.key() == Some(""));
     sort_events(&mut events, order, &mut notes)?;
+    notes.extend(apply_consumer_operations(&mut events)?);
     check_values(&events)?;
     let (scale, event_times) = assign_times(&events, order, defaults.unit, &mut notes)?;
     limits.charge(size_of_val(&event_times[..]) + size_of_val(&scale.notation.moved[..]), 0)?;
@@ -279,6 +281,7 @@ impl Pairing<'_> {
         operation.is_final = event.is_final;
         operation.level = extras.level;
         operation.set_version(extras.version.take());
+        operation.mark_seek(extras.follows_seek);
         let id = self.history.len() as OperationId;
         let has_key = self.tuples || extras.key.is_some();
         self.tracker.on_invoke(id, &mut operation, (!is_delete).then_some(value), has_key);
@@ -298,11 +301,10 @@ impl Pairing<'_> {
             return Err(error_at(format!("process {} has no open operation", event.client)));
         };
         let extras = event.extras.unwrap_or_default();
-        let (kind, key) = (self.history.operation(id).kind, self.history.operation(id).key);
-        if kind != event.kind {
-            let (began, ended) = (kind.name(), event.kind.name());
-            return Err(error_at(format!("the completion is a {ended}, but its invocation is a {began}")));
-        }
+        let invocation = self.history.operation(id);
+        reply::check_kind(invocation, event.kind, event.value_field == ValueField::Unused).map_err(error_at)?;
+        reply::check_level(invocation.level, extras.level).map_err(error_at)?;
+        let key = invocation.key;
         let mut value = event.value;
         if self.tuples {
             value = self.strip_key(key, value, outcome, id).map_err(error_at)?;
@@ -322,6 +324,7 @@ impl Pairing<'_> {
             operation.ret = time;
         }
         operation.is_final |= event.is_final;
+        operation.mark_seek(extras.follows_seek);
         if extras.error.is_some() {
             operation.set_error(extras.error.as_deref());
         }
@@ -337,7 +340,7 @@ impl Pairing<'_> {
         if event.value_field == ValueField::Unused {
             return Ok(());
         }
-        complete(operation, id, value, self.nil, &mut self.tracker, event.line)
+        complete(operation, id, value, self.nil, &mut self.tracker, event.line).map_err(error_at)
     }
 
     /// Removes the key from the value of a completion whose invocation was a tuple. A completion without a key uses its

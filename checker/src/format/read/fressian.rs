@@ -331,9 +331,11 @@ fn convert_structure(tag: &str, fields: &[Value]) -> DecodeResult<Value> {
             let names = [":index", ":time", ":type", ":process", ":f", ":value"].map(Value::token);
             let field_values = [index, time, kind, process, f, value].map(Value::clone);
             let mut entries: Vec<[Value; 2]> =
-                names.into_iter().zip(field_values).map(|(name, field_values)| [name, field_values]).collect();
+                names.iter().cloned().zip(field_values).map(|(name, field_values)| [name, field_values]).collect();
             if let Value::Map(extra_fields) = extra_fields {
-                entries.extend(extra_fields.iter().map(|(name, value)| [name.clone(), value.clone()]));
+                // The extra map may repeat a field of the record. Jepsen then reads the record's own.
+                let extra_fields = extra_fields.iter().filter(|(name, _)| !names.contains(name));
+                entries.extend(extra_fields.map(|(name, value)| [name.clone(), value.clone()]));
             }
             map(entries, true)?
         }
@@ -436,4 +438,20 @@ fn expand_multiset(counts: &[(Value, Value)]) -> DecodeResult<Value> {
         }
     }
     Ok(Value::list(all))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read_edn_value;
+
+    #[test]
+    fn extra_map_of_an_operation_may_repeat_a_field() {
+        let edn = |text| read_edn_value(text).expect("the text is valid EDN");
+        let fields = edn("[7 10 :ok 0 :read [1] {:f :read, :value nil, :final? true}]");
+        assert_eq!(
+            convert_structure("jepsen.history.Op", fields.items().expect("the fields are a list")),
+            Ok(edn("{:index 7, :time 10, :type :ok, :process 0, :f :read, :value [1], :final? true}"))
+        );
+    }
 }

@@ -182,6 +182,7 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
             "final?" => is_final = field_value == Edn::Token("true"),
             "seen" => extras.get_or_insert_default().seen = Some(field_value.value()),
             _ if field_value == Edn::Nil => {}
+            "seek?" => extras.get_or_insert_default().follows_seek = field_value == Edn::Token("true"),
             "client" => extras.get_or_insert_default().client = Some(name_of(field_value)),
             "key" => extras.get_or_insert_default().key = Some(name_of(field_value)),
             "error" => extras.get_or_insert_default().error = Some(error_name(&field_value)),
@@ -221,7 +222,7 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
         extras,
     };
     check_field_names(&event, &unknown).map_err(error_at)?;
-    Ok(Some(event))
+    Ok(Some(event.with_function(function.unwrap_or_default())))
 }
 
 /// Parses a time or index.

@@ -63,6 +63,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
             _ if field_value.is_absent() => {}
             b"key" => extras.get_or_insert_default().key = Some(name_of(&field_value).into()),
             b"error" => extras.get_or_insert_default().error = Some(error_name(&field_value)),
+            b"seek?" | b"seek" => extras.get_or_insert_default().follows_seek = field_value == Value::token("true"),
             b"version" => extras.get_or_insert_default().version = Some(field_value),
             b"seen" => extras.get_or_insert_default().seen = Some(field_value),
             b"level" => {
@@ -99,7 +100,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
     let index = index.and_then(RawTime::as_integer);
     let event = Event { line, client: client.into(), phase, kind, is_final, value, value_field, time, index, extras };
     check_field_names(&event, &unknown)?;
-    Ok(Some(event))
+    Ok(Some(event.with_function(function.as_deref().unwrap_or_default())))
 }
 
 /// Strips the keyword colon from the names of micro-operations.

@@ -223,7 +223,8 @@ fn event<'a>(line: &'a [u8], number: u64, seen_processes: &FastSet<&str>) -> Res
             time: None,
             index: None,
             extras,
-        },
+        }
+        .with_function(function),
     ))
 }
 

@@ -6,6 +6,7 @@
 pub(crate) mod archive;
 mod clock_time;
 mod completion;
+mod consumers;
 mod csv;
 pub(crate) mod dump;
 mod edn;
@@ -26,7 +27,8 @@ mod micro_operations;
 mod missing_keys;
 mod missing_values;
 mod objects;
-mod stream;
+mod reply;
+pub(crate) mod stream;
 mod text;
 mod time_scale;
 mod zstd;
@@ -35,11 +37,14 @@ use std::error::Error;
 use std::io::{self, Read};
 
 use crate::Value;
-use crate::history::{Clock, History, Kind, MicroOpKind, Operation, Outcome, parse_micro_op};
+use crate::format::print::EDN_HEADER_PREFIX;
+use crate::history::{Clock, History, KeyId, Kind, MicroOpKind, Operation, Outcome, parse_micro_op};
+use crate::model::ModelKind;
 use crate::options::Options;
+pub(crate) use error_field::outcome_of_error;
 pub(crate) use folder::find_history_file;
 pub(crate) use limits::{ReadLimits, drop_in_background};
-pub(crate) use stream::check_stream_with;
+pub(crate) use stream::{StreamDetails, check_stream_with};
 pub use stream::{StreamReport, check_stream};
 
 /// The reason a history could not be read. None of it was checked.
@@ -162,7 +167,7 @@ impl Format {
 /// How a read that returned nil is interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NilReads {
-    /// The read did not report its value, as in Knossos.
+    /// The read did not report its value, as in Knossos. As a format's default, this applies only to registers.
     Any,
     /// The read observed that the key was absent.
     Absent,
@@ -390,7 +395,7 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     }
     let format = format.ok_or_else(|| ReadError::at(1, "the input is not a history in any supported format"))?;
     let bytes = text::strip_noise(&bytes, format, &mut notes)?;
-    let (joined, format) = match format {
+    let (mut joined, format) = match format {
         Format::Jsonl => {
             let mut read = jsonl::read_objects(&bytes, options.order, limits)?;
             notes.append(&mut read.notes);
@@ -409,7 +414,28 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
         Format::JepsenLog => (jepsen_log::read(&bytes, options, limits)?, Format::JepsenLog),
     };
     notes.extend(joined.notes);
+    let is_nil_stated = options.nil.is_some() || bytes.trim_ascii_start().starts_with(EDN_HEADER_PREFIX.as_bytes());
+    if joined.nil == NilReads::Any && !is_nil_stated {
+        limit_wildcards_to_registers(&mut joined.history);
+    }
     Ok(Recorded { history: joined.history, format, notes, nil: Some(joined.nil) })
+}
+
+/// Makes nil mean absent on every key that is not a register. Only Knossos's registers read nil as any value; for
+/// Jepsen's other checkers it is an empty collection.
+fn limit_wildcards_to_registers(history: &mut History) {
+    let is_wildcard = |operation: &Operation| is_ok_read(operation) && operation.value == Value::Any;
+    if !history.operations().iter().any(is_wildcard) {
+        return;
+    }
+    let by_key = history.by_key();
+    let models: Vec<ModelKind> =
+        (0..by_key.keys() as u32).map(|key| ModelKind::infer(history, by_key.of(KeyId(key)))).collect();
+    for read in history.operations_mut().iter_mut().filter(|operation| is_wildcard(operation)) {
+        if models[read.key.0 as usize] != ModelKind::Register {
+            read.value = Value::Absent;
+        }
+    }
 }
 
 /// Completes a history whose format has an explicit representation of an absent value.

@@ -4,6 +4,7 @@
 //! completion when it ends. Line order breaks ties. Completed operations are not kept, so there is no witness, and
 //! anomalies refer to line numbers.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use super::clock_time::RawTime;
@@ -13,7 +14,9 @@ use super::missing_keys::missing_key;
 use super::{ReadError, archive};
 use crate::Value;
 use crate::history::value::FastMap;
-use crate::history::{ClientId, KeyId, Meaning, NEVER, Names, Operation, OperationId, TIME_MIN, Time};
+use crate::history::{
+    ClientId, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time, is_weak_read,
+};
 use crate::linearizable::online::{Illegal, Online, OnlineStatus};
 use crate::options::{Budget, Options};
 use crate::report::Verdict;
@@ -46,6 +49,31 @@ pub(crate) struct StreamDetails {
     pub(crate) times: Vec<String>,
     /// The operation of the first illegal return.
     pub(crate) first_illegal: Option<Operation>,
+    pub(crate) skipped: SkippedReads,
+}
+
+/// Counts of the reads that the check of a stream leaves out.
+#[derive(Debug, Default)]
+pub(crate) struct SkippedReads {
+    pub(crate) weak: usize,
+    pub(crate) weak_levels: BTreeSet<Level>,
+    pub(crate) without_result: usize,
+}
+
+impl SkippedReads {
+    fn count(&mut self, operation: &Operation) {
+        if is_weak_read(operation) {
+            self.weak += 1;
+            self.weak_levels.insert(operation.level);
+        } else if operation.kind == Kind::Read && operation.outcome != Outcome::Ok {
+            self.without_result += 1;
+        }
+    }
+
+    /// Returns whether weak reads were left out, and none of the stream's `operations` remains.
+    fn are_all_of(&self, operations: u64) -> bool {
+        self.weak > 0 && (self.weak + self.without_result) as u64 == operations
+    }
 }
 
 /// Estimated memory per item held by the online checker, including table overhead. Measured: 436 MB for 579,335 items
@@ -63,6 +91,7 @@ struct StreamChecker<'a> {
     /// The first illegal returns, each with its time as the input has it.
     illegal: Vec<(Illegal, String)>,
     first_illegal: Option<Operation>,
+    skipped: SkippedReads,
     operations: u64,
     /// The first line with the empty key.
     keyless_line: Option<u64>,
@@ -90,6 +119,7 @@ pub(crate) fn check_stream_with(
         open: FastMap::default(),
         illegal: Vec::new(),
         first_illegal: None,
+        skipped: SkippedReads::default(),
         operations: 0,
         keyless_line: None,
         names_empty_key: false,
@@ -107,20 +137,29 @@ pub(crate) fn check_stream_with(
             limits.clone().charge(names.saturating_add(held.saturating_mul(BYTES_PER_ITEM)), first_line + 1)
         })
     });
-    let StreamChecker { online, keys, illegal, first_illegal, operations, .. } = checker;
+    let StreamChecker { online, keys, illegal, first_illegal, mut skipped, operations, open, .. } = checker;
     let ended = match read {
         Err(ReadError::Ended(cause)) => Some(cause),
         // A violation that was already found stands, whatever input would have followed.
         Err(ReadError::Memory { .. }) if !illegal.is_empty() => Some("memory"),
         read => read.map(|()| None)?,
     };
+    let mut unfinished: Vec<&Operation> = open.values().collect();
+    unfinished.sort_by_key(|operation| operation.line);
+    for operation in unfinished {
+        skipped.count(operation);
+        if ended.is_none() {
+            jsonl::check_unfinished(operation, None)?;
+        }
+    }
     let standing = online.status();
     // If the check stopped early, the rest of the stream is unchecked.
-    let verdict = standing.verdict().max(if ended.is_some() { Verdict::Unknown } else { Verdict::Ok });
+    let is_incomplete = ended.is_some() || skipped.are_all_of(operations);
+    let verdict = standing.verdict().max(if is_incomplete { Verdict::Unknown } else { Verdict::Ok });
     let (illegal, times) = illegal.into_iter().unzip();
     Ok((
         StreamReport { verdict, operations, standing, held_max, illegal, keys, ended },
-        StreamDetails { times, first_illegal },
+        StreamDetails { times, first_illegal, skipped },
     ))
 }
 
@@ -144,7 +183,7 @@ impl StreamChecker<'_> {
                         "a stream must consist of events, with invocations and completions on separate lines",
                     ));
                 }
-                Item::Invoke(mut operation) => {
+                Item::Invoke(mut operation, _) => {
                     let line = first_line + u64::from(operation.line);
                     operation.client = client_of[operation.client.0 as usize];
                     operation.key = key_of[operation.key.0 as usize];
@@ -216,6 +255,7 @@ impl StreamChecker<'_> {
         }
         jsonl::complete_operation(&mut operation, completion, given, false)
             .map_err(|reason| ReadError::at(line, reason))?;
+        self.skipped.count(&operation);
         if let Err(mut found) = self.online.on_return(call_id(u64::from(operation.line)), &operation)
             && self.illegal.len() < REPORTED_ILLEGAL_MAX
         {

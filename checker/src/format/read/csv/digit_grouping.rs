@@ -39,6 +39,12 @@ impl DigitGrouping {
     }
 }
 
+/// Returns whether the text is an integer such as `1,300` or `-12,000,000`.
+pub(super) fn has_thousands_commas(text: &str) -> bool {
+    let Some((whole, groups)) = text.trim_start_matches(['-', '+']).split_once(',') else { return false };
+    whole.bytes().all(|byte| byte.is_ascii_digit()) && groups.split(',').all(|group| is_grouped(whole, group))
+}
+
 fn is_grouped(whole: &str, group: &str) -> bool {
     let is_group = group.len() == 3 && group.bytes().all(|byte| byte.is_ascii_digit());
     is_group && (1..=3).contains(&whole.len()) && !whole.starts_with('0')

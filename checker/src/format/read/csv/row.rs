@@ -6,7 +6,7 @@ use crate::Value;
 use crate::format::read::clock_time::RawTime;
 use crate::format::read::error_field::outcome_of_error;
 use crate::format::read::event::{Event, EventExtras, Phase, ValueField};
-use crate::history::{Kind, Level, Operation, Outcome};
+use crate::history::{Kind, Level, NEVER, Operation, Outcome};
 
 pub(super) struct Row<'a> {
     pub(super) table: &'a Table,
@@ -109,7 +109,8 @@ impl<'a> Row<'a> {
         let invoke = self
             .time(Column::Invoke)?
             .ok_or_else(|| self.column_error(Column::Invoke, "the invocation time is missing"))?;
-        let ret = self.time(Column::Return)?;
+        // Recorders for Porcupine write the largest integer for an operation that never returned.
+        let ret = self.time(Column::Return)?.filter(|ret| ret.whole != NEVER);
         let outcome = self.outcome(ret.is_some())?;
         if outcome != Outcome::Unknown && ret.is_none() {
             return Err(self.column_error(Column::Return, "the operation has an outcome but no return time"));
@@ -168,7 +169,7 @@ impl<'a> Row<'a> {
             version: given(Column::Version),
             seen: given(Column::Seen),
             level: self.level()?,
-            client: None,
+            ..EventExtras::default()
         };
         let index = RawTime::parse(self.text(Column::Index), false).and_then(RawTime::as_integer);
         let event = Event {

@@ -4,7 +4,7 @@
 //! that was never written means absent. An unquoted `7.0` means 7 unless that would merge two written values, because
 //! data frames turn a column of integers with gaps into floats.
 
-use super::digit_grouping::DigitGrouping;
+use super::digit_grouping::{DigitGrouping, has_thousands_commas};
 use super::fields::Field;
 use crate::Value;
 use crate::format::read::ReadError;
@@ -99,6 +99,10 @@ pub(super) fn parse_numbers(history: &mut History, allows_decimal_comma: bool) -
             }
             if let Some(number) = integer(&operation.value) {
                 operation.value = Value::Int(number);
+            } else if has_thousands_commas(&text_of(&operation.value)) {
+                let text = text_of(&operation.value);
+                let reason = format!("the number \"{text}\" is ambiguous; write numbers without thousands separators");
+                return Err(ReadError::at(u64::from(operation.line), reason));
             }
         }
         if let Some(number) = operation.version().filter(|_| has_numeric_versions).and_then(integer) {

@@ -4,15 +4,20 @@ use super::times::{enforce_event_order, scale_times};
 use super::{Chunk, ExactTimes, Item, NO_CLIENT};
 use crate::Value;
 use crate::format::read::limits::ReadLimits;
-use crate::format::read::micro_operations::rename_transactions;
+use crate::format::read::micro_operations::{is_transaction, rename_transactions};
 use crate::format::read::missing_keys::{EmptyKey, check_keys};
-use crate::format::read::{Order, ParsedHistory, ReadError, no_effect};
+use crate::format::read::{Order, ParsedHistory, ReadError, no_effect, reply};
+use crate::history::log_messages::reported_messages;
 use crate::history::value::FastMap;
-use crate::history::{ClientId, Clock, History, KeyId, Kind, NEVER, Operation, OperationId, Outcome};
+use crate::history::{
+    ClientId, Clock, History, KeyId, Kind, MicroOpKind, NEVER, Operation, OperationId, Outcome, parse_micro_op,
+};
 
 /// The fields present on a completion line. The others are taken from the invocation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PresentFields {
+    pub(super) kind: bool,
+    pub(super) is_delete: bool,
     pub(crate) key: bool,
     pub(super) value: bool,
     /// Whether the value is missing, and an unknown field resembles it.
@@ -40,6 +45,8 @@ pub(super) struct HistoryAssembler {
     history: History,
     order: Option<Order>,
     open_operations: FastMap<ClientId, OperationId>,
+    /// The first unknown field of each client's latest invocation that had one, with the operation.
+    unknown_fields: FastMap<ClientId, (OperationId, Box<str>)>,
     /// Events in file order: the operation, and whether the event is its return.
     events: Vec<(OperationId, bool)>,
     /// The exact times of each operation, up to the last one whose times are not plain integers.
@@ -58,6 +65,7 @@ impl HistoryAssembler {
             history: History::new(),
             order,
             open_operations: FastMap::default(),
+            unknown_fields: FastMap::default(),
             events: Vec::new(),
             exact_times: Vec::new(),
             complete_lines: 0,
@@ -115,12 +123,15 @@ impl HistoryAssembler {
                     budget.charge_operation(&operation)?;
                     self.history.push(operation)
                 }
-                Item::Invoke(mut operation) => {
+                Item::Invoke(mut operation, unknown_field) => {
                     operation.line = operation.line.saturating_add(first_line as u32);
                     operation.key = keys[operation.key.0 as usize];
                     operation.client = clients[operation.client.0 as usize];
                     budget.charge_operation(&operation)?;
-                    self.invoke(operation)?
+                    let client = operation.client;
+                    let id = self.invoke(operation)?;
+                    self.unknown_fields.extend(unknown_field.map(|name| (client, (id, name))));
+                    id
                 }
                 Item::Return(operation, present) => {
                     let line = u64::from(operation.line) + first_line;
@@ -204,6 +215,8 @@ impl HistoryAssembler {
         for id in unfinished {
             let open = &mut self.history.operations_mut()[id as usize];
             let line = u64::from(open.line);
+            let unknown_field = self.unknown_fields.get(&open.client).filter(|(of, _)| *of == id);
+            check_unfinished(open, unknown_field.map(|(_, name)| &**name))?;
             resolve_missing_values(open).map_err(|reason| ReadError::at(line, reason))?;
         }
         budget.charge(self.events.len() * size_of::<(OperationId, bool)>(), 0)?;
@@ -232,6 +245,27 @@ impl HistoryAssembler {
     }
 }
 
+/// Fails if an operation that never completed has a result. Its return time is then missing or misnamed, and ignoring
+/// the result could hide a violation.
+pub(crate) fn check_unfinished(open: &Operation, unknown_field: Option<&str>) -> Result<(), ReadError> {
+    let reads_value =
+        |step: &Value| matches!(parse_micro_op(step), Some((MicroOpKind::Read, _, read)) if !read.is_absent());
+    let has_result = match open.kind {
+        Kind::Txn | Kind::Read if is_transaction(&open.value) => {
+            open.value.items().unwrap_or_default().iter().any(reads_value)
+        }
+        Kind::Read | Kind::Dequeue | Kind::Drain | Kind::Generate => !open.value.is_absent(),
+        Kind::Poll => reported_messages(Kind::Poll, &open.value, None).is_some_and(|messages| !messages.is_empty()),
+        _ => false,
+    };
+    if !has_result {
+        return Ok(());
+    }
+    let unknown = unknown_field.map_or(String::new(), |name| format!(", and the field \"{name}\" is unknown"));
+    let reason = format!("the {} has a result but no \"ret\" (return time){unknown}", open.kind.name());
+    Err(ReadError::at(u64::from(open.line), reason))
+}
+
 /// Completes an open operation from its completion line. If line order is authoritative (`ordered`), the return time
 /// may be earlier than the invocation time.
 pub(crate) fn complete_operation(
@@ -247,6 +281,19 @@ pub(crate) fn complete_operation(
         ));
     }
     present.check_result(open.kind, completion.outcome)?;
+    if present.kind {
+        reply::check_kind(open, completion.kind, present.is_delete)?;
+    }
+    reply::check_level(open.level, completion.level)?;
+    let matches_invocation = reply::check_value(open, &completion.value);
+    let keeps_value = matches_invocation.is_err();
+    if completion.outcome == Outcome::Ok {
+        matches_invocation?;
+        if present.expected {
+            reply::check_argument("expected value", open.expected(), completion.expected())?;
+        }
+    }
+    open.mark_seek(completion.follows_seek());
     open.outcome = completion.outcome;
     open.ret = if completion.outcome == Outcome::Unknown { NEVER } else { completion.ret };
     if present.level {
@@ -266,7 +313,7 @@ pub(crate) fn complete_operation(
         open.set_expected(completion.expected().clone());
     }
     // A read gets its value at completion. A write gives it at invocation, or leaves it to the completion.
-    if present.value && (open.kind.value_comes_from_result() || open.value == Value::Any) {
+    if present.value && !keeps_value && (open.kind.value_comes_from_result() || open.value == Value::Any) {
         open.value = completion.value;
     } else if open.kind == Kind::Read && completion.outcome == Outcome::Ok && !present.value {
         return Err("the read completed ok without a value".to_string());

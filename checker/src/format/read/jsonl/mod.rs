@@ -25,7 +25,7 @@ mod times;
 
 pub(crate) use chunks::for_each_chunk;
 use joining::HistoryAssembler;
-pub(crate) use joining::{PresentFields, complete_operation};
+pub(crate) use joining::{PresentFields, check_unfinished, complete_operation};
 
 use std::io::{BufRead, Read};
 
@@ -47,7 +47,8 @@ const TYPICAL_LINE_BYTES: usize = 48;
 /// A parsed line. Its client and key ids are local to its chunk.
 pub(crate) enum Item {
     Complete(Operation),
-    Invoke(Operation),
+    /// An invocation, with the name of its first unknown field.
+    Invoke(Operation, Option<Box<str>>),
     Return(Operation, PresentFields),
     /// The exact times of the next item, which holds them rounded down. Only for times that are not plain integers.
     Times(ExactTimes),
@@ -169,7 +170,10 @@ struct Fields {
     outcome: Option<Outcome>,
     level: Level,
     is_final: bool,
+    follows_seek: bool,
     error: Option<Value>,
+    /// The first unknown field, unless the line was already known to have a completion.
+    first_unknown: Option<Box<str>>,
     /// Unknown fields that resemble known ones.
     lookalikes: Option<Box<UnknownFields>>,
     /// Fields that are only valid in the header line.
@@ -248,6 +252,8 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         None => return Err("\"p\" (the client) is missing".to_string()),
     };
     let given = PresentFields {
+        kind: fields.kind.is_some(),
+        is_delete: fields.delete,
         key: fields.key.is_some(),
         expected: fields.expected.is_some(),
         value: fields.value.is_some(),
@@ -302,6 +308,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     operation.line = chunk.lines as u32;
     operation.level = fields.level;
     operation.is_final = fields.is_final;
+    operation.mark_seek(fields.follows_seek);
     if let Some(error) = fields.error {
         operation.set_error(Some(&error_text(&error)));
     }
@@ -330,7 +337,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         (true, true) => Item::Return(operation, given),
         (true, false) => return Err("neither \"inv\" nor \"ret\" is given".to_string()),
         (false, true) => Item::Complete(operation),
-        (false, false) => Item::Invoke(operation),
+        (false, false) => Item::Invoke(operation, fields.first_unknown),
     }))
 }
 
@@ -444,7 +451,17 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
             fields.mark_present(16, name)?;
             fields.header().meaning.init = scanner.value()?;
         }
+        b"seek" => {
+            fields.mark_present(17, name)?;
+            fields.follows_seek = scanner.value()? == Value::token("true");
+        }
+        b"quorate_trace" => {
+            return Err("this is a simulator trace, not a history; check it with `quorate replay`".to_string());
+        }
         _ => {
+            if fields.ret.is_none() && fields.outcome.is_none() && fields.first_unknown.is_none() {
+                fields.first_unknown = Some(String::from_utf8_lossy(name).into());
+            }
             fields.is_extension |= fields.field_count == 1 && name.starts_with(b"x-");
             skip_unknown_field(scanner, name, fields)?;
         }
@@ -473,11 +490,15 @@ fn time(scanner: &mut Scanner<'_>, fields: &mut Fields, is_return: bool) -> Resu
         Some(time) => time,
         None => {
             let exact = scanner.timestamp()?.ok_or("the time is out of range, rounded, or not a number or a date")?;
-            fields.exact_times.get_or_insert_default()[usize::from(is_return)] = Some(exact);
+            if exact.whole != NEVER {
+                fields.exact_times.get_or_insert_default()[usize::from(is_return)] = Some(exact);
+            }
             exact.whole
         }
     };
-    if (TIME_MIN..NEVER).contains(&time) { Ok(time) } else { Err(format!("time {time} is out of range")) }
+    // Recorders for Porcupine write the largest integer for an operation that never returned.
+    let is_valid = (TIME_MIN..NEVER).contains(&time) || is_return && time == NEVER;
+    if is_valid { Ok(time) } else { Err(format!("time {time} is out of range")) }
 }
 
 /// Parses and interns a client or key name, which is a string or a number.
