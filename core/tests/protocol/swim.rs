@@ -2,8 +2,10 @@
 
 use super::harness::TestCluster;
 use quorate_node::io::effect::{MembershipNotice, Notice};
+use quorate_node::io::message::{Body, MembershipMessage};
 use quorate_node::types::config::Config;
-use quorate_node::types::id::NodeId;
+use quorate_node::types::id::{Boot, Epoch, NodeId};
+use quorate_node::types::member_state::{MemberState, Rank, Rumour};
 use quorate_node::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -116,4 +118,17 @@ fn briefly_unreachable_node_refutes_suspicion() {
         assert!(!notices.contains(&MembershipNotice::Down { node }), "{notices:?}");
         assert_ne!(notices.last(), Some(&MembershipNotice::Suspected { node }), "{notices:?}");
     }
+}
+
+#[test]
+fn refutation_is_sent_ahead_of_a_burst_of_other_rumours() {
+    let mut cluster = cluster(20);
+    let rank = Rank { life: Epoch(1), boot: Boot(9), denials: 0 };
+    let suspicion = |id| Rumour { of: NodeId(id), rank, presence: MemberState::Suspect, by: NodeId(1) };
+    cluster.hold(|to, body| to == 1 && matches!(body, Body::Membership(MembershipMessage::Ack { number: 77, .. })));
+    let rumours = (2..=20).map(suspicion).collect();
+    cluster.inject(1, 20, Body::Membership(MembershipMessage::Ping { number: 77, rumours }));
+    let held = cluster.hold(|_, _| false);
+    let Body::Membership(MembershipMessage::Ack { rumours, .. }) = &held[0].2.body else { unreachable!() };
+    assert!(rumours.iter().any(|rumour| (rumour.of, rumour.presence) == (NodeId(20), MemberState::Alive)));
 }

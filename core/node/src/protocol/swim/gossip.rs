@@ -134,15 +134,18 @@ impl Rumours {
         !self.pending.is_empty()
     }
 
-    /// Selects the rumours to piggyback on a message to `to`: first any accusation of `to` itself, then those sent
-    /// least often.
+    /// Selects the rumours to piggyback on a message to `to`: first any accusation of `to` itself and this node's own
+    /// refutation, then those sent least often.
     pub(super) fn select_for(&mut self, me: NodeId, members: usize, to: NodeId) -> Vec<Rumour> {
         let accused = Some(to).filter(|&node| self.get(node).presence != MemberState::Alive);
         let mut candidates: Vec<(u32, NodeId)> =
             self.pending.iter().map(|&node| (self.known[&node].transmit_count, node)).collect();
         candidates.sort_unstable();
-        let others = candidates.into_iter().map(|(_, node)| node).filter(|&node| Some(node) != accused);
-        let picked: Vec<NodeId> = accused.into_iter().chain(others).take(RUMOURS_PER_MESSAGE).collect();
+        // No other node can start a refutation, so it must not wait behind a burst of other rumours.
+        let refutation = Some(me).filter(|me| self.pending.contains(me));
+        let urgent = [accused, refutation];
+        let others = candidates.into_iter().map(|(_, node)| node).filter(|&node| !urgent.contains(&Some(node)));
+        let picked: Vec<NodeId> = urgent.into_iter().flatten().chain(others).take(RUMOURS_PER_MESSAGE).collect();
         let retransmit_limit = RETRANSMIT_FACTOR * (1_000 + log10_thousandths(members)) / 1_000;
         let transmit = |of: NodeId| {
             let known = self.known.get_mut(&of).expect("a selected node has a rumour");
