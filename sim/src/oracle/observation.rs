@@ -243,7 +243,7 @@ pub(crate) enum Observation<'a> {
     Quiesced { span: u64, ops: u64, sent: MessageCounts },
     /// The traffic during an idle period of `span` microseconds that began `healed` microseconds after healing.
     /// `was_rebuilt` is true if a replica was rebuilt because a disk was lost or rolled back, or a node joined.
-    IdleTraffic { span: u64, healed: u64, sent: MessageCounts, was_rebuilt: bool },
+    IdleTraffic { span: u64, healed: u64, sent: MessageCounts, was_rebuilt: bool, comparisons: u64 },
     /// State that should have been cleaned up remains after a long idle period.
     LeftoverRemains(Leftover),
     /// In a healed cluster, one node has read a key twice, as a client would. Has the version returned, and the record

@@ -443,8 +443,8 @@ impl Oracles {
             Observation::Quiesced { span, ops, sent } => {
                 violations.record(None, None, self.traffic.check_convergence(span, ops, sent))
             }
-            Observation::IdleTraffic { span, healed, sent, was_rebuilt: refilled } => {
-                violations.record(None, None, self.traffic.check_idle(span, healed, sent, refilled))
+            Observation::IdleTraffic { span, healed, sent, was_rebuilt, comparisons } => {
+                violations.record(None, None, self.traffic.check_idle(span, healed, sent, was_rebuilt, comparisons))
             }
             Observation::LeftoverRemains(leftover) => {
                 let (key, result) = garbage::report_leftover(leftover);

@@ -148,13 +148,23 @@ impl TrafficOracle {
     }
 
     /// Checks the traffic of an idle period of `span` microseconds that began `healed` microseconds after healing.
-    pub(crate) fn check_idle(&self, span: u64, healed: u64, sent: MessageCounts, was_rebuilt: bool) -> CheckResult {
+    /// `comparisons` is the number of those that the simulator had requested and that were unfinished at its start.
+    pub(crate) fn check_idle(
+        &self,
+        span: u64,
+        healed: u64,
+        sent: MessageCounts,
+        was_rebuilt: bool,
+        comparisons: u64,
+    ) -> CheckResult {
         // A node that started late is still being introduced to its peers, and an election may happen just then.
         let elected = if self.election > 0 { MESSAGES_PER_NEW_LEADER * self.nodes } else { 0 };
         let slack = self.nodes * (self.nodes + 2) + elected + MESSAGES_PER_LATE_REPLY * sent.late;
         let mut allowed = self.periodic_budgets(span);
         let gossip_time = (GOSSIP_PERIODS * self.probe).saturating_sub(healed).min(span);
         allowed[0] += (MESSAGES_PER_GOSSIP_PERIOD * self.nodes * gossip_time).checked_div(self.probe).unwrap_or(0);
+        // Equal replicas exchange one request and one reply.
+        allowed[1] += 2 * comparisons;
         // A newly admitted node requests all its partitions at once, possibly from a peer that does not know it yet.
         let introductions =
             if was_rebuilt { MESSAGES_PER_INTRODUCTION * sent.transfers.0.min(self.rebuild_messages) } else { 0 };

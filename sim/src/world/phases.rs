@@ -95,7 +95,7 @@ pub(crate) enum Phase {
     /// The data no longer changes, so a forced anti-entropy round must find no differences.
     Comparing { deadline: u64 },
     /// The cluster is idle. Any traffic until `until` counts as permanent background traffic.
-    Idle { deadline: u64, until: u64, before: MessageCounts, epoch: Option<Epoch> },
+    Idle { deadline: u64, until: u64, before: MessageCounts, epoch: Option<Epoch>, comparisons: u64 },
     /// Background cleanup removes the leftovers.
     CleaningUp { deadline: u64, since: u64 },
     /// The stored data has been checked, and each key is written once by the operations in `writes`.
@@ -227,7 +227,7 @@ impl Phase {
                 };
                 self.check_deadline(cx, (clients, hosts, service), deadline, "the final anti-entropy round completed");
             }
-            Self::Idle { deadline, until, before, epoch } if cx.now >= until => {
+            Self::Idle { deadline, until, before, epoch, comparisons } if cx.now >= until => {
                 let (span, sent) = (cx.now + IDLE_DURATION - until, hosts.sent.since(before));
                 // The cluster is not idle while partitions move, values expire, or messages delayed by a fault arrive.
                 let has_expired = cx.oracles.chain_log.has_expired_since(until - IDLE_DURATION);
@@ -237,7 +237,7 @@ impl Phase {
                     let has_joined = !cx.plan.shape.cluster.joins.is_empty() || service.operations.is_some();
                     let was_rebuilt =
                         has_joined || FAULTS_CAUSING_REBUILD.into_iter().any(|kind| cx.audit.of_kind(kind).fired > 0);
-                    cx.observe(Observation::IdleTraffic { span, healed, sent, was_rebuilt });
+                    cx.observe(Observation::IdleTraffic { span, healed, sent, was_rebuilt, comparisons });
                 } else {
                     cx.count_event("idle: traffic not checked because the cluster was still busy");
                 }
@@ -520,7 +520,8 @@ fn enter_idle(
     if !cx.plan.shape.seed.is_multiple_of(IDLE_CHECK_ONE_IN) {
         return await_cleanup(cx, clients, hosts, service, deadline, cx.now);
     }
-    Phase::Idle { deadline, until: cx.now + IDLE_DURATION, before: hosts.sent, epoch: latest_epoch(hosts) }
+    let (epoch, comparisons) = (latest_epoch(hosts), hosts.unfinished_comparisons());
+    Phase::Idle { deadline, until: cx.now + IDLE_DURATION, before: hosts.sent, epoch, comparisons }
 }
 
 /// Waits until no leftovers remain. This time does not count against the liveness deadline.

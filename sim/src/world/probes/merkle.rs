@@ -40,6 +40,13 @@ impl Hosts {
         intact().all(|one| intact().all(|other| is_done(one, other)))
     }
 
+    /// Returns how many comparisons of the final round have not reported yet. The round counts as done without those
+    /// between nodes that share no partition.
+    pub(crate) fn unfinished_comparisons(&self) -> u64 {
+        let pairs = self.len() * (self.len() - 1);
+        self.equal_when_idle.as_ref().map_or(0, |finished| pairs.saturating_sub(finished.len()) as u64)
+    }
+
     /// Returns whether two nodes have no partition in common, apart from chains.
     fn share_no_partition(&self, one: usize, other: usize) -> bool {
         self.all[one].running().and_then(|running| running.node.cluster()).is_some_and(|cluster| {
