@@ -1,7 +1,7 @@
 //! SWIM failure detection tests.
 
-use super::harness::TestCluster;
-use quorate_node::io::effect::{MembershipNotice, Notice};
+use super::harness::{TestCluster, put};
+use quorate_node::io::effect::{MembershipNotice, Notice, Outcome};
 use quorate_node::io::message::{Body, MembershipMessage};
 use quorate_node::types::config::Config;
 use quorate_node::types::id::{Boot, Epoch, NodeId};
@@ -131,4 +131,18 @@ fn refutation_is_sent_ahead_of_a_burst_of_other_rumours() {
     let held = cluster.hold(|_, _| false);
     let Body::Membership(MembershipMessage::Ack { rumours, .. }) = &held[0].2.body else { unreachable!() };
     assert!(rumours.iter().any(|rumour| (rumour.of, rumour.presence) == (NodeId(20), MemberState::Alive)));
+}
+
+#[test]
+fn requests_fail_at_once_while_their_replicas_are_down() {
+    let mut cluster = cluster(3);
+    cluster.partition(&[1], &[2, 3]);
+    cluster.run_for(Duration::from_secs(120));
+    for key in 0..20 {
+        let response = cluster.execute(1, put(&format!("k{key}"), "v")).expect("no write is sent as a probe");
+        assert!(matches!(response.outcome, Outcome::Unavailable(_)), "{response:?}");
+    }
+    cluster.heal();
+    cluster.run_for(Duration::from_secs(10));
+    assert_eq!(cluster.put(1, "k", "v").outcome, Outcome::Stored);
 }

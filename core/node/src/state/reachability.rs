@@ -1,7 +1,8 @@
 //! This node's view of which members are reachable. It guides routing and never affects correctness.
 //!
 //! If too many of a request's replicas are known to be unreachable, the request is not sent: it fails immediately, with
-//! a definite outcome. Because the view may be stale, an occasional request is sent anyway as a probe.
+//! a definite outcome. Because the view may be stale, an occasional request is sent anyway as a probe. That
+//! stops once the failure detector has declared those replicas down, because its pings notice their return.
 //!
 //! The transport reports peers that go silent or come back, and every message shows that its sender is reachable. A
 //! member is assumed to be reachable unless known otherwise. No quorum, acknowledgement or version depends on this
@@ -95,7 +96,8 @@ impl Reachability {
     }
 
     /// Checks whether enough of a partition's replicas are reachable to send a request. If not, returns how many could
-    /// respond and how many must. One request per `PROBE_INTERVAL` passes regardless.
+    /// respond and how many must. One request per `PROBE_INTERVAL` passes regardless, unless too many replicas have
+    /// been declared down.
     pub(crate) fn check_quorum_reachable(
         &mut self,
         partition: PartitionRef,
@@ -106,16 +108,25 @@ impl Reachability {
             return Ok(());
         }
         let mut tally = tally();
-        let reachable_nodes: Vec<NodeId> = tally.missing().filter(|&node| self.is_reachable(node)).collect();
-        if reachable_nodes.into_iter().fold(tally.verdict(), |_, replica| tally.ack(replica)) == Verdict::Reached {
+        if ack_all(&mut tally, |node| self.is_reachable(node)) == Verdict::Reached {
             return Ok(());
         }
+        let progress = tally.progress();
+        if ack_all(&mut tally, |node| !self.down.contains(&node)) != Verdict::Reached {
+            return Err(progress);
+        }
         match self.last_probe.get(&partition) {
-            Some(&last) if now < last + PROBE_INTERVAL => Err(tally.progress()),
+            Some(&last) if now < last + PROBE_INTERVAL => Err(progress),
             Some(_) | None => {
                 self.last_probe.insert(partition, now);
                 Ok(())
             }
         }
     }
+}
+
+/// Counts an acknowledgement from each missing replica that satisfies the predicate.
+fn ack_all(tally: &mut Tally, may_answer: impl Fn(NodeId) -> bool) -> Verdict {
+    let nodes: Vec<NodeId> = tally.missing().filter(|&node| may_answer(node)).collect();
+    nodes.into_iter().fold(tally.verdict(), |_, node| tally.ack(node))
 }
