@@ -39,7 +39,7 @@ use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
-use crate::state::read_lease::ReadLease;
+use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::chain_position::ChainPosition;
@@ -86,6 +86,8 @@ struct InitializedNode {
     rebuilds: Rebuilds,
     #[serde(default, deserialize_with = "codec::if_present")]
     recoveries: Recoveries,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    lease_renewals: LeaseRenewals,
 }
 
 impl Node {
@@ -246,6 +248,7 @@ impl Node {
                 lease_guard: LeaseGuard::new(),
                 rebuilds: Rebuilds::default(),
                 recoveries,
+                lease_renewals: LeaseRenewals::default(),
             })),
         }
     }
@@ -604,12 +607,12 @@ fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
 
 impl InitializedNode {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self { shared, protocols, lease_guard, rebuilds, recoveries } = self;
+        let Self { shared, protocols, lease_guard, rebuilds, recoveries, lease_renewals } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
         shared.local_partitions.load(&shared.cluster, shared.me);
         let concerns_identity = Identity::is_affected_by(&input);
-        let cx = &mut Context { now, shared, lease_guard, rebuilds, recoveries, effects };
+        let cx = &mut Context { now, shared, lease_guard, rebuilds, recoveries, lease_renewals, effects };
         protocols.on_input(cx, input);
         // Handle messages to this node itself within the same input.
         while let Some(message) = cx.shared.to_self.pop_front() {

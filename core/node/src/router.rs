@@ -180,6 +180,10 @@ impl Protocols {
         // Messages, storage completions and timers can all commit chain updates.
         self.scan_replica.resume(cx, &self.chain);
         self.backfill.advance(cx, self.identity.status() == IdentityStatus::Member);
+        // The chain's own timer is too coarse to renew in time across a slow link.
+        if self.chain.wants_lease(cx) {
+            self.config_log.request_lease(cx);
+        }
     }
 
     /// Sets the timers of the protocols whose next deadline follows from their state.
@@ -460,9 +464,6 @@ impl Protocols {
             Timer::Chain(timer) => {
                 if let Some(change) = self.chain.on_timeout(cx, timer, is_serving) {
                     self.config_log.propose(cx, change);
-                }
-                if self.chain.wants_lease(cx) {
-                    self.config_log.request_lease(cx);
                 }
             }
             Timer::Cleanup(timer) => {

@@ -99,7 +99,7 @@ pub(crate) struct TestCluster {
     pub(crate) dropped_kind: Option<&'static str>,
     /// Selects the messages that go to `held` instead of their receivers.
     holds: Box<MessageFilter>,
-    held: Vec<(u32, u32, Message)>,
+    pub(crate) held: Vec<(u32, u32, Message)>,
     /// The kinds of all delivered messages.
     pub(crate) delivered: Vec<Kind>,
     /// The kind, sender and receiver of all delivered messages.

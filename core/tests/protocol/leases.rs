@@ -7,6 +7,7 @@ use quorate_node::io::message::{Body, ConfigLogMessage};
 use quorate_node::types::config::{Config, Member};
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_node::types::time::Duration;
+use std::collections::VecDeque;
 
 const KEY: &str = "cas/k";
 
@@ -213,4 +214,61 @@ fn leases_stop_while_a_voter_differs_and_resume_when_it_is_equal_again() {
         reconfigure(&mut cluster, other, Config::default());
     }
     assert!(reads_under_lease(&mut cluster, reader));
+}
+
+/// Starts five nodes, of which three are voters. Returns a key that holds "old", and a replica of it that is no voter.
+fn with_non_voter_replica() -> (TestCluster, String, u32) {
+    let mut cluster = TestCluster::with(5, Config { voters_max: 3, ..Config::default() });
+    cluster.run_for(millis(10_000));
+    let state = cluster.hosts[&1].node.cluster().unwrap();
+    let reader = (1..=5).find(|&id| state.voters().iter().all(|voter| voter.node != NodeId(id))).unwrap();
+    let key = (0..).map(|number| format!("cas/{number}")).find(|key| cluster.replicas(key).contains(&reader)).unwrap();
+    cluster.put(1, &key, "old");
+    (cluster, key, reader)
+}
+
+#[test]
+fn member_that_is_no_voter_reads_under_a_lease() {
+    let (mut cluster, key, reader) = with_non_voter_replica();
+    for _ in 0..2 {
+        for _ in 0..30 {
+            cluster.submit(reader, get(&key));
+            cluster.run_for(millis(100));
+        }
+        cluster.delivered.clear();
+        for _ in 0..10 {
+            assert_eq!(value(&cluster.get(reader, &key)), "old");
+            cluster.run_for(millis(100));
+        }
+        let count = |name| cluster.delivered.iter().filter(|kind| kind.name() == name).count();
+        assert_eq!(count("Confirm"), 0);
+        assert_eq!(count("AskLease"), count("Lease"), "only the leader is asked");
+        // The second round must find the new leader.
+        let voter = cluster.hosts[&reader].node.cluster().unwrap().voters()[0].node.0;
+        let leader = leader(&cluster, voter);
+        cluster.handle(leader, Input::HandOver);
+    }
+}
+
+#[test]
+fn grants_that_arrive_after_the_next_request_keep_reads_local() {
+    let (mut cluster, [_, reader, _]) = started(Config::default());
+    let is_grant = |_, body: &Body| matches!(body, Body::ConfigLog(ConfigLogMessage::Lease { .. }));
+    cluster.hold(is_grant);
+    let mut delayed = VecDeque::new();
+    for step in 0..300 {
+        if step == 100 {
+            cluster.delivered.clear();
+        }
+        cluster.submit(reader, get(KEY));
+        cluster.run_for(millis(10));
+        delayed.push_back(std::mem::take(&mut cluster.held));
+        // Each grant takes 120 ms, which is more than the interval between requests.
+        if delayed.len() > 12 {
+            for (from, to, message) in delayed.pop_front().unwrap() {
+                cluster.receive(to, from, message);
+            }
+        }
+    }
+    assert!(cluster.delivered.iter().all(|kind| kind.name() != "Confirm"));
 }

@@ -12,7 +12,7 @@ use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
-use crate::state::read_lease::ReadLease;
+use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::config::Config;
@@ -126,6 +126,7 @@ pub(crate) struct Context<'a> {
     pub(crate) lease_guard: &'a mut LeaseGuard,
     pub(crate) rebuilds: &'a mut Rebuilds,
     pub(crate) recoveries: &'a mut Recoveries,
+    pub(crate) lease_renewals: &'a mut LeaseRenewals,
     pub(crate) effects: &'a mut Effects,
 }
 

@@ -20,6 +20,7 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// The leader's record of the leases that it has granted.
@@ -42,13 +43,29 @@ impl LeaseGrants {
 }
 
 impl Raft {
-    /// Requests a read lease from the leader, if one is known.
+    /// Requests a read lease from the leader.
     pub(crate) fn request_lease(&mut self, cx: &mut Context<'_>) {
-        let is_leader = matches!(self.role, Role::Leader(_));
-        if let Some(leader) = self.known_leader().or(is_leader.then_some(cx.shared.me)) {
-            let (now, request_id) = (cx.instant(), cx.random_u64());
-            cx.shared.lease.on_requested(now, request_id);
-            cx.send(leader, Body::ConfigLog(ConfigLogMessage::AskLease { name: request_id }));
+        let candidates = self.possible_leaders(cx);
+        if candidates.is_empty() {
+            return;
+        }
+        let (now, request_id) = (cx.instant(), cx.random_u64());
+        cx.shared.lease.on_requested(cx.lease_renewals, now, request_id, &cx.shared.config);
+        for node in candidates {
+            cx.send(node, Body::ConfigLog(ConfigLogMessage::AskLease { name: request_id }));
+        }
+    }
+
+    /// Returns the nodes to ask for a lease. Only voters get heartbeats, so any other member finds the leader by asking
+    /// all voters, and stays with the one that answers for as long as its leases last.
+    fn possible_leaders(&self, cx: &Context<'_>) -> Vec<NodeId> {
+        if !Self::is_enabled(cx) || self.is_voter(cx.shared, cx.shared.me) {
+            let (_, leader) = self.leader(cx.shared);
+            return leader.into_iter().collect();
+        }
+        match cx.lease_renewals.grantor {
+            Some(grantor) if !cx.shared.lease.has_expired(cx.instant()) => Vec::from([grantor]),
+            Some(_) | None => self.voters(cx.shared).iter().map(|voter| voter.node).collect(),
         }
     }
 
@@ -75,8 +92,10 @@ impl Raft {
 
     pub(super) fn on_lease(cx: &mut Context<'_>, from: NodeId, request_id: u64, min_epoch: Epoch) {
         // A leader of release 0.1.0 grants without comparing settings.
-        if !cx.lease_guard.is_mismatched(from) {
-            cx.shared.lease.on_granted(request_id, min_epoch, &cx.shared.config);
+        if !cx.lease_guard.is_mismatched(from)
+            && cx.shared.lease.on_granted(cx.lease_renewals, request_id, min_epoch, &cx.shared.config)
+        {
+            cx.lease_renewals.grantor = Some(from);
         }
     }
 

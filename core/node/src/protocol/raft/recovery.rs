@@ -19,7 +19,7 @@ use crate::cluster::{Change, ClusterRow, ClusterState, Entry};
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::state::context::{Context, NodeState};
 use crate::state::history::History;
-use crate::state::read_lease::ReadLease;
+use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId, Term};
 use alloc::vec::Vec;
@@ -77,6 +77,7 @@ impl Raft {
             self.become_follower(None);
             // The leader of the new history does not know of this lease.
             cx.shared.lease = ReadLease::default();
+            *cx.lease_renewals = LeaseRenewals::default();
         }
         self.flush(cx);
     }
