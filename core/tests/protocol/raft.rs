@@ -4,7 +4,7 @@ use super::harness::{TestCluster, value};
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterRow, ClusterState, Entry};
 use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::config::Member;
+use quorate_node::types::config::{Config, Member};
 use quorate_node::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
 use quorate_node::types::time::Duration;
 use quorate_node::{IdentityStatus, Input};
@@ -490,4 +490,25 @@ fn snapshot_is_installed_despite_many_pending_writes() {
     cluster.inject(1, 3, Body::ConfigLog(ConfigLogMessage::State { read, rows: vec![ClusterRow::Applied(read)] }));
     cluster.release_storage(3);
     assert_eq!(last_read(&cluster), read);
+}
+
+#[test]
+fn dead_voters_are_replaced_one_after_another() {
+    let mut cluster = TestCluster::with(5, Config { voters_max: 3, ..Config::default() });
+    cluster.run_for(Duration::from_secs(10));
+    let mut alive = cluster.ids();
+    for _ in 0..2 {
+        let voters = |cluster: &TestCluster, seen_by| -> Vec<u32> {
+            state(cluster, seen_by).voters().iter().map(|voter| voter.node.0).collect()
+        };
+        let dead = voters(&cluster, alive[0])[0];
+        cluster.crash(dead);
+        alive = others(&alive, dead);
+        cluster.run_for(Duration::from_secs(20));
+        assert!(voters(&cluster, alive[0]).contains(&dead), "a restart changes nothing");
+        cluster.run_for(Duration::from_secs(30));
+        let after = voters(&cluster, alive[0]);
+        assert!(after.len() == 3 && after.iter().all(|id| alive.contains(id)), "{after:?}");
+    }
+    leader(&cluster, &alive);
 }

@@ -2,7 +2,8 @@
 //!
 //! The spread limits the number of voters that one failure can take down. The initial set is derived from the bootstrap
 //! configuration. Later sets are committed like any other change and add or remove one voter at a time, so that
-//! majorities of the old and the new set intersect.
+//! majorities of the old and the new set intersect. The leader swaps voters when that spreads them more evenly over the
+//! regions, and replaces a voter that stays silent.
 //!
 //! A voter is a specific incarnation of a node. A node that rejoins without its disk has forgotten its vote, and must
 //! be added again.
@@ -104,17 +105,52 @@ impl ClusterState {
         let chosen: Vec<&Member> =
             self.members().filter(|member| voters.iter().any(|voter| voter.node == member.id)).collect();
         let candidates = staying().filter(|member| is_up(member.id));
-        let addition = if staying_count < target_count { next_voter(candidates, &chosen) } else { None };
+        // The extra voter makes the next step remove one from the region that has the most.
+        let most = voters.iter().map(|voter| self.voters_in_region_of(voter.node)).max().unwrap_or(0);
+        let may_swap = voters.len() == target_count && voters.len() < Voters::LIMIT && voters.iter().all(is_live);
+        let is_wanted = |member: &&Member| {
+            staying_count < target_count || may_swap && self.voters_in_region_of(member.id) + 2 <= most
+        };
+        let addition = next_voter(candidates, &chosen).filter(is_wanted);
         let Some(addition) = addition.and_then(|member| self.as_voter(member.id)) else {
             let leaving = voters.iter().position(|voter| self.is_leaving(voter.node) && is_removable(voter));
             // A leaving leader is an extra voter: compare only the staying ones with the target size.
-            let last = || voters.iter().rposition(is_removable).filter(|_| staying_count > target_count);
-            all.remove(leaving.or_else(last)?);
+            let removable = (0..voters.len()).filter(|&at| staying_count > target_count && is_removable(&voters[at]));
+            let surplus = || removable.max_by_key(|&at| self.voters_in_region_of(voters[at].node));
+            all.remove(leaving.or_else(surplus)?);
             return Some(all);
         };
         all.push(addition);
         all.sort_unstable();
         Some(all)
+    }
+
+    /// Returns the voters without one that `is_dead`, if a member that is up can take its place in the next step.
+    ///
+    /// Removing first keeps the majority within the voters that are known to answer. Adding first would raise it, and
+    /// depend on a member that has not yet shown that it can vote.
+    pub(crate) fn without_dead_voter(
+        &self,
+        is_dead: impl Fn(NodeId) -> bool,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> Option<Vec<Voter>> {
+        let mut all = self.voters().to_vec();
+        let count = all.len();
+        let dead = all.remove(all.iter().position(|voter| is_dead(voter.node))?).node;
+        let remaining: Vec<&Member> =
+            self.members().filter(|member| all.iter().any(|voter| voter.node == member.id)).collect();
+        let is_candidate = |member: &&Member| member.id != dead && !self.is_leaving(member.id) && is_up(member.id);
+        let successor = next_voter(self.members().filter(is_candidate), &remaining)?;
+        // The outage of one region must not hand another the majority, whose outage would then stop the log.
+        let share = self.voters_in_region_of(successor.id) + 1;
+        let is_same_region = self.region(successor.id) == self.region(dead);
+        let keeps_spread = is_same_region || 2 * share < count || share <= self.voters_in_region_of(dead);
+        keeps_spread.then_some(all)
+    }
+
+    /// Returns the number of voters in a member's region.
+    fn voters_in_region_of(&self, node: NodeId) -> usize {
+        self.voters().iter().filter(|voter| self.region(voter.node) == self.region(node)).count()
     }
 
     /// Returns the row that makes one member the only voter, after the others have been lost.
@@ -217,6 +253,43 @@ mod tests {
             assert_eq!(apply(&mut state, &admit(id, incarnation)), None);
         }
         assert_eq!(settle(&mut state), [vec![1, 2, 3, 4], vec![1, 2, 3, 4, 5]]);
+    }
+
+    /// Admits one member for each region name, with ids from `first_id`.
+    fn admit_in_regions(state: &mut ClusterState, first_id: u32, regions: &[&str]) {
+        for (id, &region) in (first_id..).zip(regions) {
+            let member = Member { region: region.into(), ..Member::new(NodeId(id), "z", "r") };
+            let admit = Change::Admit { member, address: String::new(), incarnation: Incarnation(id.into()) };
+            assert_eq!(apply(state, &admit), None);
+        }
+    }
+
+    #[test]
+    fn voters_spread_over_new_regions_while_all_are_up() {
+        let mut state = single_rack(5);
+        admit_in_regions(&mut state, 6, &["us", "us", "ap", "ap"]);
+        assert_eq!(state.next_voters(5, NodeId(5), |node| node != NodeId(2)), None);
+        while let Some(all) = state.next_voters(5, NodeId(5), |_| true) {
+            assert!(all.len() >= 5, "a swap adds first");
+            assert_eq!(apply(&mut state, &Change::Voters(all)), None);
+        }
+        assert_eq!(nodes(state.voters()), [1, 5, 6, 7, 8]);
+    }
+
+    #[test]
+    fn dead_voter_is_replaced_unless_a_region_would_gain_the_majority() {
+        let regions = ["a", "a", "b", "b", "c", "a", "b"];
+        let member = |(id, region): (u32, &str)| Member { region: region.into(), ..Member::new(NodeId(id), "z", "r") };
+        let state = bootstrapped((1..).zip(regions).map(member).collect());
+        assert_eq!(nodes(state.voters()), [1, 2, 3, 4, 5]);
+        let without = |dead: &[u32]| {
+            let is_dead = |node: NodeId| dead.contains(&node.0);
+            state.without_dead_voter(is_dead, |node| !is_dead(node)).map(|all| nodes(&all))
+        };
+        assert_eq!(without(&[]), None);
+        assert_eq!(without(&[2]), Some(vec![1, 3, 4, 5]));
+        assert_eq!(without(&[5]), None, "region c has no other member");
+        assert_eq!(without(&[1, 2, 6]), None, "region a is down");
     }
 
     #[test]

@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 
 /// Number of heartbeats per election timeout.
 const HEARTBEATS_PER_TIMEOUT: u64 = 3;
+/// How long a voter may be silent before another member takes its place: longer than a restart.
+const VOTER_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The leader's volatile state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -259,6 +261,10 @@ impl Raft {
         {
             return sometimes!(cx, "leader: an invalid or premature proposal is dropped");
         }
+        if let (Change::Voters(all), Role::Leader(leader)) = (&entry.change, &mut self.role) {
+            // A former voter's silence must not count against it if it is added again.
+            leader.voters.retain(|node, _| all.iter().any(|voter| voter.node == *node));
+        }
         self.log.push(entry);
         for node in self.other_voters(cx) {
             if self.progress_of(cx, node).is_some_and(|progress| progress.append_sent_at.is_none()) {
@@ -285,6 +291,13 @@ impl Raft {
         let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
         let lags = voters.get(&node).is_some_and(|progress| progress.matched < self.log.last().epoch);
         self.is_up(cx, node) && !(lags && self.is_voter(cx.shared, node))
+    }
+
+    /// Returns whether a voter has not answered this leader for so long that it should be replaced.
+    fn is_dead_voter(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
+        let is_silent = |progress: &Progress| cx.instant() >= progress.last_contact + VOTER_SILENCE_MAX;
+        voters.get(&node).is_some_and(is_silent) && !self.is_up(cx, node)
     }
 
     /// Starts a leadership transfer to a voter that has all entries, is up and is not leaving. Returns false if there
@@ -329,7 +342,9 @@ impl Raft {
         let may_grow = has_majority || cx.shared.cluster.voters().len() > 1;
         let voters_max = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();
-        if let Some(all) = cx.shared.cluster.next_voters(voters_max, me, |node| self.is_up_to_date(cx, node)) {
+        let (cluster, is_up) = (&cx.shared.cluster, |node| self.is_up_to_date(cx, node));
+        let replacement = || cluster.without_dead_voter(|node| self.is_dead_voter(cx, node), is_up);
+        if let Some(all) = cluster.next_voters(voters_max, me, is_up).or_else(replacement) {
             sometimes!(cx, "leader: a voter is added or removed");
             return self.append(cx, epoch, Change::Voters(all));
         }
