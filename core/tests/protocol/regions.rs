@@ -224,3 +224,24 @@ fn write_missed_during_region_fanout_is_replayed() {
         assert_eq!(cluster.stored_record(replica, k), cluster.stored_record(hint_holder, k), "n{replica}");
     }
 }
+
+#[test]
+fn isolated_region_writes_after_a_small_common_clock_step() {
+    const MILLISECOND: i64 = 1_000;
+    for (stepped, step, is_served) in [
+        (&A[..], 200 * MILLISECOND, true),
+        (&A[..], -200 * MILLISECOND, true),
+        (&A[..2], 200 * MILLISECOND, true),
+        (&A[..1], 200 * MILLISECOND, false),
+        (&A[..], 3_600_000 * MILLISECOND, false),
+    ] {
+        let mut cluster = TestCluster::in_regions();
+        isolate_region_a(&mut cluster);
+        // The readings of the other regions expire.
+        cluster.run_for(Duration::from_secs(12));
+        cluster.set_wall_clock_offsets(stepped, step);
+        let call = cluster.submit(1, at_level(Regional::LocalQuorum, put("k", "v")));
+        cluster.run_for(Duration::from_secs(3));
+        assert_eq!(cluster.responses[&call].outcome == Outcome::Stored, is_served, "{stepped:?} by {step} µs");
+    }
+}

@@ -2,7 +2,8 @@
 //!
 //! A node compares its wall clock with those of the other members. Once a majority, including the node itself, agrees,
 //! the wall clock is trusted until it *steps* relative to the monotonic clock or a majority disagrees. Silence does not
-//! revoke trust, so an isolated node keeps issuing timestamps.
+//! revoke trust, so an isolated node keeps issuing timestamps. A small step keeps it too, while a majority of the node's
+//! region agrees: the time service of an isolated region may step all its clocks at once.
 //!
 //! Without trust, new writes to `lww` keyspaces get no timestamp: one that is an hour ahead would hide all later writes
 //! for an hour, and one that is an hour behind would never become visible. Registers do not use the wall clock and are
@@ -13,8 +14,8 @@
 //! local monotonic clock, so a step of the local wall clock is detected immediately, without any messages.
 //!
 //! Bounds: two clocks agree if they are within a quarter of `clock_drift_max`, and a step is a change of more than a
-//! quarter. Replicas reject only timestamps that are more than the full `clock_drift_max` ahead, so two nodes with
-//! trusted clocks never reject each other's writes.
+//! quarter. A region vouches for steps of up to a half in total. Replicas reject only timestamps that are more than the
+//! full `clock_drift_max` ahead, and sweeps wait that long, which leaves room for these differences.
 
 use crate::cluster::ClusterState;
 use crate::types::config::Config;
@@ -86,25 +87,39 @@ impl Reading {
 
 impl ClockSkew {
     /// Returns whether the wall clock may timestamp new writes. Takes one comparison in the normal case.
-    pub(crate) fn trust(&mut self, now: Now, cluster: &ClusterState, config: &Config) -> Trust {
+    pub(crate) fn trust(&mut self, now: Now, me: NodeId, cluster: &ClusterState, config: &Config) -> Trust {
         let local_offset = offset(now.wall, now.monotonic);
         if self.matches_agreed_offset(local_offset, config) {
             return Trust::Trusted;
         }
         self.recount(now, cluster, config);
-        if self.matches_agreed_offset(local_offset, config) {
+        if self.matches_agreed_offset(local_offset, config) || self.is_regional_step(local_offset, me, cluster, config)
+        {
             return Trust::Trusted;
         }
         let until = self.started_at.unwrap_or_default() + config.request_timeout;
         if self.agreed_offset.is_none() && !self.is_refuted && now.monotonic < until {
             return Trust::AwaitingPeers { until };
         }
-        Trust::Untrusted(self.estimate_skew(local_offset))
+        // Peers that agree show no skew: there are just too few of them.
+        Trust::Untrusted(self.estimate_skew(local_offset).filter(|ahead| ahead.abs() > tolerance(config)))
     }
 
     /// Returns whether the wall clock has not stepped since a majority last agreed.
     fn matches_agreed_offset(&self, local_offset: i64, config: &Config) -> bool {
         self.agreed_offset.is_some_and(|agreed_offset| (local_offset - agreed_offset).abs() <= tolerance(config))
+    }
+
+    /// Returns whether the wall clock has made a small step together with a majority of its region. The step is measured
+    /// from the last agreement of the whole cluster, so a region cannot drift away in several steps.
+    fn is_regional_step(&self, local_offset: i64, me: NodeId, cluster: &ClusterState, config: &Config) -> bool {
+        let tolerance = tolerance(config);
+        let is_small = self.agreed_offset.is_some_and(|agreed| (local_offset - agreed).abs() <= 2 * tolerance);
+        let is_local = |node: NodeId| cluster.region(node) == cluster.region(me);
+        let agrees =
+            |(peer, reading): &(&NodeId, &Reading)| is_local(**peer) && reading.agrees(local_offset, tolerance);
+        let agreeing = self.readings.iter().filter(agrees).count();
+        is_small && agreeing > 0 && 2 * (agreeing + 1) > cluster.members().filter(|member| is_local(member.id)).count()
     }
 
     fn is_majority(&self, others: usize, cluster: &ClusterState) -> bool {
@@ -223,7 +238,7 @@ mod tests {
             for (peer, off) in (2..).zip(others) {
                 skew.on_reading(at(1_001, local_offset), NodeId(peer), MS, wall_clock(1_000, *off), &cluster, &config);
             }
-            let trust = skew.trust(at(1_001, local_offset), &cluster, &config);
+            let trust = skew.trust(at(1_001, local_offset), NodeId(1), &cluster, &config);
             assert_eq!(trust == Trust::Trusted, trusted, "{nodes} {local_offset} {others:?}: {trust:?}");
         }
     }
@@ -233,21 +248,35 @@ mod tests {
         let (config, cluster, mut skew) = (Config::default(), cluster(3), ClockSkew::default());
         skew.mark_started(at(0, 0));
         assert_eq!(
-            skew.trust(at(0, 0), &cluster, &config),
+            skew.trust(at(0, 0), NodeId(1), &cluster, &config),
             Trust::AwaitingPeers { until: Instant::from_micros(1_000_000) },
             "a starting node waits for readings"
         );
-        assert_eq!(skew.trust(at(1_000, 0), &cluster, &config), Trust::Untrusted(None), "the wait is bounded");
+        assert_eq!(
+            skew.trust(at(1_000, 0), NodeId(1), &cluster, &config),
+            Trust::Untrusted(None),
+            "the wait is bounded"
+        );
         skew.on_reading(at(2_000, 0), NodeId(2), MS, wall_clock(2_000, 0), &cluster, &config);
         let day = 24 * 3_600_000;
-        assert_eq!(skew.trust(at(day, 100_000), &cluster, &config), Trust::Trusted);
-        assert_eq!(skew.trust(at(day, -HOUR), &cluster, &config), Trust::Untrusted(None), "a step revokes trust");
-        assert_eq!(skew.trust(at(day + 1, 0), &cluster, &config), Trust::Trusted, "stepping back restores trust");
+        assert_eq!(skew.trust(at(day, 100_000), NodeId(1), &cluster, &config), Trust::Trusted);
+        assert_eq!(
+            skew.trust(at(day, -HOUR), NodeId(1), &cluster, &config),
+            Trust::Untrusted(None),
+            "a step revokes trust"
+        );
+        assert_eq!(
+            skew.trust(at(day + 1, 0), NodeId(1), &cluster, &config),
+            Trust::Trusted,
+            "stepping back restores trust"
+        );
         // With readings from two peers, a step and its size are detected immediately.
         for peer in [2, 3] {
             skew.on_reading(at(day + 1, 0), NodeId(peer), MS, wall_clock(day, 0), &cluster, &config);
         }
-        let Trust::Untrusted(Some(ahead)) = skew.trust(at(day + 2, HOUR), &cluster, &config) else { panic!() };
+        let Trust::Untrusted(Some(ahead)) = skew.trust(at(day + 2, HOUR), NodeId(1), &cluster, &config) else {
+            panic!()
+        };
         assert!((ahead - HOUR).abs() < 2_000, "{ahead}");
     }
 

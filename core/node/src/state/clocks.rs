@@ -18,8 +18,8 @@ use crate::types::version::Hlc;
 impl Context<'_> {
     /// Returns whether this node's wall clock may timestamp new writes, and emits a notice when that changes.
     pub(crate) fn wall_clock_trust(&mut self) -> Trust {
-        let NodeState { clock_skew, cluster, config, .. } = &mut *self.shared;
-        let wall_clock_trust = clock_skew.trust(self.now, cluster, config);
+        let NodeState { clock_skew, me, cluster, config, .. } = &mut *self.shared;
+        let wall_clock_trust = clock_skew.trust(self.now, *me, cluster, config);
         let (is_trusted, ahead_micros) = match wall_clock_trust {
             Trust::Trusted => (true, None),
             Trust::AwaitingPeers { .. } => return wall_clock_trust,
