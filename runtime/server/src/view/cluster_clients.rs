@@ -1,15 +1,50 @@
 //! The routing advice for cluster clients: the master of each slot, and the port to which they should connect.
 
+use std::collections::BTreeSet;
+
 use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Regional;
 
 use super::{Cluster, MemberView};
 
 impl Cluster {
     /// Returns the runs of slots that have the same master, each with that member's index.
     pub(crate) fn master_ranges(&self) -> Vec<(u16, u16, usize)> {
+        let (view, regions) = (self.view(), self.slot_map_regions());
+        let own = view.region_of(view.members()[view.me()].id);
+        // A region without replicas uses the map of another.
+        let region = regions.iter().find(|region| *region == own).or(regions.first());
+        self.master_ranges_in(region.map(String::as_str))
+    }
+
+    /// Returns the runs of slots of which this node is the master in any slot map. They can overlap. A client of another
+    /// region comes here for the slots that have no reachable replica there.
+    pub(crate) fn own_ranges(&self) -> Vec<(u16, u16)> {
+        let (me, regions) = (self.view().me(), self.slot_map_regions());
+        let ranges = match regions.is_empty() {
+            true => self.master_ranges_in(None),
+            false => regions.iter().flat_map(|region| self.master_ranges_in(Some(region))).collect(),
+        };
+        ranges.into_iter().filter(|&(.., master)| master == me).map(|(first, last, _)| (first, last)).collect()
+    }
+
+    /// Returns the regions that have a slot map of their own: those with replicas, if the default keyspace has a local
+    /// level. The coordinator's region decides which replicas such a level waits for.
+    fn slot_map_regions(&self) -> BTreeSet<String> {
+        let view = self.view();
+        let level = view.keyspace(b"").and_then(|(_, keyspace)| keyspace.level);
+        if !matches!(level, Some(Regional::LocalOne | Regional::LocalQuorum)) {
+            return BTreeSet::new();
+        }
+        let replicas: BTreeSet<usize> = view.slot_ranges().into_iter().flat_map(|(.., replicas)| replicas).collect();
+        replicas.into_iter().map(|replica| view.region_of(view.members()[replica].id).to_owned()).collect()
+    }
+
+    fn master_ranges_in(&self, region: Option<&str>) -> Vec<(u16, u16, usize)> {
         let mut ranges: Vec<(u16, u16, usize)> = Vec::new();
         let view = self.view();
-        for (first, last, replicas) in view.slot_ranges() {
+        let is_local = |node| region.is_none_or(|region| view.region_of(node) == region);
+        for (first, last, replicas) in view.slot_ranges_preferring(is_local) {
             let reachable = replicas.iter().find(|&&replica| self.is_reachable(view.members()[replica].id));
             let master = *reachable.unwrap_or(&replicas[0]);
             match ranges.last_mut() {

@@ -5,7 +5,7 @@ use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, Change};
 use quorate_node::types::config::{BootstrapConfig, Member};
 use quorate_node::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
-use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_node::types::keyspace::{Keyspace, Mode, Regional};
 
 fn member(id: u32) -> MemberView {
     let (name, host, peer) = (format!("n{id}"), "127.0.0.1".to_owned(), format!("127.0.0.1:{}", 8000 + id));
@@ -175,4 +175,47 @@ fn drained_member_is_master_of_no_slots_while_it_still_has_replicas() {
         assert_eq!(replicas.len(), 3);
     }
     assert_eq!(slots, [8_192, 0, 8_192]);
+}
+
+/// Returns the view of member `me`. Members 2 and 4 are in `eu`, 1 and 3 in `us`, and 5 is in a region without replicas.
+fn in_regions(me: u32, level: Regional, down: &[u32]) -> Cluster {
+    let region = |id: u32| if id == 5 { "ap" } else { ["eu", "us"][id as usize % 2] };
+    let domain = |id: u32| Member { region: region(id).to_owned(), ..Member::new(NodeId(id), "z", "r") };
+    let regions = [("eu".to_owned(), 2), ("us".to_owned(), 2)].into();
+    let keyspace = Keyspace { regions, level: Some(level), ..Keyspace::new("".into(), Mode::Lww, [4, 3, 3]) };
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), (1..=5).map(domain).collect(), 16, 4, vec![keyspace]);
+    let view = ClusterView::new("test".to_owned(), NodeId(me), bootstrap.unwrap(), (1..=5).map(member).collect());
+    let cluster = Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")));
+    let state = |id| (id, if down.contains(&id) { PeerState::Down } else { PeerState::Up });
+    report_peers(&cluster, &(1..=5).filter(|&id| id != me).map(state).collect::<Vec<_>>());
+    cluster
+}
+
+#[test]
+fn masters_are_in_the_own_region_if_the_default_level_is_local() {
+    let masters = |me, level, down: &[u32]| {
+        let mut slots = [0; 4];
+        for (first, last, master) in in_regions(me, level, down).master_ranges() {
+            slots[master] += last - first + 1;
+        }
+        slots
+    };
+    assert_eq!(masters(1, Regional::LocalQuorum, &[]), [8_192, 0, 8_192, 0]);
+    assert_eq!(masters(4, Regional::LocalOne, &[]), [0, 8_192, 0, 8_192]);
+    assert_eq!(masters(5, Regional::LocalOne, &[]), [0, 8_192, 0, 8_192]);
+    assert_eq!(masters(1, Regional::LocalQuorum, &[3]), [16_384, 0, 0, 0]);
+    assert!(masters(1, Regional::EachQuorum, &[]).iter().all(|&slots| slots > 0));
+}
+
+#[test]
+fn every_master_lists_the_slots_that_a_map_gives_it() {
+    for (asked, down) in [(1, &[][..]), (5, &[]), (1, &[3]), (5, &[2, 4])] {
+        for (first, last, master) in in_regions(asked, Regional::LocalQuorum, down).master_ranges() {
+            let own = in_regions(master as u32 + 1, Regional::LocalQuorum, down).own_ranges();
+            let is_listed = |slot| own.iter().any(|&(from, to)| (from..=to).contains(&slot));
+            assert!((first..=last).all(is_listed), "n{asked} without {down:?}: {first}-{last}");
+        }
+    }
+    let listed = |me| in_regions(me, Regional::LocalQuorum, &[]).own_ranges().into_iter();
+    assert_eq!(listed(1).chain(listed(3)).map(|(first, last)| last - first + 1).sum::<u16>(), 16_384);
 }

@@ -370,15 +370,22 @@ impl ClusterView {
     /// indices into [`Self::members`], and each member comes first in about the same number of slots. A member that
     /// is being drained comes first only where no other can.
     pub fn slot_ranges(&self) -> Vec<(u16, u16, Vec<usize>)> {
+        self.slot_ranges_preferring(|_| true)
+    }
+
+    /// Like [`Self::slot_ranges`], but the preferred replicas of a range come before the others.
+    pub(super) fn slot_ranges_preferring(&self, is_preferred: impl Fn(NodeId) -> bool) -> Vec<(u16, u16, Vec<usize>)> {
         let slots_each = SLOTS / self.state.partitions();
         let firsts = (0..SLOTS).step_by(usize::from(slots_each));
         let replicas_of = |slot| self.replicas_of_slot(slot).filter_map(|replica| self.index_of(replica)).collect();
         let mut replica_sets: Vec<Vec<usize>> = firsts.clone().map(replicas_of).collect();
         let is_drained = |member: &MemberView| self.state.weight(member.id) == 0;
-        let handicap = |member| if is_drained(member) { 2 * usize::from(SLOTS) } else { 0 };
+        let rank = |member: &MemberView| 2 * usize::from(!is_preferred(member.id)) + usize::from(is_drained(member));
+        let handicap = |member| rank(member) * 2 * usize::from(SLOTS);
         balance_first_replicas(&mut replica_sets, self.members.iter().map(handicap).collect());
         let mut ranges: Vec<(u16, u16, Vec<usize>)> = Vec::new();
-        for (first, replicas) in firsts.zip(replica_sets) {
+        for (first, mut replicas) in firsts.zip(replica_sets) {
+            replicas.sort_by_key(|&replica| !is_preferred(self.members[replica].id));
             let last = first + (slots_each - 1);
             match ranges.last_mut() {
                 Some(before) if before.2 == replicas => before.1 = last,

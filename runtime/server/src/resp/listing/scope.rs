@@ -83,10 +83,11 @@ impl Partitions {
         if exchange.is_cluster_client() {
             // Such a node may be master of nothing, and would then report an empty share without reading anything.
             require_serving(cluster)?;
-            let (me, count) = (cluster.view().me(), cluster.view().state().partitions());
+            let count = cluster.view().state().partitions();
             let number = |slot| usize::from(partition_of_slot(slot, count).0);
-            for (first, last, master) in cluster.master_ranges() {
-                partitions.is_included[number(first)..=number(last)].fill(master == me);
+            partitions.is_included.fill(false);
+            for (first, last) in cluster.own_ranges() {
+                partitions.is_included[number(first)..=number(last)].fill(true);
             }
         }
         Ok(partitions)
