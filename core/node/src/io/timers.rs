@@ -218,6 +218,7 @@ enum Slot {
 }
 
 impl Timer {
+    #[inline(always)]
     fn slot(self) -> Slot {
         match self {
             Self::Identity(kind) => Slot::Single(0, kind as usize),
@@ -267,6 +268,8 @@ impl Timers {
     }
 
     /// Sets a timer, or cancels it for `None`. It is cheap if nothing changes.
+    // Several calls follow every input. Inlined with a constant timer, each is one comparison.
+    #[inline(always)]
     pub fn update(&mut self, timer: Timer, at: Option<Instant>) {
         match at {
             _ if self.deadline(timer) == at => {}
@@ -295,6 +298,7 @@ impl Timers {
         self.deadline(timer.into()).is_some()
     }
 
+    #[inline(always)]
     fn deadline(&self, timer: Timer) -> Option<Instant> {
         match timer.slot() {
             Slot::Single(protocol, kind) => self.singles[protocol][kind],
