@@ -187,8 +187,8 @@ fn voter_set_with_other_settings_changes_only_after_leases_expire() {
 fn lease_from_a_leader_that_does_not_compare_settings_is_ignored() {
     let (mut cluster, [leader, reader, _]) = started(Config::default());
     reconfigure(&mut cluster, reader, settings(30_000, 300));
-    cluster.get(reader, KEY);
     cluster.pause(leader);
+    cluster.submit(reader, get(KEY));
     cluster.run_for(millis(100));
     let request = cluster.queued_inputs(leader).iter().find_map(|input| match input {
         Input::Message { message, .. } => match message.body {
