@@ -216,7 +216,7 @@ fn leases_stop_while_a_voter_differs_and_resume_when_it_is_equal_again() {
     assert!(reads_under_lease(&mut cluster, reader));
 }
 
-/// Starts five nodes, of which three are voters. Returns a key that holds "old", and a replica of it that is no voter.
+/// Starts five nodes, of which three are voters. Returns a key that holds "old", and a non-voter replica of it.
 fn with_non_voter_replica() -> (TestCluster, String, u32) {
     let mut cluster = TestCluster::with(5, Config { voters_max: 3, ..Config::default() });
     cluster.run_for(millis(10_000));
@@ -228,7 +228,7 @@ fn with_non_voter_replica() -> (TestCluster, String, u32) {
 }
 
 #[test]
-fn member_that_is_no_voter_reads_under_a_lease() {
+fn non_voter_reads_under_a_lease() {
     let (mut cluster, key, reader) = with_non_voter_replica();
     for _ in 0..2 {
         for _ in 0..30 {
