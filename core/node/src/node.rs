@@ -41,6 +41,7 @@ use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
+use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::chain_position::ChainPosition;
 use crate::types::codec;
@@ -88,6 +89,8 @@ struct InitializedNode {
     recoveries: Recoveries,
     #[serde(default, deserialize_with = "codec::if_present")]
     lease_renewals: LeaseRenewals,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    round_trips: RoundTrips,
 }
 
 impl Node {
@@ -249,6 +252,7 @@ impl Node {
                 rebuilds: Rebuilds::default(),
                 recoveries,
                 lease_renewals: LeaseRenewals::default(),
+                round_trips: RoundTrips::default(),
             })),
         }
     }
@@ -607,12 +611,12 @@ fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
 
 impl InitializedNode {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self { shared, protocols, lease_guard, rebuilds, recoveries, lease_renewals } = self;
+        let Self { shared, protocols, lease_guard, rebuilds, recoveries, lease_renewals, round_trips } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
         shared.local_partitions.load(&shared.cluster, shared.me);
         let concerns_identity = Identity::is_affected_by(&input);
-        let cx = &mut Context { now, shared, lease_guard, rebuilds, recoveries, lease_renewals, effects };
+        let cx = &mut Context { now, shared, lease_guard, rebuilds, recoveries, lease_renewals, round_trips, effects };
         protocols.on_input(cx, input);
         // Handle messages to this node itself within the same input.
         while let Some(message) = cx.shared.to_self.pop_front() {

@@ -160,6 +160,7 @@ impl Protocols {
                 self.join_contacts.on_connected(&cx.shared.cluster, peer, self.identity.is_joining());
             }
             Input::PeerWallClock { peer, within, wall: wall_clock } => {
+                cx.round_trips.on_sample(peer, within.min(cx.shared.config.request_timeout));
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
                     self.coordinator.retry_waiting_writes(cx, true);
                 }

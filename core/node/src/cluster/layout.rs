@@ -34,6 +34,9 @@ impl ClusterVersion {
     }
 }
 
+/// The highest version that this build supports. Version 3 adds the messages and rows that keep regions available.
+pub const NEWEST_VERSION: ClusterVersion = ClusterVersion(3);
+
 impl Default for ClusterVersion {
     fn default() -> Self {
         Self::INITIAL

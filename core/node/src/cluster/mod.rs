@@ -42,7 +42,7 @@ pub(crate) use balance::{PARTITIONS_PER_CHANGE_MAX, sources_needed};
 pub use chain::ChainMembers;
 pub use change::{Change, ChangeError, PartitionChange, Step};
 pub use floor::Fence;
-pub use layout::{ClusterVersion, LayoutRow, Reservation};
+pub use layout::{ClusterVersion, LayoutRow, NEWEST_VERSION, Reservation};
 pub use level::ForwardedLevel;
 pub(crate) use level::Scaling;
 pub use metadata::Metadata;

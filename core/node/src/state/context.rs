@@ -14,6 +14,7 @@ use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
+use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
@@ -127,6 +128,7 @@ pub(crate) struct Context<'a> {
     pub(crate) rebuilds: &'a mut Rebuilds,
     pub(crate) recoveries: &'a mut Recoveries,
     pub(crate) lease_renewals: &'a mut LeaseRenewals,
+    pub(crate) round_trips: &'a mut RoundTrips,
     pub(crate) effects: &'a mut Effects,
 }
 

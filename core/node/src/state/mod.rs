@@ -11,4 +11,5 @@ pub(crate) mod next_expiry;
 pub(crate) mod reachability;
 pub(crate) mod read_lease;
 pub(crate) mod rebuilds;
+pub(crate) mod round_trips;
 pub(crate) mod timestamps;

@@ -232,6 +232,16 @@ impl Config {
     }
 }
 
+/// Returns the settings of a server whose configuration names none. A cluster that is bootstrapped in several regions
+/// gets an election timeout and a read lease that cover round trips of 300 ms.
+pub fn server_defaults(has_regions: bool) -> Config {
+    let config = Config { request_timeout: Duration::from_secs(2), ..Config::default() };
+    match has_regions {
+        true => Config { election_timeout: Duration::from_millis(1_500), lease: Duration::from_secs(1), ..config },
+        false => config,
+    }
+}
+
 /// A member as listed in the bootstrap configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

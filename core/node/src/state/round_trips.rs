@@ -1,0 +1,32 @@
+//! Measured round trips to peers, from which resend timers and transfer windows are derived.
+//!
+//! The transport's wall-clock readings arrive about once a second, each with the round trip that it took. The estimate
+//! is the median of the last three, so one pause of a peer does not change it. No quorum or lease depends on it.
+//!
+//! State: the last three samples of each peer.
+
+use crate::types::id::NodeId;
+use crate::types::time::Duration;
+use alloc::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct RoundTrips(BTreeMap<NodeId, [Duration; 3]>);
+
+impl RoundTrips {
+    pub(crate) fn on_sample(&mut self, peer: NodeId, round_trip: Duration) {
+        let samples = self.0.entry(peer).or_insert([round_trip; 3]);
+        *samples = [samples[1], samples[2], round_trip];
+    }
+
+    /// Returns the usual round trip to a peer, or zero if none has been measured.
+    pub(crate) fn to(&self, peer: NodeId) -> Duration {
+        self.0.get(&peer).map_or(Duration::ZERO, |&[a, b, c]| c.clamp(a.min(b), a.max(b)))
+    }
+
+    /// Returns how long to wait for a peer's reply: two round trips, and at least the configured `minimum`.
+    pub(crate) fn timeout(&self, peer: NodeId, minimum: Duration) -> Duration {
+        let round_trip = self.to(peer);
+        minimum.max(round_trip + round_trip)
+    }
+}
