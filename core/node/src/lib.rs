@@ -58,6 +58,7 @@ pub use node::Node;
 pub use protocol::gc::GcStatus;
 pub use protocol::hints::hint_target;
 pub use protocol::identity::IdentityStatus;
+pub use state::restart::Service;
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]

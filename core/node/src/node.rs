@@ -41,6 +41,7 @@ use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
+use crate::state::restart::{Restart, Service};
 use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::chain_position::ChainPosition;
@@ -91,6 +92,10 @@ struct InitializedNode {
     lease_renewals: LeaseRenewals,
     #[serde(default, deserialize_with = "codec::if_present")]
     round_trips: RoundTrips,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    restart: Restart,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    down_after: Duration,
 }
 
 impl Node {
@@ -253,6 +258,8 @@ impl Node {
                 recoveries,
                 lease_renewals: LeaseRenewals::default(),
                 round_trips: RoundTrips::default(),
+                restart: Restart::recover(durable),
+                down_after: Duration::ZERO,
             })),
         }
     }
@@ -327,6 +334,23 @@ impl Node {
         match &self.role {
             Role::Initialized(node) => node.protocols.identity.status(),
             Role::Fenced { .. } => IdentityStatus::Blank(FenceReason::NoIdentity),
+        }
+    }
+
+    /// Returns the requests that this node serves. A restarted node may serve some before it is a `Member` again.
+    pub fn service(&self) -> Service {
+        match (&self.role, self.standing()) {
+            (_, IdentityStatus::Member) => Service::Full,
+            (Role::Initialized(node), IdentityStatus::Returning) => node.restart.limited,
+            _ => Service::None,
+        }
+    }
+
+    /// Returns the members that have not confirmed this node's restart. Empty once it serves all requests.
+    pub fn unconfirmed_members(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.identity.unconfirmed_members(&node.shared).collect(),
+            Role::Fenced { .. } => Vec::new(),
         }
     }
 
@@ -431,6 +455,14 @@ impl Node {
         if let Role::Initialized(node) = &mut self.role {
             node.protocols.gc.set_delay(delay);
             node.protocols.update_timers(&mut node.shared);
+        }
+    }
+
+    /// Sets how long a member may be down before this node, as the Raft leader, restores its replicas on other members.
+    /// Zero, the default, leaves that to an operator.
+    pub fn set_down_after(&mut self, down_after: Duration) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.down_after = down_after;
         }
     }
 
@@ -611,12 +643,33 @@ fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
 
 impl InitializedNode {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self { shared, protocols, lease_guard, rebuilds, recoveries, lease_renewals, round_trips } = self;
+        let Self {
+            shared,
+            protocols,
+            lease_guard,
+            rebuilds,
+            recoveries,
+            lease_renewals,
+            round_trips,
+            restart,
+            down_after,
+        } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
         shared.local_partitions.load(&shared.cluster, shared.me);
         let concerns_identity = Identity::is_affected_by(&input);
-        let cx = &mut Context { now, shared, lease_guard, rebuilds, recoveries, lease_renewals, round_trips, effects };
+        let cx = &mut Context {
+            now,
+            shared,
+            lease_guard,
+            rebuilds,
+            recoveries,
+            lease_renewals,
+            round_trips,
+            restart,
+            down_after: *down_after,
+            effects,
+        };
         protocols.on_input(cx, input);
         // Handle messages to this node itself within the same input.
         while let Some(message) = cx.shared.to_self.pop_front() {

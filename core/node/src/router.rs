@@ -105,10 +105,12 @@ impl Protocols {
                 self.scan_coordinator.on_client(cx, call, &request, allowed);
             }
             Input::Client { call, request: Request::Key(request) } => {
-                let allowed = self.identity.admits_clients(cx);
-                match Chain::owns_key(cx.shared, &request.key) {
-                    true => self.chain.on_client(cx, call, request, allowed),
-                    false => self.coordinator.on_client(cx, Caller::Client(call), request, allowed),
+                if Chain::owns_key(cx.shared, &request.key) {
+                    let allowed = self.identity.admits_clients(cx);
+                    self.chain.on_client(cx, call, request, allowed);
+                } else {
+                    let allowed = self.identity.admits_quorum_clients(cx);
+                    self.coordinator.on_client(cx, Caller::Client(call), request, allowed);
                 }
             }
             Input::Committed { epoch, change } => {
@@ -139,9 +141,9 @@ impl Protocols {
                 }
             }
             Input::Stored { token, outcome, synced } => {
-                // Advertise the durable log position only as a full member. Earlier writes acknowledge nothing and may
+                // Advertise the durable log position only while serving. Earlier writes acknowledge nothing and may
                 // be lost.
-                if self.identity.status() == IdentityStatus::Member {
+                if self.identity.status() == IdentityStatus::Member || self.identity.serves_region(cx) {
                     cx.set_durable_position(synced);
                 }
                 cx.shared.merkle.on_completed(token, &outcome);
@@ -298,6 +300,7 @@ impl Protocols {
                     self.configuration.on_replica_behind(cx, from, group, partition)
                 }
             },
+            Body::Region(reply) => self.coordinator.on_regional_reply(cx, from, reply),
             // The write names a quorum that may be too small. Its sender catches up, and resends it.
             Body::Forward(ForwardMessage::Write { .. }) if cx.shared.cluster.has_outdated_replica_counts(sender.1) => {
                 self.config_log.on_fetch(cx, from, sender.1)
@@ -455,10 +458,8 @@ impl Protocols {
                 if is_serving && cx.shared.uses_indexes() {
                     self.repair.load_missing_hashes(cx);
                 }
-                if let Some(change) = self
-                    .rebuild
-                    .on_timeout(cx, timer, is_serving, |partition| self.streams.target.is_streaming(partition))
-                {
+                let is_streaming = |partition| self.streams.target.is_streaming(partition);
+                for change in self.rebuild.on_timeout(cx, timer, is_serving, is_streaming) {
                     self.config_log.propose(cx, change);
                 }
             }
@@ -493,7 +494,10 @@ impl Protocols {
                 }
             }
             Timer::Backfill => self.backfill.advance(cx, is_serving),
-            Timer::Membership(timer) => self.membership.on_timeout(cx, timer, is_serving),
+            Timer::Membership(timer) => {
+                self.membership.on_timeout(cx, timer, is_serving);
+                self.identity.save_positions(cx);
+            }
             Timer::ConfigLog(timer) => {
                 self.config_log.on_timeout(cx, timer, is_serving);
                 self.apply_committed(cx);

@@ -35,17 +35,25 @@ impl ClusterState {
     /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
     /// cluster. Only members that are up receive replicas.
     pub(crate) fn plan_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        self.next_moves_with_grace(moves_max, is_up, |_| false)
+        self.next_moves_with_grace(moves_max, is_up, |_| false, &[])
     }
 
     /// Like [`Self::next_moves`], but keeps the moves to a target that `may_return`, if requests can do without it.
+    /// The replicas of `abandoned` members, which have been down for too long, are restored on other members.
     pub(crate) fn next_moves_with_grace(
         &self,
         moves_max: usize,
         is_up: impl Fn(NodeId) -> bool,
         may_return: impl Fn(NodeId) -> bool,
+        abandoned: &[NodeId],
     ) -> Option<Change> {
-        if moves_max == 0 || self.has_bootstrap_placement() {
+        if moves_max == 0 {
+            return None;
+        }
+        if let Some(change) = abandoned.iter().find_map(|node| self.give_up_replicas(*node, &is_up)) {
+            return Some(change);
+        }
+        if self.has_bootstrap_placement() {
             return None;
         }
         let moving = self.rows.partitions.values().filter(|config| config.stage() == Stage::WriteBoth);
@@ -54,7 +62,13 @@ impl ClusterState {
         for config in moving {
             // A move that is waiting for a source that is down does not count against the limit.
             let can_stream = |replica: ReplicaSlot| !replica.counted || is_up(replica.node);
-            if config.replicas().old_replicas().all(can_stream) {
+            let mut targets = config.replicas().move_targets();
+            let vacant = targets.next().and_then(|target| self.replaced_in_region(config.replicas(), target.node));
+            let partition = PartitionRef::new(config.group, config.partition);
+            let regional = || self.regional_sources(partition, config.replicas(), vacant?);
+            if config.replicas().old_replicas().all(can_stream)
+                || regional().is_some_and(|sources| sources.into_iter().all(&is_up))
+            {
                 in_progress += 1;
                 slots.take(config.replicas().replicas().map(|replica| replica.node));
             }
@@ -84,7 +98,7 @@ impl ClusterState {
         let steps_max = if is_per_node { moves_max } else { moves_max.saturating_sub(in_progress) };
         let mut steps = Vec::new();
         for (group, _) in self.groups().filter(|_| !self.is_rebalancing_paused()) {
-            Planner::new(self, group, &is_up).plan(steps_max, &mut slots, &mut steps);
+            Planner::new(self, group, &is_up).without(abandoned).plan(steps_max, &mut slots, &mut steps);
         }
         if !steps.is_empty() {
             return Some(Change::Partitions(steps));

@@ -116,6 +116,7 @@ impl ClusterState {
             | Change::Amend { .. }
             | Change::ConfirmPrefix { .. }
             | Change::RaiseFloors(_)
+            | Change::CountInRegion { .. }
             | Change::Nothing
             | Change::Remove { .. }
             | Change::Voters(_)

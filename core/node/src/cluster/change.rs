@@ -72,6 +72,13 @@ pub enum Change {
     },
     /// Raises the GC floors of partitions.
     RaiseFloors(Vec<Fence>),
+    /// Marks a node's new replicas as in sync for its region; see `region_sync.rs`.
+    CountInRegion {
+        /// The node.
+        node: NodeId,
+        /// The partitions, each with the generation of the replica.
+        generations: Vec<(PartitionRef, Epoch)>,
+    },
 }
 
 impl Change {
@@ -91,6 +98,7 @@ impl Change {
             | Self::Leave { .. }
             | Self::Alone(_) => ClusterVersion::INITIAL,
             Self::Amend { .. } | Self::ConfirmPrefix { .. } | Self::RaiseFloors(_) => ClusterVersion(2),
+            Self::CountInRegion { .. } => ClusterVersion(3),
         }
     }
 }
@@ -232,6 +240,8 @@ impl ClusterState {
     fn is_stale(&self, known: Epoch, change: &Change) -> bool {
         let was_admitted_since =
             |node| self.admitted_incarnation(node).is_some_and(|admitted| admitted.admitted > known);
+        let has_changed =
+            |partition: &PartitionRef| self.rows.partitions.get(partition).is_some_and(|config| config.epoch > known);
         match change {
             Change::Nothing | Change::Alone(_) => false,
             // These name the epochs that they depend on.
@@ -239,10 +249,12 @@ impl ClusterState {
             // The proposer has checked the node's build against the cluster version that it knew.
             Change::Admit { member, .. } => was_admitted_since(member.id) || self.layout().finalized_at > known,
             Change::Remove { node } | Change::Leave { node, .. } => was_admitted_since(*node),
-            Change::Partitions(steps) => steps.iter().any(|step| {
-                let config = self.rows.partitions.get(&PartitionRef::new(step.group, step.partition));
-                config.is_some_and(|config| config.epoch > known)
-            }),
+            Change::Partitions(steps) => {
+                steps.iter().any(|step| has_changed(&PartitionRef::new(step.group, step.partition)))
+            }
+            Change::CountInRegion { generations, .. } => {
+                generations.iter().any(|(partition, _)| has_changed(partition))
+            }
             Change::Voters(_) => self.rows.voters.as_ref().is_some_and(|voters| voters.epoch > known),
         }
     }
@@ -257,6 +269,7 @@ impl ClusterState {
                 self.confirmation_rows(epoch, *node, *round, *is_empty).ok_or(ChangeError::Stale)
             }
             Change::RaiseFloors(fences) => self.fence_rows(epoch, fences).ok_or(ChangeError::Stale),
+            Change::CountInRegion { node, generations } => self.region_sync_rows(epoch, *node, generations),
             Change::Nothing => Ok(Vec::new()),
             Change::Admit { member, address, incarnation } => self.admit_rows(epoch, member, address, *incarnation),
             Change::Remove { node } => self.remove_rows(*node),

@@ -7,6 +7,7 @@
 use super::{ClusterRow, ClusterState, StaticMetadata};
 use crate::types::codec;
 use crate::types::config::BootstrapConfig;
+use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Levels, Regional, Versions};
 use crate::types::version::Hlc;
@@ -72,6 +73,10 @@ pub(crate) struct Layout {
     /// The GC floor with which each added chain group started.
     #[serde(default, deserialize_with = "codec::if_present")]
     pub(super) initial_floors: BTreeMap<GroupId, Hlc>,
+    /// The generation of each replica that is in sync for its region. It is last, and left out while it is empty, because
+    /// the layout of version 2 ends before it.
+    #[serde(default, deserialize_with = "codec::if_present", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) region_synced: BTreeMap<(PartitionRef, NodeId), Epoch>,
 }
 
 /// A layout, and the epoch of the change that produced it.
@@ -158,6 +163,7 @@ impl Layout {
             weights: BTreeMap::new(),
             is_paused: false,
             was_resized: false,
+            region_synced: BTreeMap::new(),
             reservation: None,
             occupied_prefix: None,
             initial_floors: BTreeMap::new(),

@@ -3,7 +3,7 @@
 //! `ClusterState` is also a released type, so a public method of its own would become part of the released API.
 
 use super::{Change, ChangeError, ClusterRow, ClusterState, PartitionConfig};
-use crate::types::id::{EntryId, Epoch, GroupId, PartitionId, PartitionRef};
+use crate::types::id::{EntryId, Epoch, GroupId, NodeId, PartitionId, PartitionRef};
 use alloc::vec::Vec;
 
 /// Reads and changes cluster metadata.
@@ -20,6 +20,8 @@ pub trait Metadata {
     fn each_partition(&self) -> impl Iterator<Item = PartitionRef>;
     /// Returns the partitions whose replicas have been changed since bootstrap.
     fn each_changed_partition(&self) -> impl Iterator<Item = PartitionRef>;
+    /// Returns whether a node's replica is still being rebuilt, but already counts toward regional levels.
+    fn is_in_sync_for_region(&self, partition: PartitionRef, node: NodeId) -> bool;
 }
 
 impl Metadata for ClusterState {
@@ -45,5 +47,9 @@ impl Metadata for ClusterState {
 
     fn each_changed_partition(&self) -> impl Iterator<Item = PartitionRef> {
         self.rows.partitions.keys().copied()
+    }
+
+    fn is_in_sync_for_region(&self, partition: PartitionRef, node: NodeId) -> bool {
+        Self::is_in_sync_for_region(self, partition, node)
     }
 }

@@ -99,6 +99,14 @@ impl<'a> Planner<'a> {
         Self { ignores_rebuilds: true, ..Self::new(cluster, group, |_| true) }
     }
 
+    /// Treats members that have been down for too long as leaving.
+    pub(super) fn without(mut self, abandoned: &[NodeId]) -> Self {
+        for node in abandoned {
+            self.candidates.entry(*node).and_modify(|it| (it.is_leaving, it.is_draining) = (true, true));
+        }
+        self
+    }
+
     /// Appends moves to `steps` until it has `steps_max`, or the group needs no more for now.
     pub(super) fn plan(mut self, steps_max: usize, slots: &mut MoveSlots, steps: &mut Vec<PartitionChange>) {
         self.update_totals();
@@ -209,6 +217,15 @@ impl<'a> Planner<'a> {
         self.ignores_rebuilds || replicas.stage() == Stage::Settled && replicas.old_replicas().all(is_ready)
     }
 
+    /// Returns whether a lost replica can be replaced from its own region, although other replicas are not ready.
+    fn can_replace_in_region(&self, partition: PartitionId, lost: &Candidate<'_>) -> bool {
+        let (replicas, partition) = (self.replicas(partition), PartitionRef::new(self.group, partition));
+        let is_up = |node: &NodeId| self.candidates.get(node).is_some_and(|candidate| candidate.is_up);
+        lost.is_leaving
+            && replicas.stage() == Stage::Settled
+            && self.cluster.regional_sources(partition, replicas, lost.member.id).is_some_and(|it| it.iter().all(is_up))
+    }
+
     /// Compares the replicas in a member's region with that region's count, or all of them with N.
     fn fill(&self, holders: &[&Candidate<'_>], member: &Member) -> Ordering {
         if self.shape.regions.is_empty() {
@@ -251,13 +268,11 @@ impl<'a> Planner<'a> {
 
     /// Returns the partition's replica set with one member replaced, if that improves the balance.
     fn improved(&self, partition: PartitionId, only_to_least_loaded: bool) -> Option<Vec<NodeId>> {
-        if !self.can_move(partition) {
-            return None;
-        }
-        let holders = self.holders(partition);
+        let (can_move, holders) = (self.can_move(partition), self.holders(partition));
         let mut by_priority = holders.clone();
+        by_priority.retain(|holder| can_move || self.can_replace_in_region(partition, holder));
         by_priority.sort_unstable_by_key(|one| (Reverse((one.is_draining, one.last_cost())), one.member.id));
-        let is_region_pinned = !self.shape.regions.is_empty();
+        let is_region_pinned = !self.shape.regions.is_empty() || !can_move;
         let (least, _) = *self.totals.racks.first()?;
         let replacement = |source: &Candidate<'_>| {
             let rest = || holders.iter().map(|holder| holder.member).filter(|member| member.id != source.member.id);

@@ -62,12 +62,13 @@ impl ClusterState {
         let replicas = self.replicas(partition.group, partition.id);
         match need {
             Need::Homes(count) => Some(replicas.tally_by_size(|size| scaling.needed(count, size))),
-            Need::Regional(regional) => self.regional_tally(replicas, regional, coordinator, is_read),
+            Need::Regional(regional) => self.regional_tally(partition, replicas, regional, coordinator, is_read),
         }
     }
 
     fn regional_tally(
         &self,
+        partition: PartitionRef,
         replicas: Replicas<'_>,
         level: Regional,
         coordinator: NodeId,
@@ -92,7 +93,7 @@ impl ClusterState {
             for replica in side.iter().filter(|replica| is_relevant(replica)) {
                 let (set, replica_ids) = regions.entry(self.region(replica.node)).or_default();
                 // An out-of-sync replica cannot ack, but still counts toward the size of the majority.
-                *set |= u32::from(replica.counted) << index_of(replica.node);
+                *set |= u32::from(self.counts_in_region(partition, *replica)) << index_of(replica.node);
                 *replica_ids += 1;
             }
             if regions.is_empty() {

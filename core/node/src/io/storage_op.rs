@@ -346,6 +346,10 @@ pub enum Fact {
         /// Bytes of key-only hints and records.
         bytes: u64,
     },
+    /// The oldest lineage that has served its region and that no majority has confirmed since.
+    UnconfirmedLineage(Option<Lineage>),
+    /// The durable log positions that the other members of this node's region have advertised.
+    PeerPositions(Vec<PeerPosition>),
 }
 
 /// A node's persistent Raft election state.
@@ -375,6 +379,17 @@ impl Lineage {
     pub(crate) fn needs_renewal(self) -> bool {
         self.has_counted || self.mark == 0
     }
+}
+
+/// A log position that a peer has advertised as durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerPosition {
+    /// The peer.
+    pub peer: NodeId,
+    /// The incarnation whose log this is.
+    pub incarnation: Incarnation,
+    /// The position.
+    pub position: LogPosition,
 }
 
 /// The kind of hint backlog held for one replica and partition.
@@ -422,6 +437,8 @@ impl Fact {
             Self::Identity(_) => name(b"identity"),
             Self::Boot(_) => name(b"boot"),
             Self::Lineage(_) => name(b"lineage"),
+            Self::UnconfirmedLineage(_) => name(b"unconfirmed"),
+            Self::PeerPositions(_) => name(b"positions"),
             Self::Leases(_) => name(b"leases"),
             Self::Peer { peer, .. } => numbered(b"peer", *peer),
             Self::Cluster(row) => row.row_key(),
@@ -435,6 +452,7 @@ impl Fact {
         match self {
             Self::Cluster(row) => row.min_version(),
             Self::Entry { entry, .. } => entry.change.min_version(),
+            Self::UnconfirmedLineage(_) | Self::PeerPositions(_) => ClusterVersion(3),
             Self::Identity(_)
             | Self::Boot(_)
             | Self::Leases(_)
@@ -545,6 +563,10 @@ pub struct DurableState {
     pub entries: BTreeMap<Epoch, Entry>,
     /// Row ranges that the disk has lost.
     pub lost: Vec<LostRows>,
+    /// See [`Fact::UnconfirmedLineage`].
+    pub unconfirmed_lineage: Option<Lineage>,
+    /// See [`Fact::PeerPositions`].
+    pub peer_positions: Vec<PeerPosition>,
 }
 
 impl DurableState {
@@ -555,6 +577,8 @@ impl DurableState {
             Fact::Boot(boot) => self.boot = boot,
             Fact::Lineage(lineage) => self.lineage = lineage,
             Fact::Leases(leases) => self.leases = leases,
+            Fact::UnconfirmedLineage(lineage) => self.unconfirmed_lineage = lineage,
+            Fact::PeerPositions(positions) => self.peer_positions = positions,
             Fact::Peer { peer, known } => {
                 self.peers.insert(peer, known);
             }

@@ -14,6 +14,8 @@
 //!
 //! From cluster version 2 on, `stream` first copies a partition in bulk, and the sources then send only what differs.
 //!
+//! While a source in another region is down, the replica can count toward regional levels (`cluster/region_sync.rs`).
+//!
 //! A remaining replica of a shrinking partition reconciles in the same way, from all the others, and stays in sync
 //! meanwhile.
 //!
@@ -100,20 +102,19 @@ impl Rebuild {
         }
     }
 
-    /// Requests data from the sources that have not finished. Returns the change to propose for completed rebuilds, if
-    /// any.
+    /// Requests data from the sources that have not finished. Returns the changes to propose for completed rebuilds.
     pub(crate) fn on_timeout(
         &mut self,
         cx: &mut Context<'_>,
         RebuildTimer::Look: RebuildTimer,
         is_serving: bool,
         is_streaming: impl Fn(PartitionRef) -> bool,
-    ) -> Option<Change> {
+    ) -> Vec<Change> {
         self.schedule_check(cx);
         if !is_serving {
-            return None;
+            return Vec::new();
         }
-        let mut completed = Vec::new();
+        let (mut completed, mut completed_in_region) = (Vec::new(), Vec::new());
         let mut active = 0;
         let candidates =
             round_robin_ranges(self.last_requested).into_iter().flat_map(|range| self.pending.range(range));
@@ -136,10 +137,17 @@ impl Rebuild {
             if replicas.stage() != Stage::Settled && !is_move_target && !is_reconciling {
                 continue;
             }
-            let Sources { all, mut needed } = sources(cx.shared, group, replicas);
+            let Sources { mut all, mut needed } = sources(cx.shared, group, replicas);
             // If too many replicas are lost, only an operator can decide to continue with the rest.
             if is_reconciling && cx.shared.cluster.can_rebuild(group, replicas) {
                 needed = all.len();
+            }
+            // One of these may hold a write that the lost replica acknowledged with it.
+            let partition_ref = PartitionRef::new(group, partition);
+            let others = replicas.old_replicas().map(|replica| replica.node).filter(|node| *node != cx.shared.me);
+            for node in others.filter(|node| cx.shared.cluster.is_in_sync_for_region(partition_ref, *node)) {
+                all.push(node);
+                needed += 1;
             }
             let completed_count =
                 all.iter().filter(|source| pending_replica.completed_sources.contains(source)).count();
@@ -154,6 +162,15 @@ impl Rebuild {
                 };
                 completed.extend(step.map(|step| PartitionChange { group, partition, step }));
                 continue;
+            }
+            let is_awaited = |source: &NodeId| !pending_replica.completed_sources.contains(source);
+            let is_stalled = all.len() < needed
+                || all.iter().any(|source| is_awaited(source) && !cx.shared.reachability.is_healthy(*source));
+            if is_stalled
+                && completed_in_region.len() < PARTITIONS_PER_CHANGE_MAX
+                && pending_replica.has_read_region(cx.shared, partition_ref)
+            {
+                completed_in_region.push((partition_ref, pending_replica.generation));
             }
             if active == CONCURRENT_PARTITIONS_MAX {
                 break;
@@ -179,7 +196,15 @@ impl Rebuild {
         for (partition_ref, retry) in requested {
             self.pending.entry(partition_ref).and_modify(|pending_replica| pending_replica.retry = Some(retry));
         }
-        (!completed.is_empty()).then_some(Change::Partitions(completed))
+        let mut changes = Vec::new();
+        if !completed.is_empty() {
+            changes.push(Change::Partitions(completed));
+        }
+        if !completed_in_region.is_empty() {
+            sometimes!(cx, "rebuild: a replica is in sync for its region while a remote source is down");
+            changes.push(Change::CountInRegion { node: cx.shared.me, generations: completed_in_region });
+        }
+        changes
     }
 
     /// Records that a source has sent all its data for a partition.
@@ -203,6 +228,16 @@ impl Rebuild {
             self.pending.is_empty() || shared.timers.is_set(RebuildTimer::Look),
             "a pending rebuild has a timer set"
         );
+    }
+}
+
+impl PendingReplica {
+    /// Returns whether this replica has read enough to be in sync for its region, and is not marked so yet.
+    fn has_read_region(&self, NodeState { cluster, me, .. }: &NodeState, partition: PartitionRef) -> bool {
+        let replicas = cluster.replicas(partition.group, partition.id);
+        let vacant = cluster.replaced_in_region(replicas, *me);
+        let sources = vacant.and_then(|vacant| cluster.regional_sources(partition, replicas, vacant));
+        sources.is_some_and(|sources| sources.iter().all(|source| self.completed_sources.contains(source)))
     }
 }
 

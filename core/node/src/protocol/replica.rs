@@ -20,6 +20,7 @@ use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome
 use crate::protocol::region_relay;
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState};
+use crate::state::restart::Service;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
@@ -100,6 +101,7 @@ impl Replica {
                 {
                     return;
                 }
+                cx.restart.on_write();
                 let sent = record.summary();
                 let steps = NonEmpty { first: Step::Merge { row: row(key), record }, more };
                 (StoreOp::Apply { steps }, bytes, PendingKind::Store { sent })
@@ -160,7 +162,8 @@ impl Replica {
             }
             (kind, outcome) => unreachable!("{kind:?} cannot have the outcome {outcome:?}"),
         };
-        cx.send(from, Body::ReplicaReply(reply));
+        let is_regional = cx.restart.limited == Service::Region;
+        cx.send(from, if is_regional { Body::regional(reply) } else { Body::ReplicaReply(reply) });
     }
 
     /// Removes a pending operation. Writes complete in order and most reads complete immediately, so it is usually the

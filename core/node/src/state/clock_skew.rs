@@ -4,6 +4,8 @@
 //! the wall clock is trusted until it *steps* relative to the monotonic clock or a majority disagrees. Silence does not
 //! revoke trust, so an isolated node keeps issuing timestamps. A small step keeps it too, while a majority of the node's
 //! region agrees: the time service of an isolated region may step all its clocks at once.
+//! A restarted node that serves only its region needs only that majority. A region that boots with a common wrong clock
+//! is therefore not detected until it reaches the others.
 //!
 //! Without trust, new writes to `lww` keyspaces get no timestamp: one that is an hour ahead would hide all later writes
 //! for an hour, and one that is an hour behind would never become visible. Registers do not use the wall clock and are
@@ -113,13 +115,37 @@ impl ClockSkew {
     /// Returns whether the wall clock has made a small step together with a majority of its region. The step is measured
     /// from the last agreement of the whole cluster, so a region cannot drift away in several steps.
     fn is_regional_step(&self, local_offset: i64, me: NodeId, cluster: &ClusterState, config: &Config) -> bool {
+        let is_small = self.agreed_offset.is_some_and(|agreed| (local_offset - agreed).abs() <= 2 * tolerance(config));
+        is_small && self.region_agrees(local_offset, me, cluster, config)
+    }
+
+    /// Returns whether the region vouches for the wall clock of a restarted node that no majority has given readings.
+    /// `first` is the offset at its first agreement, from which steps are measured as from a majority's.
+    pub(crate) fn is_trusted_in_region(
+        &self,
+        now: Now,
+        first: &mut Option<i64>,
+        me: NodeId,
+        cluster: &ClusterState,
+        config: &Config,
+    ) -> bool {
+        let local_offset = offset(now.wall, now.monotonic);
+        if self.is_refuted || self.agreed_offset.is_some() {
+            return false;
+        }
+        let agrees = self.region_agrees(local_offset, me, cluster, config);
+        *first = first.or(agrees.then_some(local_offset));
+        first.is_some_and(|first| (local_offset - first).abs() <= tolerance(config) * if agrees { 2 } else { 1 })
+    }
+
+    /// Returns whether a majority of the region agrees with the wall clock, and includes another member.
+    fn region_agrees(&self, local_offset: i64, me: NodeId, cluster: &ClusterState, config: &Config) -> bool {
         let tolerance = tolerance(config);
-        let is_small = self.agreed_offset.is_some_and(|agreed| (local_offset - agreed).abs() <= 2 * tolerance);
         let is_local = |node: NodeId| cluster.region(node) == cluster.region(me);
         let agrees =
             |(peer, reading): &(&NodeId, &Reading)| is_local(**peer) && reading.agrees(local_offset, tolerance);
         let agreeing = self.readings.iter().filter(agrees).count();
-        is_small && agreeing > 0 && 2 * (agreeing + 1) > cluster.members().filter(|member| is_local(member.id)).count()
+        agreeing > 0 && 2 * (agreeing + 1) > cluster.members().filter(|member| is_local(member.id)).count()
     }
 
     fn is_majority(&self, others: usize, cluster: &ClusterState) -> bool {

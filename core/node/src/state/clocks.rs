@@ -10,6 +10,7 @@ use crate::io::effect::{ClockNotice, Notice};
 use crate::io::storage_op::{Fact, StoreOutcome};
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState, is_durable};
+use crate::state::restart::Service;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner};
 use crate::types::time::{Duration, WallTime};
@@ -18,8 +19,16 @@ use crate::types::version::Hlc;
 impl Context<'_> {
     /// Returns whether this node's wall clock may timestamp new writes, and emits a notice when that changes.
     pub(crate) fn wall_clock_trust(&mut self) -> Trust {
-        let NodeState { clock_skew, me, cluster, config, .. } = &mut *self.shared;
-        let wall_clock_trust = clock_skew.trust(self.now, *me, cluster, config);
+        let NodeState { clock_skew, me, cluster, config, timestamps, .. } = &mut *self.shared;
+        let mut wall_clock_trust = clock_skew.trust(self.now, *me, cluster, config);
+        let first = &mut self.restart.regional_offset;
+        if self.restart.limited == Service::Region
+  // A clock that is behind the timestamps of earlier boots has been set back, whatever the region says.
+  && (first.is_some() || timestamps.is_bound_passed(self.now.wall))
+  && clock_skew.is_trusted_in_region(self.now, first, *me, cluster, config)
+        {
+            wall_clock_trust = Trust::Trusted;
+        }
         let (is_trusted, ahead_micros) = match wall_clock_trust {
             Trust::Trusted => (true, None),
             Trust::AwaitingPeers { .. } => return wall_clock_trust,

@@ -14,6 +14,7 @@ use crate::state::next_expiry::NextExpiry;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
+use crate::state::restart::Restart;
 use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::types::config::Config;
@@ -22,6 +23,7 @@ use crate::types::id::{
     Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken,
 };
 use crate::types::non_empty::NonEmpty;
+use crate::types::time::Duration;
 use crate::types::time::{Instant, Now};
 use crate::types::version::{Actor, Hlc, Version};
 use alloc::borrow::Cow;
@@ -80,6 +82,11 @@ impl NodeState {
         History::of(epoch, &self.config) == History::of(self.cluster.epoch(), &self.config)
     }
 
+    /// Returns whether a node is in this node's region.
+    pub(crate) fn is_in_region(&self, node: NodeId) -> bool {
+        self.cluster.region(node) == self.cluster.region(self.me)
+    }
+
     /// Returns whether the cluster version allows partitions to be indexed.
     pub(crate) fn uses_indexes(&self) -> bool {
         self.cluster.version() > ClusterVersion::INITIAL
@@ -129,6 +136,9 @@ pub(crate) struct Context<'a> {
     pub(crate) recoveries: &'a mut Recoveries,
     pub(crate) lease_renewals: &'a mut LeaseRenewals,
     pub(crate) round_trips: &'a mut RoundTrips,
+    pub(crate) restart: &'a mut Restart,
+    /// See [`crate::Node::set_down_after`].
+    pub(crate) down_after: Duration,
     pub(crate) effects: &'a mut Effects,
 }
 
@@ -158,7 +168,11 @@ impl Context<'_> {
         }
         let NodeState { sender, cluster, timestamps, .. } = &*self.shared;
         let (clock, epoch) = (timestamps.reading_for_peers(self.now.monotonic), cluster.epoch());
-        let message = Message { sender: *sender, clock, epoch, body };
+        let sender = match self.restart.unconfirmed_position {
+            Some(position) if !self.shared.is_in_region(to) => Sender { position, ..*sender },
+            Some(_) | None => *sender,
+        };
+        let message = Message { sender, clock, epoch, body };
         self.effects.push(Effect::Send { to, message });
     }
 

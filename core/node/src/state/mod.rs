@@ -11,5 +11,6 @@ pub(crate) mod next_expiry;
 pub(crate) mod reachability;
 pub(crate) mod read_lease;
 pub(crate) mod rebuilds;
+pub(crate) mod restart;
 pub(crate) mod round_trips;
 pub(crate) mod timestamps;

@@ -84,6 +84,11 @@ impl Reachability {
         self.is_reachable(member) && !self.down.contains(&member)
     }
 
+    /// Returns the members that the failure detector has declared down.
+    pub(crate) fn down_members(&self) -> impl Iterator<Item = NodeId> {
+        self.down.iter().copied()
+    }
+
     /// Returns 0 for a responsive member, 1 for a slow one and 2 for an unreachable one. Callers that must pick a
     /// member prefer the lowest.
     pub(crate) fn suspicion(&self, member: NodeId) -> u8 {

@@ -98,6 +98,11 @@ impl TimestampAllocator {
         }
     }
 
+    /// Returns whether the wall clock is past every timestamp that may have been issued.
+    pub(crate) fn is_bound_passed(&self, wall_clock: WallTime) -> bool {
+        self.leased.hlc <= Hlc::of_wall_clock(wall_clock)
+    }
+
     /// Returns the highest reading of the HLC.
     pub(crate) fn clock(&self) -> Hlc {
         self.clock.shown()

@@ -46,6 +46,11 @@ impl Instant {
 }
 
 impl Duration {
+    /// Returns a multiple of this duration.
+    pub(crate) const fn times(self, factor: u64) -> Self {
+        Self::from_micros(self.as_micros() * factor)
+    }
+
     /// The zero duration.
     pub const ZERO: Self = Self(0);
     /// Creates a duration from microseconds.

@@ -83,10 +83,9 @@ mirror! {
         New::Amend { planned_at, amendment } => Extension::Amend { planned_at, amendment }.seal(),
         New::ConfirmPrefix { node, round, is_empty } => Extension::Confirm { node, round, is_empty }.seal(),
         New::RaiseFloors(fences) => Extension::Fence(fences).seal(),
+        New::CountInRegion { .. } => unreachable!("a released host stays at cluster version 2"),
     }
 }
-
-serde_as!(new::Change, Change);
 
 /// A step for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,6 +82,7 @@ mirror! {
         New::Scan(message) => Old::Chain(ChainMessage::of_scan(&message)),
         New::Gc(message) => Old::Chain(ChainMessage::of_gc(&message)),
         New::Stream(message) => Old::Chain(ChainMessage::of_stream(&message)),
+        New::Region(_) => unreachable!("a released host stays at cluster version 2"),
     }
 }
 

@@ -31,6 +31,7 @@ mod mirror;
 pub mod notice;
 pub mod row;
 pub mod storage;
+mod stored_change;
 #[cfg(test)]
 mod tests;
 mod timers;

@@ -356,6 +356,9 @@ mirror! {
         HintsSince { home, since } => HintsSince { replica: home, since },
         HintBytes { of, bytes },
     }
+    to_released {
+        New::UnconfirmedLineage(_) | New::PeerPositions(_) => unreachable!("a released host stays at cluster version 2"),
+    }
 }
 
 impl Fact {
@@ -435,7 +438,22 @@ impl From<DurableState> for new::DurableState {
             lost,
         } = state;
         let entries = entries.into_iter().map(|(epoch, entry)| (epoch, entry.into())).collect();
-        Self { identity, boot, lineage, leases, peers, cluster, hints, hints_since, hint_bytes, vote, entries, lost }
+        Self {
+            identity,
+            boot,
+            lineage,
+            leases,
+            peers,
+            cluster,
+            hints,
+            hints_since,
+            hint_bytes,
+            vote,
+            entries,
+            lost,
+            unconfirmed_lineage: None,
+            peer_positions: Vec::new(),
+        }
     }
 }
 
@@ -454,6 +472,8 @@ impl From<new::DurableState> for DurableState {
             vote,
             entries,
             lost,
+            unconfirmed_lineage: _,
+            peer_positions: _,
         } = state;
         let entries = entries.into_iter().map(|(epoch, entry)| (epoch, entry.into())).collect();
         Self { identity, boot, lineage, leases, peers, cluster, hints, hints_since, hint_bytes, vote, entries, lost }

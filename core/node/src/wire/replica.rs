@@ -7,6 +7,7 @@ use super::fields::{
     decode_version, encode_version, malformed,
 };
 use super::frame::Encoded;
+use crate::io::message::RegionalReplyKind;
 use crate::io::message::{
     Body, Found, Message, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest,
 };
@@ -156,6 +157,17 @@ pub(super) fn decode_reply(kind: ReplicaReplyKind, payload: Payload) -> Result<M
             build_message(head, Body::ReplicaReply(ReplicaReply::Refused { round, refusal }))
         }
     }
+}
+
+/// A regional reply has the fields of the ordinary one, in a frame of its own kind.
+pub(super) fn decode_regional_reply(kind: RegionalReplyKind, payload: Payload) -> Result<Message, FrameError> {
+    let kind = match kind {
+        RegionalReplyKind::Found => ReplicaReplyKind::Found,
+        RegionalReplyKind::Stored => ReplicaReplyKind::Stored,
+    };
+    let message = decode_reply(kind, payload)?;
+    let Body::ReplicaReply(reply) = message.body else { unreachable!("a reply frame holds a reply") };
+    Ok(Message { body: Body::regional(reply), ..message })
 }
 
 fn decode_query(meta: meta::Query) -> Result<ReplicaRequest, FrameError> {

@@ -16,6 +16,7 @@ mod hint;
 mod identity;
 pub(crate) mod kind;
 mod membership;
+mod region;
 mod repair;
 mod replica;
 pub mod scan;
@@ -30,6 +31,7 @@ pub use hint::{HintKind, HintMessage};
 pub use identity::{IdentityKind, IdentityMessage, IdentityRefusal};
 pub use kind::Class;
 pub use membership::{MembershipKind, MembershipMessage};
+pub use region::{RegionalReply, RegionalReplyKind};
 pub use repair::{PartitionAtEpoch, RepairKind, RepairMessage, Root};
 pub use replica::{
     Found, QueryDetail, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round, Route,
@@ -96,6 +98,8 @@ protocols! {
     Gc(GcMessage, GcKind),
     /// The bulk copy of a partition: see [`StreamMessage`].
     Stream(StreamMessage, StreamKind),
+    /// A reply from a replica that serves only its region: see [`RegionalReply`].
+    Region(RegionalReply, RegionalReplyKind),
 }
 
 impl Body {
@@ -103,6 +107,7 @@ impl Body {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
+            Self::Region(_) => ClusterVersion(3),
             Self::Chain(message) => message.min_version(),
             Self::ConfigLog(message) => message.min_version(),
             Self::Configuration(ConfigurationMessage::Newer { config })
@@ -121,6 +126,15 @@ impl Body {
             | Self::Hint(_)
             | Self::Repair(_)
             | Self::Membership(_) => ClusterVersion::INITIAL,
+        }
+    }
+
+    /// Returns a reply as a replica sends it that serves only its region. A refusal counts toward nothing anyway.
+    pub(crate) fn regional(reply: ReplicaReply) -> Self {
+        match reply {
+            ReplicaReply::Found { round, found } => Self::Region(RegionalReply::Found { round, found }),
+            ReplicaReply::Stored { round, held } => Self::Region(RegionalReply::Stored { round, held }),
+            ReplicaReply::Refused { .. } => Self::ReplicaReply(reply),
         }
     }
 }

@@ -18,7 +18,9 @@ use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefus
 use crate::io::message::QueryDetail;
 use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, FallbackRecord, ToSelf};
+use crate::state::restart::Service;
 use crate::types::coverage::sometimes;
+use crate::types::id::Incarnation;
 use crate::types::id::PartitionRef;
 use crate::types::id::{NodeId, Owner, RequestId, StoreToken};
 use crate::types::non_empty::NonEmpty;
@@ -34,15 +36,21 @@ impl Coordinator {
     /// sync, or the node itself if it acts as a fallback because no replica is reachable.
     pub(super) fn dot_actor(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
         let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
-        match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
-            Some(_) if !cx.is_screened(PartitionRef::new(pending.group, pending.partition)) => None,
-            Some(replica) => replica.counted.then(|| cx.actor().for_generation(replica.life)),
+        let partition = PartitionRef::new(pending.group, pending.partition);
+        let actor = match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
+            Some(_) if !cx.is_screened(partition) => None,
+            Some(replica) => {
+                cx.shared.cluster.counts_in_region(partition, replica).then(|| cx.actor().for_generation(replica.life))
+            }
             None => {
                 let is_fallback = sloppy::is_local_fallback(cx, pending);
                 sometimes!(cx, is_fallback, "dots: a fallback assigns a dot because no replica is reachable");
                 is_fallback.then(|| cx.actor())
             }
-        }
+        }?;
+        // Another region may know that this disk has forgotten dots that it had assigned.
+        let salt = if cx.restart.limited == Service::Region { cx.restart.boot_nonce } else { 0 };
+        Some(Actor { incarnation: Incarnation(actor.incarnation.0 ^ salt), ..actor })
     }
 
     /// Stores a put that has its version. On a fallback, hints for the replicas must be written with it.

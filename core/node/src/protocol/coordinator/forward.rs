@@ -26,6 +26,7 @@ use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
+use crate::types::id::PartitionRef;
 use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::version::Hlc;
@@ -112,7 +113,9 @@ impl Coordinator {
         let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         let is_eligible = |replica: &ReplicaSlot| {
-            replica.counted && !pending.is_forwarded() && !write.declined_by.contains(&replica.node)
+            cx.shared.cluster.counts_in_region(PartitionRef::new(pending.group, pending.partition), *replica)
+                && !pending.is_forwarded()
+                && !write.declined_by.contains(&replica.node)
         };
         let is_eligible_fallback = |node: &NodeId| !pending.is_forwarded() && !write.declined_by.contains(node);
         let fallbacks = sloppy::fallbacks_if_isolated(cx, pending)
@@ -137,6 +140,7 @@ impl Coordinator {
         pending.phase = Phase::Forwarded(delegate);
         cx.trace_request(|| CoordinatorNotice::Forwarded { request, request_id: delegate.origin });
         self.send_to_delegate(cx, request);
+        self.extend_timer(cx, request);
     }
 
     /// Sends or resends the write to its delegate.

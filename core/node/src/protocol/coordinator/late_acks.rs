@@ -8,9 +8,11 @@
 //! State: none of its own. A lingering write keeps its key and its tally, but not its value.
 
 use super::pending::{Phase, RequestKind};
+use super::resends::reply_timeout;
 use super::{Coordinator, LINGERING_WRITES_MAX};
 use crate::cluster::quorum::Tally;
 use crate::io::message::{Body, HintMessage};
+use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, RequestId};
@@ -22,7 +24,9 @@ impl Coordinator {
     pub(super) fn await_late_acks(&mut self, cx: &mut Context<'_>, request: RequestId, sent: Summary) {
         let has_capacity = self.lingering < LINGERING_WRITES_MAX;
         let pending = self.pending(request).expect("only a request in flight can be answered");
-        let Phase::Store { tally, .. } = &pending.phase else { unreachable!("the request is in its store phase") };
+        let Phase::Store { tally, record, .. } = &pending.phase else {
+            unreachable!("the request is in its store phase")
+        };
         let is_response_possible = tally.unanswered().any(|target| cx.shared.reachability.is_reachable(target.node));
         sometimes!(
             cx,
@@ -31,6 +35,10 @@ impl Coordinator {
         );
         if !is_response_possible || !has_capacity {
             return self.finish_with_hints(cx, request);
+        }
+        let timeout = reply_timeout(cx, tally.missing(), record.value_bytes());
+        if timeout > cx.shared.config.resend_interval {
+            cx.shared.timers.set(CoordinatorTimer::Request(request), cx.instant() + timeout);
         }
         let bytes = pending.write_bytes();
         let phase = core::mem::replace(&mut pending.phase, Phase::AssignDot);

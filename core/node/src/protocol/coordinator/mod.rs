@@ -38,12 +38,14 @@ mod forwarded;
 mod future_versions;
 mod hedging;
 mod late_acks;
+mod limited;
 mod old_values;
 mod operations;
 mod pending;
 mod phase;
 mod read;
 mod repair_budget;
+mod resends;
 mod sloppy;
 mod slots;
 mod write;
@@ -146,10 +148,17 @@ impl Coordinator {
 
     fn start(&mut self, cx: &mut Context<'_>, call: Caller, client_request: KeyRequest) {
         let attempted = self.earlier_attempt_version(&client_request);
-        let admitted = match admission::admit(cx, client_request, attempted, &self.load(cx.shared)) {
+        let mut admitted = match admission::admit(cx, client_request, attempted, &self.load(cx.shared)) {
             Ok(admitted) => admitted,
             Err(response) => return self.respond(cx, call, response),
         };
+        if !limited::restrict(cx, &mut admitted) {
+            return self.respond(
+                cx,
+                call,
+                admission::rejection(Outcome::Unavailable(Unavailable::Starting), attempted),
+            );
+        }
         let attempt = match self.look_up_operation(cx, call, &admitted) {
             RetryAction::New => admitted.presented.map(PriorAttempt::Chosen),
             RetryAction::Attempted(attempt) => Some(attempt),

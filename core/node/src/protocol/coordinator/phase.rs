@@ -10,7 +10,6 @@ use crate::cluster::Stage;
 use crate::cluster::quorum::{Requirement, Tally, Target, Verdict};
 use crate::io::effect::Unavailable;
 use crate::io::message::{Body, QueryDetail, ReplicaRequest, Route, TimestampRule};
-use crate::io::timers::CoordinatorTimer;
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
@@ -168,6 +167,7 @@ impl Coordinator {
             return self.fail(cx, request, Unavailable::TooManyRefusals { have, need });
         }
         self.send_phase(cx, request, Recipients::All);
+        self.extend_timer(cx, request);
     }
 
     /// Sends the phase's message to the targets that have not responded yet.
@@ -204,6 +204,11 @@ impl Coordinator {
         let is_recipient =
             |node: NodeId| !relayed.contains(&node) && !matches!(recipients, Recipients::One(only) if only != node);
         for target in tally.unanswered().filter(|target| is_recipient(target.node)) {
+            // A remote replica that the quorum does not need may just be far away. It gets a hint if it stays silent.
+            let is_optional = target.node == target.stands_for && !tally.counts_toward_quorum(target.node);
+            if recipients == Recipients::Silent && is_optional && !cx.shared.is_in_region(target.node) {
+                continue;
+            }
             let mut message = message.clone();
             if target.node != target.stands_for {
                 message.address_to_fallback(tally.missing());
@@ -218,13 +223,5 @@ impl Coordinator {
             }
             cx.send(target.node, Body::Replica(message));
         }
-    }
-
-    /// Sets the request's timer to the next resend or the deadline, whichever is earlier.
-    pub(super) fn arm_timer(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight has a timer");
-        let resend_at = cx.instant() + cx.shared.config.resend_interval;
-        let at = resend_at.min(pending.deadline);
-        cx.shared.timers.set(CoordinatorTimer::Request(request), at);
     }
 }

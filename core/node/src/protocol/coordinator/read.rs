@@ -5,6 +5,7 @@
 //! back until a quorum has it. Without the write-back, two successive reads could return a new value and then an old
 //! one.
 
+use super::resends::reply_timeout;
 use super::{Coordinator, LINGERING_READS_MAX, Phase, Query, RequestKind, Write};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind};
@@ -51,8 +52,8 @@ impl Coordinator {
     /// costs one more message and one more value. If that does not help before the resend interval ends, all replicas
     /// are asked. Returns true if it sent a request, or if it is too early for a resend.
     pub(super) fn hedge(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
-        let resend = cx.shared.config.resend_interval;
         let pending = self.pending(request).expect("only a request in flight has a timer");
+        let resend = pending.resend_interval(cx);
         let Phase::Query(query) = &pending.phase else { return false };
         let resend_at = query.sent_at + resend;
         if query.tally.verdict() == Verdict::Reached {
@@ -61,7 +62,8 @@ impl Coordinator {
                 .find(|&replica| Some(replica) != query.value_source && query.tally.is_replica(replica));
             if let Some(other) = other.filter(|_| cx.instant() < resend_at && query.hedge_target.is_none()) {
                 self.send_hedge(cx, request, other);
-                cx.shared.timers.set(CoordinatorTimer::Request(request), resend_at);
+                let deadline = self.pending(request).expect("checked above").deadline;
+                cx.shared.timers.set(CoordinatorTimer::Request(request), resend_at.min(deadline));
                 return true;
             }
             sometimes!(cx, "coordinator: a late value is requested from all replicas");
@@ -336,8 +338,8 @@ impl Coordinator {
         }
         self.lingering += 1;
         let pending = self.pending(request).expect("only a request in flight can linger");
+        let until = cx.instant() + reply_timeout(cx, tally.missing(), 0);
         pending.phase = Phase::AwaitLateReads { read, tally };
-        let until = cx.instant() + cx.shared.config.resend_interval;
         cx.shared.timers.set(CoordinatorTimer::Request(request), until);
     }
 

@@ -187,7 +187,9 @@ impl Hints {
         }
         let replicas = cx.shared.cluster.replicas(group, partition);
         let is_current_rebuild = replicas.pending_transfer(replica) == Some(generation);
-        if !is_current_rebuild || replicas.replica_on(cx.shared.me).is_none() || replicas.needs_rebuild(cx.shared.me) {
+        let is_source = replicas.replica_on(cx.shared.me).is_some() && !replicas.needs_rebuild(cx.shared.me)
+            || cx.shared.cluster.is_in_sync_for_region(PartitionRef::new(group, partition), cx.shared.me);
+        if !is_current_rebuild || !is_source {
             return;
         }
         match self.rebuilds.get(&target) {

@@ -20,7 +20,8 @@
 //! enough to reject it before it serves. A node that is rejected, or has no identity, is fenced (`Blank`): it answers
 //! no replica requests and reports the reason. Members that were declared lost are left out of the majority.
 //!
-//! Limit: advertised durable positions are kept only in memory, so an old copy of a disk is detected only if some
+//! Limit: only the positions of a node's own region are saved (see `regional`), so otherwise
+//! an old copy of a disk is detected only if some
 //! member has been running since the disk's owner last sent a message. A copy taken during the same boot and restored
 //! while the whole cluster is down goes undetected. An operator who restores a node must remove the identity from the
 //! copy.
@@ -29,11 +30,13 @@
 //! |---|---|
 //! | mod | this node's status, and which peers have accepted it |
 //! | peers | which boots of its peers this node accepts or rejects |
+//! | regional | what a restarted node serves without a majority |
 //!
 //! State: this node's status; the accepted boot of each peer (volatile: a restart asks again); each peer's recorded
 //! identity (durable); each peer's advertised durable position (volatile); and the peers that have accepted this boot.
 
 mod peers;
+mod regional;
 
 use crate::cluster::{ClusterRow, ClusterState, Voter};
 use crate::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Unavailable};
@@ -42,6 +45,7 @@ use crate::io::message::{Body, IdentityMessage, IdentityRefusal, Sender};
 use crate::io::storage_op::{DurableState, Fact, IdentityRecord, IdentityStage, KnownPeer, Lineage, StoreOutcome};
 use crate::io::timers::IdentityTimer;
 use crate::state::context::{Context, NodeState, is_durable};
+use crate::state::restart::Service;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, Epoch, Incarnation, LogPosition, NodeId, Owner, StoreToken};
 use crate::types::time::{Duration, Instant};
@@ -110,6 +114,10 @@ enum PendingWrite {
     ForcedReturn(Voter),
     /// The end of this incarnation, so that later boots are fenced too.
     Fence,
+    /// The confirmation by this node's region. Once it is durable, the node serves that region.
+    RegionalReturn,
+    /// The log positions of the region's other members.
+    Positions,
 }
 
 impl Identity {
@@ -125,7 +133,7 @@ impl Identity {
             accepted_by: BTreeSet::new(),
             most_advanced_peer: (Epoch(0), NodeId(0)),
             recorded_peers: durable.peers.clone(),
-            logs: BTreeMap::new(),
+            logs: durable.peer_positions.iter().map(PeerLog::recover).collect(),
             rounds: 0,
             wait_for_all_until: Instant::ZERO,
             pending: BTreeMap::new(),
@@ -217,8 +225,17 @@ impl Identity {
                 self.announce(cx);
             }
             // The node may have been fenced while the write was pending.
-            PendingWrite::Return | PendingWrite::ForcedReturn(_) if self.status != IdentityStatus::Returning => {}
+            PendingWrite::Return | PendingWrite::ForcedReturn(_) | PendingWrite::RegionalReturn
+                if self.status != IdentityStatus::Returning => {}
+            PendingWrite::RegionalReturn if durable => {
+                sometimes!(cx, "identity: restarted node serves its region");
+                cx.restart.limited = Service::Region;
+                cx.restart.boot_nonce = self.nonce;
+            }
+            // After a failure, the next introduction round or the next write repeats these.
+            PendingWrite::RegionalReturn | PendingWrite::Positions => {}
             PendingWrite::Return | PendingWrite::ForcedReturn(_) => {
+                (cx.restart.limited, cx.restart.unconfirmed_position) = (Service::None, None);
                 self.status = IdentityStatus::Member;
                 cx.notice(IdentityNotice::Ready);
             }
@@ -315,9 +332,15 @@ impl Identity {
         let is_majority = cx.shared.cluster.is_member_majority(self.accepted_by.iter().copied().chain([cx.shared.me]));
         let have_all_replied =
             self.peers(cx).all(|peer| self.accepted_by.contains(&peer) || !cx.shared.reachability.is_reachable(peer));
-        let is_write_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::Return));
-        if !is_majority || is_write_pending {
+        let is_write_pending = self
+            .pending
+            .values()
+            .any(|purpose| matches!(purpose, PendingWrite::Return | PendingWrite::ForcedReturn(_)));
+        if is_write_pending {
             return;
+        }
+        if !is_majority {
+            return self.serve_without_majority(cx);
         }
         if self.catch_up_source(cx).is_some() {
             // A majority of an outdated member list need not be a majority of the current one.
@@ -326,12 +349,17 @@ impl Identity {
         }
         if have_all_replied || cx.instant() >= self.wait_for_all_until {
             sometimes!(cx, !have_all_replied, "identity: restarted node stops waiting for the remaining peers");
-            // Persist this before serving: the node will then advertise newer log positions, so its next boot must
-            // start a new lineage to be compared with them.
-            let lineage = Lineage { has_counted: true, ..self.lineage };
-            let token = cx.persist(Owner::Identity, Fact::Lineage(lineage));
-            self.pending.insert(token, PendingWrite::Return);
+            self.persist_return(cx, PendingWrite::Return);
         }
+    }
+
+    /// Records that this boot serves. It then advertises newer log positions, so the next boot must start a new lineage
+    /// to be compared with them.
+    fn persist_return(&mut self, cx: &mut Context<'_>, purpose: PendingWrite) {
+        let lineage = Fact::Lineage(Lineage { has_counted: true, ..self.lineage });
+        let confirmed = cx.restart.unconfirmed.map(|_| Fact::UnconfirmedLineage(None));
+        let token = cx.persist_all(Owner::Identity, [lineage].into_iter().chain(confirmed));
+        self.pending.insert(token, purpose);
     }
 
     /// Forced recovery: a restarted node serves without the majority that would confirm that its disk is current. That
@@ -341,8 +369,7 @@ impl Identity {
         let is_pending =
             |purpose: &PendingWrite| matches!(purpose, PendingWrite::Return | PendingWrite::ForcedReturn(_));
         if self.status == IdentityStatus::Returning && is_this_node && !self.pending.values().any(is_pending) {
-            let token = cx.persist(Owner::Identity, Fact::Lineage(Lineage { has_counted: true, ..self.lineage }));
-            self.pending.insert(token, PendingWrite::ForcedReturn(voter));
+            self.persist_return(cx, PendingWrite::ForcedReturn(voter));
         }
     }
 
@@ -380,7 +407,8 @@ impl Identity {
 
     fn introduce_to(&self, cx: &mut Context<'_>, peer: NodeId) {
         let fingerprint = cx.shared.fingerprint;
-        let Self { nonce, lineage: Lineage { mark: lineage, since: recovered, .. }, .. } = *self;
+        let shown = cx.restart.unconfirmed.filter(|_| !cx.shared.is_in_region(peer)).unwrap_or(self.lineage);
+        let (nonce, Lineage { mark: lineage, since: recovered, .. }) = (self.nonce, shown);
         let introduce = IdentityMessage::Introduce { nonce, lineage, recovered, bootstrap: fingerprint };
         cx.send(peer, Body::Identity(introduce));
     }
@@ -488,6 +516,12 @@ impl Identity {
                 Err(Unavailable::Blank)
             }
         }
+    }
+
+    /// Like [`Self::admits_clients`], for the coordinator, which knows the levels that a restarted node may serve.
+    pub(crate) fn admits_quorum_clients(&self, cx: &mut Context<'_>) -> Result<(), Unavailable> {
+        let is_limited = self.status == IdentityStatus::Returning && cx.restart.limited != Service::None;
+        if is_limited { Ok(()) } else { self.admits_clients(cx) }
     }
 
     /// Returns the reason to fence this incarnation, if the applied configuration has one: the node was removed, or its

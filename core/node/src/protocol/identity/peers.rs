@@ -3,6 +3,7 @@
 use super::{Identity, IdentityStatus, PendingWrite, has_left, is_current};
 use crate::io::effect::IdentityNotice;
 use crate::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
+use crate::io::storage_op::PeerPosition;
 use crate::io::storage_op::{Fact, KnownPeer};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -30,6 +31,10 @@ pub(super) struct PeerLog {
 }
 
 impl PeerLog {
+    pub(super) fn recover(saved: &PeerPosition) -> ((NodeId, Incarnation), Self) {
+        ((saved.peer, saved.incarnation), Self { durable_position: saved.position, ..Self::default() })
+    }
+
     fn reject(&mut self, lineage: u64) {
         self.rejected_lineages.retain(|&other| other != lineage);
         self.rejected_lineages.push_back(lineage);
@@ -42,6 +47,14 @@ impl PeerLog {
 impl Identity {
     pub(super) fn log_of(&mut self, peer: NodeId, incarnation: Incarnation) -> &mut PeerLog {
         self.logs.entry((peer, incarnation)).or_default()
+    }
+
+    pub(super) fn peer_positions(&self) -> impl Iterator<Item = PeerPosition> {
+        self.logs.iter().map(|(&(peer, incarnation), log)| PeerPosition {
+            peer,
+            incarnation,
+            position: log.durable_position,
+        })
     }
 
     /// Returns whether a message comes from a removed member that has not yet learned of its removal.
@@ -70,7 +83,8 @@ impl Identity {
         // not serving advertises no position.
         let about_identity = matches!(message.body, Body::Identity(_));
         let is_accepted_boot = !about_identity && self.observe_sender(cx, from, message);
-        if is_accepted_boot && self.status == IdentityStatus::Member {
+        if is_accepted_boot && (self.status == IdentityStatus::Member || self.admits_in_region(cx, from, &message.body))
+        {
             cx.observe_peer_hlc(from, message.clock);
             return true;
         }
@@ -125,6 +139,9 @@ impl Identity {
             IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member if about_identity => true,
             IdentityStatus::Returning => {
                 sometimes!(cx, "identity: data message before a restart is confirmed");
+                if !is_accepted_boot && self.serves_region(cx) {
+                    cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
+                }
                 false
             }
             IdentityStatus::Founding => {
@@ -218,7 +235,9 @@ impl Identity {
             | PendingWrite::Complete
             | PendingWrite::Return
             | PendingWrite::ForcedReturn(_)
-            | PendingWrite::Fence => None,
+            | PendingWrite::Fence
+            | PendingWrite::RegionalReturn
+            | PendingWrite::Positions => None,
         })
     }
 
@@ -231,7 +250,9 @@ impl Identity {
             | PendingWrite::Complete
             | PendingWrite::Return
             | PendingWrite::ForcedReturn(_)
-            | PendingWrite::Fence => false,
+            | PendingWrite::Fence
+            | PendingWrite::RegionalReturn
+            | PendingWrite::Positions => false,
         };
         let accepted = self.logs.get(&(peer, incarnation)).and_then(|log| log.accepted_lineage);
         accepted.is_some_and(|known| known != lineage) && !self.pending.values().any(is_pending)

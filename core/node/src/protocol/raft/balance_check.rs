@@ -1,13 +1,14 @@
-//! The leader's periodic rebalancing check, and the grace period for a move target that is down.
+//! The leader's periodic rebalancing check, and how long it waits for members that are down.
 //!
 //! Aborting a move discards all that was copied, so from cluster version 2 on a target gets time to restart. The state
-//! is volatile: a new leader starts the grace period again.
+//! is volatile: a new leader starts the grace period again, and likewise the wait for `down_after`.
 
 use crate::cluster::{Change, ClusterVersion};
 use crate::state::context::Context;
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// The grace period in request timeouts: a minute with the server's defaults.
@@ -19,7 +20,7 @@ pub(super) enum BalanceCheck {
     Due,
     /// The result holds at this epoch, until this time.
     Done(Epoch, Instant),
-    /// Like `Done`, with the end of the grace period of each target that is down.
+    /// Like `Done`, with the time since which each awaited member has been down.
     AwaitingTargets(Epoch, Instant, BTreeMap<NodeId, Instant>),
 }
 
@@ -37,9 +38,13 @@ impl BalanceCheck {
         let (cluster, config, now) = (&cx.shared.cluster, &cx.shared.config, cx.instant());
         let grace = Duration::from_micros(GRACE_REQUEST_TIMEOUTS * config.request_timeout.as_micros());
         let down = cluster.move_targets().filter(|node| cluster.version() > ClusterVersion::INITIAL && !is_up(*node));
-        let awaited: BTreeMap<_, _> = down.map(|node| (node, self.end_of_grace(node).unwrap_or(now + grace))).collect();
-        let may_return = |node| awaited.get(&node).is_some_and(|end| now < *end);
-        let change = cluster.next_moves_with_grace(usize::from(config.moves_max), is_up, may_return);
+        let is_watched = |node: &NodeId| cx.down_after > Duration::ZERO && cluster.is_member(*node) && !is_up(*node);
+        let dead: Vec<NodeId> = cx.shared.reachability.down_members().filter(is_watched).collect();
+        let down = down.chain(dead.iter().copied());
+        let awaited: BTreeMap<_, _> = down.map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
+        let may_return = |node| awaited.get(&node).is_some_and(|since| now < *since + grace);
+        let abandoned: Vec<NodeId> = dead.into_iter().filter(|node| now >= awaited[node] + cx.down_after).collect();
+        let change = cluster.next_moves_with_grace(usize::from(config.moves_max), is_up, may_return, &abandoned);
         // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
         let may_wait = change.as_ref().is_some_and(|change| !cluster.excluded_by(change).is_empty());
         let (epoch, until) = (cluster.epoch(), if may_wait { now } else { now + config.request_timeout });
@@ -48,7 +53,7 @@ impl BalanceCheck {
         (result, change)
     }
 
-    fn end_of_grace(&self, node: NodeId) -> Option<Instant> {
+    fn down_since(&self, node: NodeId) -> Option<Instant> {
         match self {
             Self::Due | Self::Done(..) => None,
             Self::AwaitingTargets(.., awaited) => awaited.get(&node).copied(),

@@ -1,0 +1,49 @@
+//! Requests that involve a restarted node which no majority has confirmed; see `identity/regional.rs`.
+
+use super::Coordinator;
+use super::admission::Admitted;
+use super::pending::RequestKind;
+use crate::cluster::Scaling;
+use crate::io::message::{RegionalReply, ReplicaReply};
+use crate::state::context::Context;
+use crate::state::restart::Service;
+use crate::types::coverage::sometimes;
+use crate::types::id::NodeId;
+use crate::types::keyspace::{Need, Regional};
+
+impl Coordinator {
+    /// Counts a regional reply if the request's level allows it. Otherwise the replica is treated as silent, so that it is
+    /// asked again: a majority may confirm it before the deadline.
+    pub(crate) fn on_regional_reply(&mut self, cx: &mut Context<'_>, from: NodeId, reply: RegionalReply) {
+        let reply = ReplicaReply::from(reply);
+        let Some(pending) = self.pending(reply.round().request) else { return };
+        if is_regional_level(pending.need, pending.scaling) && cx.shared.is_in_region(from) {
+            // Only a refusal reports an epoch mismatch.
+            self.on_message(cx, from, reply);
+        }
+    }
+}
+
+/// Returns whether this node may coordinate a request. Without any confirmation, a read is kept to the local replica.
+pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
+    let is_served = match cx.restart.limited {
+        Service::None | Service::Full => return true,
+        Service::Region => is_regional_level(admitted.need, admitted.scaling),
+        Service::LocalReads => {
+            let replicas = cx.shared.cluster.replicas(admitted.group, admitted.partition);
+            let is_in_sync = replicas.old_replicas().any(|replica| replica.node == cx.shared.me && replica.counted);
+            let is_one = is_regional_level(admitted.need, admitted.scaling)
+                && admitted.need != Need::Regional(Regional::LocalQuorum);
+            let RequestKind::Get { client_context: None, is_local_only, .. } = &mut admitted.goal else { return false };
+            *is_local_only = true;
+            is_in_sync && is_one
+        }
+    };
+    sometimes!(cx, !is_served, "coordinator: a level needs a majority to confirm this node's restart");
+    is_served
+}
+
+/// Returns whether a level is `one` or local. A register's level is always a majority, even of one replica.
+fn is_regional_level(need: Need, scaling: Scaling) -> bool {
+    need.is_local() || need == Need::Homes(1) && !matches!(scaling, Scaling::Majority | Scaling::All)
+}

@@ -1,0 +1,64 @@
+//! Resend timers: how long a request waits for a node before it resends to it, or records a hint for it.
+//!
+//! `resend_interval` is the minimum. A distant node gets two round trips, and a node in another region also the time
+//! that a thin link needs for the value. A copy that is sent earlier only queues behind the first.
+
+use super::Coordinator;
+use super::pending::{PendingRequest, Phase, Query};
+use crate::io::timers::CoordinatorTimer;
+use crate::state::context::Context;
+use crate::types::id::{NodeId, RequestId};
+use crate::types::time::Duration;
+
+/// The time allowed for each byte of a value that goes to another region: a rate of 2 Mbit/s.
+const MICROS_PER_REMOTE_BYTE: u64 = 4;
+
+impl Coordinator {
+    /// Sets the request's timer to the next resend or the deadline, whichever is earlier.
+    pub(super) fn arm_timer(&mut self, cx: &mut Context<'_>, request: RequestId) {
+        let pending = self.pending(request).expect("only a request in flight has a timer");
+        let resend_at = cx.instant() + pending.resend_interval(cx);
+        cx.shared.timers.set(CoordinatorTimer::Request(request), resend_at.min(pending.deadline));
+    }
+
+    /// Restarts the timer for a new phase that waits for distant nodes. Other phases share the running timer.
+    pub(super) fn extend_timer(&mut self, cx: &mut Context<'_>, request: RequestId) {
+        let pending = self.pending(request).expect("only a request in flight has a timer");
+        if pending.resend_interval(cx) > cx.shared.config.resend_interval {
+            self.arm_timer(cx, request);
+        }
+    }
+}
+
+impl PendingRequest {
+    /// Returns how long the current phase waits for the nodes that can still complete it.
+    pub(super) fn resend_interval(&self, cx: &Context<'_>) -> Duration {
+        match &self.phase {
+            Phase::Query(Query { tally, .. }) => {
+                reply_timeout(cx, tally.missing().filter(|node| tally.counts_toward_quorum(*node)), 0)
+            }
+            Phase::Store { tally, record, .. } => reply_timeout(
+                cx,
+                tally.missing().filter(|node| tally.counts_toward_quorum(*node)),
+                record.value_bytes(),
+            ),
+            Phase::Forwarded(_) => reply_timeout(cx, self.unanswered(), self.write_bytes()),
+            Phase::AwaitTimestamp { .. }
+            | Phase::AwaitLease { .. }
+            | Phase::AssignDot
+            | Phase::AwaitLateReads { .. }
+            | Phase::AwaitLateAcks { .. } => cx.shared.config.resend_interval,
+        }
+    }
+}
+
+/// Returns how long the slowest reachable one of `nodes` may take to answer a message with a value of this size.
+pub(super) fn reply_timeout(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId>, bytes: usize) -> Duration {
+    let minimum = cx.shared.config.resend_interval;
+    let timeout = |node: NodeId| {
+        let is_remote = cx.shared.cluster.has_regions() && !cx.shared.is_in_region(node);
+        let transfer = Duration::from_micros(if is_remote { bytes as u64 * MICROS_PER_REMOTE_BYTE } else { 0 });
+        cx.round_trips.timeout(node, Duration::ZERO) + transfer
+    };
+    nodes.filter(|node| cx.shared.reachability.is_reachable(*node)).map(timeout).fold(minimum, Duration::max)
+}

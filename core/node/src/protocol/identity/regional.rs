@@ -1,0 +1,116 @@
+//! Service after a restart that no majority confirms, as during a regional partition.
+//!
+//! | confirmed by | the node serves |
+//! |---|---|
+//! | every other member of its region (cluster version 3) | `one`, `local_one` and `local_quorum` of `lww` and `siblings` keys |
+//! | fewer, after five request timeouts | reads at `one` and `local_one` from its own replicas, without repair |
+//!
+//! A majority of the region is not enough, even with a member that has run all the time: the absent one may be the only
+//! one that knows of the writes that an old disk has forgotten. `core/tests/models/restart.rs` checks both rules.
+//!
+//! The node stays `Returning`, so it takes no part in Raft, chains, scans, repair or GC, and replays no hints. Its
+//! replies are `RegionalReply`s, and its dots belong to a new actor.
+//!
+//! Its log grows meanwhile, which would hide a rollback from a member of another region that knows of it. Other regions
+//! are therefore shown the lineage and the position from before, across further restarts, until a majority confirms it.
+//!
+//! After writes, each member saves its region's log positions, so that the evidence survives a power failure there.
+//! Limit: an old disk is not detected in its region if it is newer than those records, or they are restored with it.
+
+use super::{Identity, IdentityStatus, PendingWrite};
+use crate::cluster::ClusterVersion;
+use crate::io::message::{Body, ForwardMessage, HintMessage};
+use crate::io::storage_op::{Fact, Lineage};
+use crate::state::context::{Context, NodeState};
+use crate::state::restart::Service;
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, Owner};
+
+/// How many request timeouts a restarted node waits before it answers reads alone.
+const LOCAL_READS_REQUEST_TIMEOUTS: u64 = 5;
+/// The interval between saves of the peers' log positions, in request timeouts.
+const SAVE_REQUEST_TIMEOUTS: u64 = 2;
+
+impl Identity {
+    /// Returns whether this node serves its region while it waits for a majority.
+    pub(crate) fn serves_region(&self, cx: &Context<'_>) -> bool {
+        self.status == IdentityStatus::Returning && cx.restart.limited == Service::Region
+    }
+
+    /// Returns the members whose confirmation a restarted node still waits for.
+    pub(crate) fn unconfirmed_members(&self, shared: &NodeState) -> impl Iterator<Item = NodeId> {
+        let is_awaited = move |node: &NodeId| {
+            let has_answered = *node == shared.me || self.accepted_by.contains(node);
+            self.status == IdentityStatus::Returning && !has_answered && !shared.cluster.is_lost(*node)
+        };
+        shared.cluster.members().map(|member| member.id).filter(is_awaited)
+    }
+
+    /// Starts the service that the confirmations so far allow. A majority gets one request timeout to answer first,
+    /// because every boot that serves only its region adds an actor to the version vectors of the keys that it writes.
+    pub(super) fn serve_without_majority(&mut self, cx: &mut Context<'_>) {
+        let (waited, timeout) = (cx.instant().since(self.wait_for_all_until), cx.shared.config.request_timeout);
+        let is_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::RegionalReturn));
+        if waited < timeout || cx.restart.limited == Service::Region || is_pending {
+            return;
+        }
+        if waited >= timeout.times(LOCAL_READS_REQUEST_TIMEOUTS) && cx.restart.limited == Service::None {
+            sometimes!(cx, "identity: restarted node answers reads alone");
+            cx.restart.limited = Service::LocalReads;
+        }
+        if self.is_confirmed_by_region(cx.shared) && self.catch_up_source(cx).is_none() {
+            let unconfirmed = *cx.restart.unconfirmed.get_or_insert(self.lineage);
+            cx.restart.unconfirmed_position = Some(unconfirmed.since);
+            let lineage = Lineage { has_counted: true, ..self.lineage };
+            let facts = [Fact::Lineage(lineage), Fact::UnconfirmedLineage(Some(unconfirmed))];
+            let token = cx.persist_all(Owner::Identity, facts.into_iter());
+            self.pending.insert(token, PendingWrite::RegionalReturn);
+        }
+    }
+
+    fn is_confirmed_by_region(&self, shared: &NodeState) -> bool {
+        shared.cluster.version() >= ClusterVersion(3)
+            && self.accepted_by.iter().any(|node| shared.is_in_region(*node))
+            && !self.unconfirmed_members(shared).any(|node| shared.is_in_region(node))
+    }
+
+    /// Returns whether this node, while it serves only its region, handles a message from an accepted peer.
+    pub(super) fn admits_in_region(&self, cx: &Context<'_>, from: NodeId, body: &Body) -> bool {
+        self.serves_region(cx)
+            && match body {
+                Body::Replica(_) | Body::ReplicaReply(_) | Body::Region(_) | Body::Configuration(_) => true,
+                Body::Forward(ForwardMessage::Write { .. }) => cx.shared.is_in_region(from),
+                Body::Forward(ForwardMessage::Ended { .. }) => true,
+                Body::Hint(message) => matches!(
+                    message,
+                    HintMessage::Keep { .. }
+                        | HintMessage::Offer
+                        | HintMessage::Weigh { .. }
+                        | HintMessage::Bring { .. }
+                        | HintMessage::Done
+                ),
+                Body::Identity(_)
+                | Body::Membership(_)
+                | Body::Repair(_)
+                | Body::ConfigLog(_)
+                | Body::Chain(_)
+                | Body::Scan(_)
+                | Body::Gc(_)
+                | Body::Stream(_) => false,
+            }
+    }
+
+    /// Saves the log positions of the region's other members, if there have been writes and a save is due.
+    pub(crate) fn save_positions(&mut self, cx: &mut Context<'_>) {
+        let cluster = &cx.shared.cluster;
+        let is_due = cx.restart.saves_due > 0 && cx.instant() >= cx.restart.next_save_at;
+        if !is_due || !cluster.has_regions() || cluster.version() < ClusterVersion(3) {
+            return;
+        }
+        cx.restart.saves_due -= 1;
+        cx.restart.next_save_at = cx.instant() + cx.shared.config.request_timeout.times(SAVE_REQUEST_TIMEOUTS);
+        let positions = self.peer_positions().filter(|known| cx.shared.is_in_region(known.peer)).collect();
+        let token = cx.persist(Owner::Identity, Fact::PeerPositions(positions));
+        self.pending.insert(token, PendingWrite::Positions);
+    }
+}

@@ -1,0 +1,58 @@
+//! The serialized form of a configuration change: the released variants, followed by those of later cluster versions.
+
+use super::cluster::{Change, PartitionChange};
+use super::mirror::{mirror, serde_as};
+use crate::cluster::{self as new, Voter};
+use crate::types::config::Member;
+use crate::types::id::{Epoch, Incarnation, NodeId, PartitionRef};
+use alloc::string::String;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Change")]
+enum StoredChange {
+    Nothing,
+    Admit { member: Member, address: String, incarnation: Incarnation },
+    Remove { node: NodeId },
+    Partitions(Vec<PartitionChange>),
+    Voters(Vec<Voter>),
+    Leave { node: NodeId, is_lost: bool },
+    Alone(Voter),
+    CountInRegion { node: NodeId, generations: Vec<(PartitionRef, Epoch)> },
+}
+
+mirror! {
+    enum Change = StoredChange {
+        Nothing,
+        Admit { member, address, incarnation },
+        Remove { node },
+        Partitions(inner),
+        Voters(inner),
+        Leave { node, is_lost },
+        Alone(inner),
+    }
+    to_released {
+        New::CountInRegion { .. } => unreachable!("the caller converts the changes of later versions"),
+    }
+}
+
+impl From<new::Change> for StoredChange {
+    fn from(change: new::Change) -> Self {
+        match change {
+            new::Change::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
+            released => Change::from(released).into(),
+        }
+    }
+}
+
+impl From<StoredChange> for new::Change {
+    fn from(change: StoredChange) -> Self {
+        match change {
+            StoredChange::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
+            released => Change::from(released).into(),
+        }
+    }
+}
+
+serde_as!(new::Change, StoredChange);
