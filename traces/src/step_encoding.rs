@@ -33,6 +33,8 @@ pub struct PlanSteps {
     pub triggers: Vec<TriggerPlan>,
     /// See [`WorkloadStep::Finalize`].
     pub finalize_at: Option<u64>,
+    /// See [`WorkloadStep::Version3`].
+    pub version3_at: Option<u64>,
     /// See [`WorkloadStep::SlowReads`].
     pub slow_reads: Option<Latency>,
     /// See [`WorkloadStep::Gc`].
@@ -71,6 +73,7 @@ impl PlanSteps {
             WorkloadStep::Transaction(transaction) => self.transactions.push(transaction),
             WorkloadStep::Trigger(trigger) => self.triggers.push(trigger),
             WorkloadStep::Finalize { at } => self.finalize_at = self.finalize_at.or(Some(at)),
+            WorkloadStep::Version3 { at } => self.version3_at = self.version3_at.or(Some(at)),
             WorkloadStep::SlowReads(latency) => self.slow_reads = self.slow_reads.or(Some(latency)),
             WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
             WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),

@@ -42,6 +42,11 @@ pub enum WorkloadStep {
         /// The share of reads and scans that fail.
         per_million: u32,
     },
+    /// The machines run a build that supports cluster version 3. Without this step they support version 2.
+    Version3 {
+        /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
+        at: u64,
+    },
 }
 
 /// A scan, with a client of its own.
@@ -158,13 +163,13 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 8] =
-        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids", "read-errors"];
+    pub(crate) const FIELDS: [&str; 9] =
+        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids", "read-errors", "version3"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
-            Self::Finalize { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
+            Self::Finalize { at } | Self::Version3 { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
             Self::SlowReads(_)
             | Self::Gc { .. }
@@ -179,6 +184,7 @@ impl std::fmt::Display for WorkloadStep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Finalize { .. } => f.write_str("finalize cluster version 2"),
+            Self::Version3 { .. } => f.write_str("finalize cluster version 3"),
             Self::Scan(ScanPlan { via, limit, level, partition, prefix, .. }) => {
                 let mut scope = partition.map_or("all keys".to_owned(), |partition| format!("partition {partition}"));
                 if let Some(prefix) = prefix {

@@ -273,6 +273,7 @@ impl Protocols {
 
     fn route(&mut self, cx: &mut Context<'_>, from: NodeId, sender: (Sender, Epoch), body: Body) {
         match body {
+            _ if !self.version_gate.admits_other(&body) => {}
             Body::Identity(message) => {
                 let (_, applied_epoch) = sender;
                 if self.identity.on_message(cx, from, sender, message) {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::try_join_all;
-use quorate_node::cluster::ClusterVersion;
+use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
 use quorate_server::internal::status::StatusDocument;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
@@ -197,7 +197,7 @@ impl Cluster {
     /// refuses scans, transactions and TTLs on chains.
     pub(super) async fn wait_until_bootstrapped(&mut self, timeout: Duration) -> anyhow::Result<()> {
         self.wait_until_ready(timeout).await?;
-        let (deadline, latest) = (Instant::now() + timeout, ClusterVersion::LATEST);
+        let (deadline, latest) = (Instant::now() + timeout, NEWEST_VERSION);
         for node in &self.nodes {
             while cluster_version(&node.endpoint).await != Some(latest) {
                 let (name, in_time) = (&node.name, Instant::now() < deadline);

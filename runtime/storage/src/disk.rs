@@ -32,8 +32,9 @@ use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 use crate::last_segment::LastSegmentMarker;
 
-/// The entry in a log directory that keeps release 0.1.0 from opening it. The module `marker` creates it.
-pub(crate) const VERSION_GUARD: &str = "cluster-version-2.new";
+/// The entries in a log directory that keep older releases from opening it, by disk version. The module `marker`
+/// creates them.
+pub(crate) const VERSION_GUARDS: [(u32, &str); 2] = [(2, "cluster-version-2.new"), (3, "cluster-version-3.new")];
 /// A similar entry for the RocksDB engine. The module `disk_engine` creates it.
 pub(crate) const ROCKSDB_GUARD: &str = "engine-rocksdb.new";
 /// Chunks up to this length are gathered in one buffer before they are written.
@@ -258,7 +259,8 @@ impl FileDisk {
         let lock = DirectoryLock::acquire(path)?;
         for entry in fs::read_dir(path).map_err(|error| io_error("list", error))? {
             let entry = entry.map_err(|error| io_error("list", error))?.path();
-            let is_guard = entry.ends_with(VERSION_GUARD) || entry.ends_with(ROCKSDB_GUARD);
+            let is_guard =
+                VERSION_GUARDS.iter().any(|(_, name)| entry.ends_with(name)) || entry.ends_with(ROCKSDB_GUARD);
             if entry.extension().is_some_and(|extension| extension == "new") && !is_guard {
                 fs::remove_file(&entry).map_err(|error| io_error("clean up", error))?;
             }

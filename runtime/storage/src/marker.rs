@@ -7,7 +7,8 @@
 //! Those releases also ignore the marker. They delete `log/*.new` as files before they open the WAL or the tree, and
 //! stop if that fails. Raising the disk version therefore first creates a *guard*, an empty directory with such a name,
 //! and then replaces the marker. Either one records the version, and the next start restores the other. Both are
-//! outside the tree, so they survive its repair.
+//! outside the tree, so they survive its repair. Each version has its own guard, and a release spares only those that it
+//! knows.
 //!
 //! Release 8616ce8 accepts only the exact text, so the marker has no checksum, and one flipped bit can make it name a
 //! newer format. The checksummed file `FORMAT.copy` tells the two apart. Every later release must write it first.
@@ -25,12 +26,12 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_node::cluster::ClusterVersion;
+use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
 use quorate_node::storage::wal;
 use rustix::io::Errno;
 
 use crate::atomic_file::{self, Magic, sync_parent_dir};
-use crate::disk::{DirectoryError, VERSION_GUARD, is_transient};
+use crate::disk::{DirectoryError, VERSION_GUARDS, is_transient};
 use crate::lsm;
 
 const FILE: &str = "FORMAT";
@@ -38,9 +39,7 @@ const COPY: &str = "FORMAT.copy";
 const COPY_MAGIC: &Magic = b"QFORMAT1";
 /// Maximum bytes of an unknown marker that are read and shown.
 const BYTES_MAX: u64 = 256;
-/// The disk version that the guard records.
-const GUARDED: ClusterVersion = ClusterVersion(2);
-const _: () = assert!(ClusterVersion::LATEST.0 == GUARDED.0, "a new cluster version needs its own guard");
+const _: () = assert!(NEWEST_VERSION.0 == VERSION_GUARDS[VERSION_GUARDS.len() - 1].0, "a new version needs a guard");
 
 /// What the marker and its copy say.
 struct Marker {
@@ -65,7 +64,7 @@ pub fn check(data_dir: &Path) -> Result<(), DirectoryError> {
 
 /// Returns the disk version of a data directory.
 fn disk_version(data_dir: &Path) -> Result<ClusterVersion, DirectoryError> {
-    let guarded = guard(data_dir).is_dir().then_some(GUARDED);
+    let guarded = guards(data_dir).filter(|(_, path)| path.is_dir()).map(|(version, _)| version).max();
     Ok(read(data_dir)?.version.max(guarded).unwrap_or(ClusterVersion::INITIAL))
 }
 
@@ -75,11 +74,12 @@ fn disk_version(data_dir: &Path) -> Result<ClusterVersion, DirectoryError> {
 /// # Panics
 /// If this release does not support `version`.
 pub fn raise(data_dir: &Path, version: ClusterVersion) -> Result<ClusterVersion, DirectoryError> {
-    assert!(version <= ClusterVersion::LATEST, "this release could not open the directory again");
+    assert!(version <= NEWEST_VERSION, "this release could not open the directory again");
     let version = version.max(disk_version(data_dir)?);
-    let path = guard(data_dir);
     // A guard without its marker is synced again, because the attempt that created it may have failed before its sync.
-    if version == GUARDED && !(path.is_dir() && read(data_dir)?.is_up_to_date(version)) {
+    if let Some((_, path)) = guards(data_dir).find(|(guarded, _)| *guarded == version)
+        && !(path.is_dir() && read(data_dir)?.is_up_to_date(version))
+    {
         let created = if path.is_dir() { Ok(()) } else { fs::create_dir(&path) };
         let synced = created.and_then(|()| sync_parent_dir(&path));
         synced.map_err(|source| DirectoryError::Io { operation: "create", path, source })?;
@@ -123,8 +123,8 @@ fn text(version: ClusterVersion) -> String {
     if version == ClusterVersion::INITIAL { current() } else { format!("{}, cluster {}", current(), version.0) }
 }
 
-fn guard(data_dir: &Path) -> PathBuf {
-    data_dir.join("log").join(VERSION_GUARD)
+fn guards(data_dir: &Path) -> impl Iterator<Item = (ClusterVersion, PathBuf)> {
+    VERSION_GUARDS.into_iter().map(|(version, name)| (ClusterVersion(version), data_dir.join("log").join(name)))
 }
 
 /// Reads both files, and applies the table in the module documentation.
@@ -133,7 +133,7 @@ fn read(data_dir: &Path) -> Result<Marker, DirectoryError> {
         let source = io::Error::new(ErrorKind::InvalidData, reason);
         Err(DirectoryError::Io { operation: "use", path: data_dir.to_owned(), source })
     };
-    let limit = || format!("this release reads up to \"{}\"; nothing was changed", text(ClusterVersion::LATEST));
+    let limit = || format!("this release reads up to \"{}\"; nothing was changed", text(NEWEST_VERSION));
     let copy: Option<String> = atomic_file::read(&data_dir.join(COPY), COPY_MAGIC);
     let copied = copy.as_ref().and_then(|copy| version_named_by(copy.as_bytes()));
     if let (Some(copy), None) = (&copy, copied) {
@@ -180,7 +180,7 @@ fn read_text(data_dir: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
 
 /// Returns the disk version that has exactly this text, if this release supports it.
 fn version_named_by(found: &[u8]) -> Option<ClusterVersion> {
-    let mut supported = (ClusterVersion::INITIAL.0..=ClusterVersion::LATEST.0).map(ClusterVersion);
+    let mut supported = (ClusterVersion::INITIAL.0..=NEWEST_VERSION.0).map(ClusterVersion);
     supported.find(|version| found == text(*version).as_bytes())
 }
 
@@ -189,7 +189,7 @@ fn may_be_newer(found: &[u8]) -> bool {
     let found = String::from_utf8_lossy(found);
     let mut lines = found.lines();
     let mut fields = lines.next().unwrap_or_default().splitn(3, ", ");
-    let ours = [("log ", wal::FORMAT.into()), ("tree ", lsm::FORMAT), ("cluster ", ClusterVersion::LATEST.0)];
+    let ours = [("log ", wal::FORMAT.into()), ("tree ", lsm::FORMAT), ("cluster ", NEWEST_VERSION.0)];
     let is_higher = ours.map(|(name, ours)| match fields.next() {
         Some(field) => Some(field.strip_prefix(name)?.parse::<u32>().ok()? > ours),
         None => (name == "cluster ").then_some(false),

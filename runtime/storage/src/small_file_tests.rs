@@ -3,11 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_node::cluster::ClusterVersion;
+use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
 
 use crate::alarms::AlarmKind;
 use crate::corruption_tests::{fill, manifest_path, read_all};
-use crate::disk::VERSION_GUARD;
 use crate::fault::FaultKind;
 use crate::last_segment::LastSegmentMarker;
 use crate::metadata_backup::MetadataBackup;
@@ -19,8 +18,11 @@ use crate::{atomic_file, marker};
 
 /// Enough rounds that the WAL no longer has the first records, so that it cannot rebuild the tree.
 const ROUNDS: u64 = 60;
-const VERSIONS: [(ClusterVersion, &str); 2] =
-    [(ClusterVersion(1), "log 2, tree 3\n"), (ClusterVersion(2), "log 2, tree 3, cluster 2\n")];
+const VERSIONS: [(ClusterVersion, &str); 3] = [
+    (ClusterVersion(1), "log 2, tree 3\n"),
+    (ClusterVersion(2), "log 2, tree 3, cluster 2\n"),
+    (ClusterVersion(3), "log 2, tree 3, cluster 3\n"),
+];
 
 /// Calls `check` once for each damage to the file, with a label. Restores the file afterwards.
 fn with_each_damage(path: &Path, mut check: impl FnMut(&str)) {
@@ -71,7 +73,7 @@ fn damaged_marker_is_restored_or_refused_as_damaged() {
             if !has_copy {
                 fs::remove_file(data_dir.join("FORMAT.copy")).unwrap();
             } else if version > ClusterVersion::INITIAL {
-                fs::remove_dir(data_dir.join("log").join(VERSION_GUARD)).unwrap();
+                fs::remove_dir(data_dir.join(format!("log/cluster-version-{version}.new"))).unwrap();
             }
             match marker::check(data_dir) {
                 Ok(()) => assert_only_damage(data_dir, &path, label),
@@ -86,8 +88,9 @@ fn damaged_marker_is_restored_or_refused_as_damaged() {
             assert_eq!(start(data_dir), Ok(version), "{label}");
             assert_eq!(fs::read_to_string(&path).unwrap(), text, "{label}");
         });
-        // A flipped bit makes a higher digit of 2 in two ways, and of 3 in one. The added byte is a second line.
-        assert_eq!(refused, 2 * text.matches('2').count() + 2);
+        // A flipped bit makes a newer format of the log in two ways, and of the tree and the cluster in one. The added
+        // byte is a second line.
+        assert_eq!(refused, 4 + usize::from(text.contains("cluster")));
     }
 }
 
@@ -106,8 +109,8 @@ fn damaged_copy_of_the_marker_is_restored() {
 
 #[test]
 fn newer_format_is_refused_whatever_happens_to_one_of_its_two_files() {
-    for newer in ["log 3, tree 3", "log 2, tree 3, cluster 3", "another grammar"] {
-        let folder = marked_directory(ClusterVersion::LATEST);
+    for newer in ["log 3, tree 3", "log 2, tree 3, cluster 4", "another grammar"] {
+        let folder = marked_directory(NEWEST_VERSION);
         let (data_dir, path, copy) = (folder.path(), folder.path().join("FORMAT"), folder.path().join("FORMAT.copy"));
         fs::write(&path, format!("{newer}\n")).unwrap();
         atomic_file::replace(&copy, b"QFORMAT1", &newer).unwrap();
@@ -121,7 +124,7 @@ fn newer_format_is_refused_whatever_happens_to_one_of_its_two_files() {
 
 #[test]
 fn intact_marker_overrides_a_copy_that_8616ce8_left_behind() {
-    for [(copied, _), (version, text)] in [VERSIONS, [VERSIONS[1], VERSIONS[0]]] {
+    for [(copied, _), (version, text)] in [[VERSIONS[0], VERSIONS[1]], [VERSIONS[1], VERSIONS[0]]] {
         let (folder, other) = (marked_directory(version), marked_directory(copied));
         fs::copy(other.path().join("FORMAT.copy"), folder.path().join("FORMAT.copy")).unwrap();
         assert_eq!((describe_damage(folder.path()), start(folder.path())), (Vec::new(), Ok(version)));
@@ -132,13 +135,13 @@ fn intact_marker_overrides_a_copy_that_8616ce8_left_behind() {
 #[cfg(target_os = "linux")]
 #[test]
 fn marker_that_cannot_be_read_is_restored() {
-    let folder = marked_directory(ClusterVersion::LATEST);
+    let folder = marked_directory(NEWEST_VERSION);
     let path = folder.path().join("FORMAT");
     fs::remove_file(&path).unwrap();
     // Reading the first page of this file fails with EIO, as a bad sector does.
     std::os::unix::fs::symlink("/proc/self/mem", &path).unwrap();
-    assert_eq!(start(folder.path()), Ok(ClusterVersion::LATEST));
-    assert_eq!(fs::read_to_string(path).unwrap(), VERSIONS[1].1);
+    assert_eq!(start(folder.path()), Ok(NEWEST_VERSION));
+    assert_eq!(fs::read_to_string(path).unwrap(), VERSIONS[2].1);
 }
 
 #[test]

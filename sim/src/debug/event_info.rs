@@ -158,7 +158,7 @@ impl EventInfo {
             Event::TriggerEnds { node, fault, .. } => {
                 set("finish", node_of(*node), format!("the triggered {fault:?} of n{} ends", node + 1))
             }
-            Event::Finalize => set("serve", None, "the cluster tries to finalize its version".to_owned()),
+            Event::Finalize(version) => set("serve", None, format!("the cluster tries to finalize version {version}")),
             Event::Notify { node } => {
                 set("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
             }

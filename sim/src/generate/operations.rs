@@ -141,7 +141,7 @@ impl Script<'_> {
         self.plan.faults.retain(|record| record.at >= at);
     }
 
-    /// In some runs, one node or all start with the old build. They are upgraded one by one, some with a rollback.
+    /// In some runs, one node or all start with an old build. They are upgraded one by one, some with a rollback.
     fn choose_builds(&mut self) {
         let old = match self.rng.below(8) {
             0 => vec![self.bootstrap_member()],
@@ -150,9 +150,10 @@ impl Script<'_> {
         };
         let mut at = self.soon_after(2 * self.election);
         self.crash(at, old[0]);
+        let first = self.rng.pick(&[1, 2]);
         for node in old {
-            self.act(0, Action::Install(node, 1));
-            for &version in self.rng.pick(&[&[2][..], &[2], &[2], &[2, 1, 2]]) {
+            self.act(0, Action::Install(node, first));
+            for &version in self.rng.pick(&[&[3][..], &[3], &[2, 3], &[3, first, 3]]) {
                 at = self.soon_after(at);
                 self.act(at, Action::Install(node, version));
             }

@@ -1,7 +1,7 @@
-//! Chooses the runs that reach cluster version 2, and gives them its workloads: scans, TTLs on chain keys, and GC.
+//! Chooses the runs that reach cluster version 2 or 3, and gives them the workloads of version 2: scans, TTLs on chain keys, and GC.
 //!
-//! Finalization is a change of the configuration, so it needs a Raft log or a configuration service. The other runs
-//! stay at version 1, like a cluster that has not been upgraded.
+//! Finalization is a change of the configuration, so it needs a Raft log or a configuration service. Most such runs
+//! finalize version 3 at once, as a new cluster does. The others pass through version 2, or stay at 1 or 2.
 
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, chain_ttl, gc, scans, wrong_ids};
@@ -50,11 +50,12 @@ impl Features {
 
     /// Adds the workload steps to a plan that is otherwise complete.
     pub(super) fn add_steps(self, options: &GenerateOptions, plan: &mut Plan) {
-        if !self.is_enabled || !can_finalize(plan) {
+        if options.scenario.fails_on_purpose() || !can_finalize(plan) {
             return;
         }
-        if plan.operator_steps().is_empty() {
-            plan.directives.push(WorkloadStep::Finalize { at: 0 }.into());
+        self.choose_versions(plan);
+        if !self.is_enabled {
+            return;
         }
         wrong_ids::generate(plan, &mut self.rng(5));
         chain_ttl::generate(plan, &mut self.rng(2));
@@ -64,6 +65,23 @@ impl Features {
         if self.has_scans {
             scans::generate(options, plan, &mut self.rng(3));
         }
+    }
+
+    fn choose_versions(self, plan: &mut Plan) {
+        let rng = &mut self.rng(6);
+        let has_operator = !plan.operator_steps().is_empty();
+        if !self.is_enabled && !has_operator && rng.one_in(2) {
+            return;
+        }
+        let version3_at = match rng.below(10) {
+            0 => None,
+            1 if !has_operator => Some(rng.between(0, plan.shape.phases.heal_at)),
+            _ => Some(0),
+        };
+        if version3_at != Some(0) && !has_operator {
+            plan.directives.push(WorkloadStep::Finalize { at: 0 }.into());
+        }
+        plan.directives.extend(version3_at.map(|at| WorkloadStep::Version3 { at }.into()));
     }
 }
 

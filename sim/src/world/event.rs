@@ -3,6 +3,7 @@
 use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
+use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::types::id::{LogPosition, PartitionRef, StoreToken};
 use quorate_traces::{FaultRecord, TriggeredFault};
@@ -54,7 +55,7 @@ pub(crate) enum Event {
     /// The configuration service checks whether it can proceed.
     ServiceStep,
     /// The cluster tries to finalize its version.
-    Finalize,
+    Finalize(ClusterVersion),
     /// The configuration service notifies a node of a change.
     Notify { node: u32 },
     /// The transports check which peers are reachable. `count` numbers these checks.
@@ -163,7 +164,7 @@ impl Event {
             Self::ServiceStep => encode(23, 0, 0),
             Self::Notify { node } => encode(24, u64::from(*node), 0),
             Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
-            Self::Finalize => encode(26, 0, 0),
+            Self::Finalize(_) => encode(26, 0, 0),
             Self::Triggered { node, ops, .. } => encode(31, u64::from(*node), u64::from(*ops)),
             Self::TriggerEnds { node, micros, .. } => encode(32, u64::from(*node), u64::from(*micros)),
             Self::Read { node, token, .. } => encode(30, u64::from(*node), token.number),
@@ -204,7 +205,7 @@ impl Event {
             | Self::Notify { .. }
             | Self::CheckReachability { .. }
             | Self::Heal
-            | Self::Finalize
+            | Self::Finalize(_)
             | Self::Scan { .. }
             | Self::Triggered { .. }
             | Self::TriggerEnds { .. }
@@ -238,7 +239,7 @@ impl Event {
             | Self::ServiceStep
             | Self::CheckReachability { .. }
             | Self::Heal
-            | Self::Finalize
+            | Self::Finalize(_)
             | Self::Scan { .. }
             | Self::Triggered { .. }
             | Self::TriggerEnds { .. }

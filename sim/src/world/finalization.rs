@@ -1,6 +1,6 @@
-//! Finalizes cluster version 2 in a plan without an operator, as the hosts of a new cluster do after bootstrap.
+//! Finalizes the cluster version in a plan without an operator, as the hosts of a new cluster do after bootstrap.
 //!
-//! All machines of such a plan have the latest build and disk format from the start.
+//! All machines of such a plan have the plan's newest build and disk format from the start.
 
 use super::context::Context;
 use super::event::Event;
@@ -15,27 +15,38 @@ use quorate_traces::internal::PlanSteps;
 /// The minimum interval between attempts.
 const RETRY_INTERVAL_MIN: u64 = 5_000;
 
-/// Prepares the machines and schedules the first attempt, if the plan has a finalization step.
+/// Returns the highest version that the builds of a plan support.
+pub(super) fn newest_build(steps: &PlanSteps) -> ClusterVersion {
+    ClusterVersion(if steps.version3_at.is_some() { 3 } else { 2 })
+}
+
+/// Prepares the machines, and schedules the first attempt for each version that the plan finalizes.
 pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, steps: &PlanSteps) {
     // An operator decides about builds and upgrades itself.
-    let Some(at) = steps.finalize_at.filter(|_| steps.operator.is_empty()) else { return };
-    for host in hosts.all.iter_mut() {
-        host.versions = HostVersions { build: ClusterVersion::LATEST, is_raised_at_start: true, ..host.versions };
+    if !steps.operator.is_empty() || steps.finalize_at.or(steps.version3_at).is_none() {
+        return;
     }
-    cx.schedule_at(at, 0, Event::Finalize);
+    for host in hosts.all.iter_mut() {
+        host.versions = HostVersions { build: newest_build(steps), is_raised_at_start: true, ..host.versions };
+    }
+    for (version, at) in [(2, steps.finalize_at), (3, steps.version3_at)] {
+        if let Some(at) = at {
+            cx.schedule_at(at, 0, Event::Finalize(ClusterVersion(version)));
+        }
+    }
 }
 
 /// Commits or proposes the finalization, and schedules another attempt unless it has taken effect.
-pub(super) fn attempt(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigService) {
+pub(super) fn attempt(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigService, version: ClusterVersion) {
     // A later change could disturb the final checks.
-    if service.cluster.version() == ClusterVersion::LATEST || cx.now >= cx.plan.shape.phases.heal_at {
+    if service.cluster.version() >= version || cx.now >= cx.plan.shape.phases.heal_at {
         return;
     }
-    cx.schedule_at(cx.now + RETRY_INTERVAL_MIN.max(cx.plan.shape.patience.election / 4), 0, Event::Finalize);
+    cx.schedule_at(cx.now + RETRY_INTERVAL_MIN.max(cx.plan.shape.patience.election / 4), 0, Event::Finalize(version));
     if !hosts.is_bootstrapped() {
         return;
     }
-    let change = Change::amend(Amendment::Finalize { version: ClusterVersion::LATEST }, service.cluster.epoch());
+    let change = Change::amend(Amendment::Finalize { version }, service.cluster.epoch());
     if !service.is_committed_by_cluster() {
         service.commit(cx, change);
     } else if let Some(leader) = hosts.leader().filter(|&leader| hosts.all[leader as usize].paused_until.is_none()) {

@@ -126,7 +126,7 @@ impl World {
             checkpoint_buffer: Vec::new(),
             cx,
         };
-        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, &steps.operator)?;
+        world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, &steps)?;
         world.clients.scans.check(plan)?;
         finalization::prepare(&mut world.cx, &mut world.hosts, &steps);
         world.schedule_plan(&steps);
@@ -247,7 +247,7 @@ impl World {
                 }
             }
             Event::ServiceStep => service.step(cx, clients, hosts),
-            Event::Finalize => finalization::attempt(cx, hosts, service),
+            Event::Finalize(version) => finalization::attempt(cx, hosts, service, version),
             Event::Notify { node } => {
                 if let Some(input) = service.notify(cx, hosts, node as usize) {
                     hosts.feed_input(cx, node as usize, input);

@@ -26,7 +26,7 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The version of release 0.1.0, and of any node that names none.
     pub const INITIAL: Self = Self(1);
-    /// The highest version that this build supports. Version 2 adds [`super::Amendment`].
+    /// The highest version that a host built on `quorate-core` supports. Version 2 adds [`super::Amendment`].
     pub const LATEST: Self = Self(2);
 
     /// Returns version 2 if a value uses one of its features, and otherwise version 1.
@@ -90,6 +90,10 @@ impl LayoutRow {
     /// Returns the row of a decoded layout, if that is safe to use.
     pub(crate) fn validated(epoch: Epoch, layout: Layout) -> Option<Self> {
         layout.is_well_formed().then(|| Self { epoch, layout: Box::new(layout) })
+    }
+
+    pub(crate) fn min_version(&self) -> ClusterVersion {
+        self.layout.version.max(ClusterVersion(2))
     }
 }
 
@@ -181,7 +185,7 @@ impl Layout {
         let has_group = |keyspace: &Keyspace, id: &GroupId| {
             self.groups.get(usize::from(id.0)).is_some_and(|group| group.is_chain == GroupShape::of(keyspace).is_chain)
         };
-        self.version <= ClusterVersion::LATEST
+        self.version <= NEWEST_VERSION
             && self.groups.iter().all(GroupShape::is_valid)
             && self.keyspaces.iter().all(|(keyspace, id)| is_valid(keyspace) && has_group(keyspace, id))
             && self.reservation.iter().all(|reservation| is_valid(&reservation.keyspace))

@@ -39,6 +39,7 @@ mod reservation;
 mod resize;
 mod voters;
 
+pub use amend::finalization_up_to;
 pub use amendment::{Amendment, AmendmentError};
 pub(crate) use balance::{PARTITIONS_PER_CHANGE_MAX, sources_needed};
 pub use chain::ChainMembers;
@@ -253,7 +254,7 @@ impl ClusterRow {
     /// Returns the lowest cluster version that understands this row.
     pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::Layout(_) => ClusterVersion(2),
+            Self::Layout(row) => row.min_version(),
             Self::Partition(config) | Self::Learned(config) => config.min_version(),
             Self::Member(_) | Self::Applied(_) | Self::Voters(_) | Self::Replaced(..) => ClusterVersion::INITIAL,
         }

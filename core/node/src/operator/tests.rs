@@ -1,7 +1,7 @@
 //! Tests of the procedures against a model cluster, in which a test decides which proposals are committed.
 
 use super::*;
-use crate::cluster::{Amendment, AmendmentError, Change, ClusterState, ClusterVersion};
+use crate::cluster::{Amendment, AmendmentError, Change, ClusterState, ClusterVersion, NEWEST_VERSION};
 use crate::protocol::identity::IdentityStatus;
 use crate::state::history::EPOCHS_PER_HISTORY;
 use crate::types::config::{BootstrapConfig, Member};
@@ -25,7 +25,7 @@ fn initial_cluster(size: u32) -> ClusterState {
 }
 
 fn cluster(size: u32) -> ClusterState {
-    amend(&initial_cluster(size), Amendment::Finalize { version: ClusterVersion::LATEST })
+    amend(&initial_cluster(size), Amendment::Finalize { version: NEWEST_VERSION })
 }
 
 fn commit(state: &ClusterState, change: Change) -> ClusterState {
@@ -49,10 +49,8 @@ fn admit(state: &ClusterState, id: u32) -> ClusterState {
 fn survey(state: &ClusterState, down: &[u32]) -> Survey {
     let report = |&Member { id, .. }: &Member| {
         let silent = MemberReport::new(id, id.to_string(), format!("{id}:1"), Link::Down);
-        let node = NodeReport {
-            supported_version: ClusterVersion::LATEST,
-            ..NodeReport::new(Condition::Serving, state.epoch())
-        };
+        let node =
+            NodeReport { supported_version: NEWEST_VERSION, ..NodeReport::new(Condition::Serving, state.epoch()) };
         if down.contains(&id.0) { silent } else { MemberReport { link: Link::Up, node: Some(node), ..silent } }
     };
     let mut survey =
@@ -207,7 +205,7 @@ fn member_of_another_history_is_reported_as_a_separate_cluster() {
 
 #[test]
 fn upgrade_finalizes_only_after_every_disk_is_raised() {
-    let (state, version) = (initial_cluster(3), ClusterVersion::LATEST);
+    let (state, version) = (initial_cluster(3), NEWEST_VERSION);
     let start = || Run::new(Command::Upgrade(version));
     assert_eq!(start().poll(&survey(&state, &[3])), Outcome::Refused(Refusal::MemberUnavailable("n3".into())));
     let (mut run, mut all_up) = (start(), survey(&state, &[]));

@@ -6,8 +6,8 @@
 //!
 //! State: the version of the disk, which the host reports, and the highest version that was dropped.
 
-use crate::cluster::{Change, ClusterState, ClusterVersion};
-use crate::io::message::{ChainMessage, ConfigLogMessage};
+use crate::cluster::{Change, ClusterState, ClusterVersion, NEWEST_VERSION};
+use crate::io::message::{Body, ChainMessage, ConfigLogMessage};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -43,13 +43,25 @@ impl VersionGate {
         version <= self.disk
     }
 
+    /// Returns whether a message of another protocol may be handled. Any of version 3 may lead to a row of that version.
+    pub(crate) fn admits_other(&mut self, body: &Body) -> bool {
+        if self.disk >= NEWEST_VERSION || matches!(body, Body::ConfigLog(_) | Body::Chain(_)) {
+            return true;
+        }
+        let version = body.min_version();
+        version < ClusterVersion(3) || self.admits_version(version)
+    }
+
     /// Returns whether a chain message may be handled. Handling one of version 2 can store a value with a TTL.
     pub(crate) fn admits_chain(&mut self, message: &ChainMessage) -> bool {
         // An answer stores nothing.
-        if self.disk >= ClusterVersion::LATEST || matches!(message, ChainMessage::Answer { .. }) {
+        if self.disk >= NEWEST_VERSION || matches!(message, ChainMessage::Answer { .. }) {
             return true;
         }
-        let version = message.min_version();
+        self.admits_version(message.min_version())
+    }
+
+    fn admits_version(&mut self, version: ClusterVersion) -> bool {
         self.wanted = self.wanted.max(version);
         version <= self.disk
     }

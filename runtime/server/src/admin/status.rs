@@ -18,8 +18,8 @@ use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
-use quorate_node::cluster::ClusterVersion;
 use quorate_node::cluster::Metadata;
+use quorate_node::cluster::NEWEST_VERSION;
 use quorate_node::types::keyspace::Keyspace;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -183,7 +183,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         state: metrics.node_state().label().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
-        supported_version: Some(ClusterVersion::LATEST),
+        supported_version: Some(NEWEST_VERSION),
         disk_version: Some(metrics.disk_version()),
         pending_voters: metrics.pending_voters(),
         serving_peers: serving_peers(status),

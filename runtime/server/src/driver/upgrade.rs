@@ -5,7 +5,7 @@ use quorate_node::cluster::Change;
 use std::path::PathBuf;
 
 use quorate_console::{info, warn};
-use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::cluster::{ClusterState, ClusterVersion, NEWEST_VERSION, finalization_up_to};
 use quorate_node::io::input::Input;
 use quorate_node::types::id::Epoch;
 use quorate_storage::marker;
@@ -57,7 +57,7 @@ impl Driver {
     fn raise_disk_version(&mut self) {
         let Some(state) = self.node.cluster() else { return };
         let wanted = self.node.wanted_disk_version().unwrap_or(state.version());
-        let wanted = wanted.max(self.cluster.requested_disk_version()).min(ClusterVersion::LATEST);
+        let wanted = wanted.max(self.cluster.requested_disk_version()).min(NEWEST_VERSION);
         if wanted <= self.node.disk_version() {
             return;
         }
@@ -86,7 +86,7 @@ impl Driver {
             true => Some(self.node.disk_version()),
             false => self.peers.disk_version_of(member).filter(|_| self.cluster.is_reachable(member)),
         };
-        if let Some(finalization) = state.finalization(disk_version) {
+        if let Some(finalization) = finalization_up_to(state, NEWEST_VERSION, disk_version) {
             let change = Change::amend(finalization, state.epoch());
             self.feed(Input::Propose { change });
         }

@@ -1,6 +1,6 @@
 //! The versions, the changed address, the port for cluster clients and the cluster identity that a node announces in its hello.
 
-use quorate_node::cluster::ClusterVersion;
+use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
 
 use crate::cluster_identity::ClusterIdentity;
 
@@ -28,7 +28,7 @@ impl Announcement {
     };
     /// The announcement of this release on an empty data directory.
     pub(super) const EMPTY_NODE: Self = Self {
-        supported_version: ClusterVersion::LATEST,
+        supported_version: NEWEST_VERSION,
         disk_version: ClusterVersion::INITIAL,
         moved_to: None,
         cluster_port: None,

@@ -221,7 +221,7 @@ fn no_metadata_error(report: &Report) -> Failure {
     let name = report.survey.seen_by.clone();
     let supported = report.supported_version(&name);
     if supported == ClusterVersion::INITIAL {
-        return refused(&Refusal::Unsupported { name, supported, needed: ClusterVersion::LATEST });
+        return refused(&Refusal::Unsupported { name, supported, needed: ClusterVersion(2) });
     }
     let error =
         anyhow::anyhow!("no member returned the cluster's metadata; nothing was changed. See: quorate cluster status");

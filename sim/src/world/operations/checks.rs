@@ -6,7 +6,7 @@ use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion, PartitionConfig, ReplicaSlot};
+use quorate_node::cluster::{Amendment, ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_node::operator::Command;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::id::PartitionRef;
@@ -43,7 +43,7 @@ pub(super) fn has_happened(command: &Command, hosts: &Hosts, fleet: &Fleet, clus
 }
 
 /// Describes the first thing that a healthy cluster would not have.
-pub(super) fn health_problem(hosts: &Hosts, cluster: &ClusterState) -> Option<String> {
+pub(super) fn health_problem(hosts: &Hosts, fleet: &Fleet, cluster: &ClusterState) -> Option<String> {
     for (at, host) in hosts.all.iter().enumerate() {
         let (node, standing) = (host.id, host.running().map(|running| running.node.standing()));
         let is_out = !host.is_created || matches!(standing, Some(IdentityStatus::Blank(_)));
@@ -62,7 +62,7 @@ pub(super) fn health_problem(hosts: &Hosts, cluster: &ClusterState) -> Option<St
         return Some(format!("a partition has not settled: {config:?}"));
     }
     let is_finished =
-        cluster.version() == ClusterVersion::LATEST && cluster.reservation().is_none() && cluster.is_balanced();
+        cluster.version() == fleet.newest_build && cluster.reservation().is_none() && cluster.is_balanced();
     (!is_finished).then(|| "an upgrade, a new keyspace or rebalancing is unfinished".to_owned())
 }
 

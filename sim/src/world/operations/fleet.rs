@@ -7,7 +7,7 @@ use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
 use quorate_node::cluster::Change;
-use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::cluster::{ClusterState, ClusterVersion, finalization_up_to};
 use quorate_node::operator::decide;
 use quorate_node::operator::{
     Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
@@ -24,6 +24,8 @@ const RESTART_DOWNTIME: u64 = 1_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Fleet {
+    /// The highest version that any build of this plan supports.
+    pub(super) newest_build: ClusterVersion,
     /// The nodes that have the name, or (`addresses`) the address, of another.
     names: BTreeMap<NodeId, NodeId>,
     addresses: BTreeMap<NodeId, NodeId>,
@@ -41,13 +43,13 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    pub(super) fn new(hosts: &mut Hosts, steps: &[OperatorStep]) -> Self {
-        let mut fleet = Self::default();
-        hosts.all.iter_mut().for_each(|host| host.versions.build = ClusterVersion::LATEST);
+    pub(super) fn new(hosts: &mut Hosts, steps: &[OperatorStep], newest_build: ClusterVersion) -> Self {
+        let mut fleet = Self { newest_build, ..Self::default() };
+        hosts.all.iter_mut().for_each(|host| host.versions.build = newest_build);
         for step in steps {
             match step.action {
                 OperatorAction::Install(node, version) if step.at == 0 => {
-                    hosts.all[index(node)].versions.build = ClusterVersion(version);
+                    hosts.all[index(node)].versions.build = ClusterVersion(version).min(newest_build);
                 }
                 OperatorAction::ReuseName(node, other) => drop(fleet.names.insert(node, other)),
                 OperatorAction::ReuseAddress(node, other) => drop(fleet.addresses.insert(node, other)),
@@ -175,7 +177,8 @@ impl Fleet {
             if node.leader().1 == Some(node_id_at(at)) {
                 let announced =
                     |id| (link(hosts, &state, at, id) == Link::Up).then(|| hosts.all[index(id)].versions.disk_at_start);
-                let change = state.finalization(announced).map(|amendment| Change::amend(amendment, state.epoch()));
+                let finalization = finalization_up_to(&state, hosts.all[at].versions.build, announced);
+                let change = finalization.map(|amendment| Change::amend(amendment, state.epoch()));
                 inputs.extend(change.map(|change| Input::Propose { change }));
             }
             let wanted = node.wanted_disk_version();
@@ -195,6 +198,7 @@ impl Fleet {
 
     /// Restarts a node with another build. There is no rollback once `cluster upgrade` has raised a disk format.
     pub(super) fn install(&self, cx: &mut Context, hosts: &mut Hosts, node: usize, build: ClusterVersion) {
+        let build = build.min(self.newest_build);
         let versions = &mut hosts.all[node].versions;
         if build > versions.build || build < versions.build && build >= versions.disk && !self.has_begun_upgrade {
             versions.build = build;

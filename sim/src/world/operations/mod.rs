@@ -23,6 +23,7 @@ use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
 use quorate_node::operator::{Advice, Command, Obstacle, Outcome, Procedure, Timeouts, advice};
 use quorate_node::types::config::Config;
 use quorate_node::types::time::Instant;
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{OperatorAction, OperatorStep};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -62,7 +63,8 @@ struct RunningCommand {
 
 impl Operations {
     /// Returns the operator of a plan, if it has steps, and installs each machine's first build.
-    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts, steps: &[OperatorStep]) -> Result<Option<Self>, String> {
+    pub(super) fn new(cx: &mut Context, hosts: &mut Hosts, plan: &PlanSteps) -> Result<Option<Self>, String> {
+        let steps = &plan.operator[..];
         if steps.is_empty() {
             return Ok(None);
         }
@@ -71,7 +73,7 @@ impl Operations {
         let percent = (100 * shape.patience.election).div_ceil(Config::default().election_timeout.as_micros());
         let mut rng = Stream::new(shape.seed, Purpose::Operations, 2);
         Ok(Some(Self {
-            fleet: Fleet::new(hosts, steps),
+            fleet: Fleet::new(hosts, steps, super::finalization::newest_build(plan)),
             steps: Arc::new(steps.to_vec()),
             next_step: 0,
             timeouts: Timeouts::default().scaled(percent),
@@ -152,7 +154,7 @@ impl Operations {
     fn restore_health(&mut self, cx: &mut Context, hosts: &mut Hosts, cluster: &ClusterState) {
         // The traffic of moves is no message storm.
         hosts.healed = (cx.now, hosts.sent);
-        (0..hosts.len()).for_each(|node| self.fleet.install(cx, hosts, node, ClusterVersion::LATEST));
+        (0..hosts.len()).for_each(|node| self.fleet.install(cx, hosts, node, self.fleet.newest_build));
         let advised = self.fleet.survey(hosts, 0).as_ref().map(advice).unwrap_or_default();
         let polls = if advised == self.advice.0 { self.advice.1 + 1 } else { 0 };
         self.advice = (advised.clone(), polls);
@@ -163,7 +165,7 @@ impl Operations {
         if self.fleet.has_abandoned_machines() && has_majority && self.rng.one_in(RETURN_ODDS) {
             self.fleet.bring_back(cx, hosts, self.rng.pick(&[1, usize::MAX]));
         }
-        let problem = checks::health_problem(hosts, cluster);
+        let problem = checks::health_problem(hosts, &self.fleet, cluster);
         self.is_done =
             problem.is_none() && advised.is_empty() && self.running.is_empty() && !self.fleet.has_abandoned_machines();
         let phases = &cx.plan.shape.phases;

@@ -4,7 +4,7 @@ use super::fleet::Fleet;
 use crate::world::bootstrap::{keyspace_of, replicas_by_region};
 use crate::world::context::Context;
 use bytes::Bytes;
-use quorate_node::cluster::{Amendment, ClusterVersion};
+use quorate_node::cluster::Amendment;
 use quorate_node::operator::Command;
 use quorate_node::types::keyspace::Keyspace;
 use quorate_traces::{OperatorAction, OperatorStep};
@@ -51,7 +51,7 @@ pub(super) fn command_of(action: &OperatorAction, fleet: &Fleet) -> Option<Comma
         OperatorAction::Replace(node) => Command::Replace(fleet.name(*node)),
         OperatorAction::Remove(node) => Command::Remove(fleet.name(*node)),
         OperatorAction::RemoveLost(node) => Command::RemoveLost(fleet.name(*node)),
-        OperatorAction::Upgrade => Command::Upgrade(ClusterVersion::LATEST),
+        OperatorAction::Upgrade => Command::Upgrade(fleet.newest_build),
         OperatorAction::Weight(node, weight) => amend(Amendment::SetWeight { node: *node, weight: *weight }),
         OperatorAction::Pause => amend(Amendment::Pause),
         OperatorAction::Resume => amend(Amendment::Resume),
