@@ -1,6 +1,7 @@
 //! The core's integration tests, in one executable.
 
 mod membership;
+mod models;
 mod protocol;
 mod released_api;
 mod store;

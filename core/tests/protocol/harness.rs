@@ -178,6 +178,10 @@ impl TestCluster {
     /// Most keys have three replicas in a, three in b and two in c. `sib/` keeps siblings, `two/` has no replicas in c,
     /// and `any/` uses sloppy quorums.
     pub(crate) fn in_regions() -> Self {
+        Self::in_regions_with(scripted_config())
+    }
+
+    pub(crate) fn in_regions_with(config: Config) -> Self {
         let region = |id: u32| ["a", "b", "c"][(id as usize - 1) % 3].to_owned();
         let member = |id| Member { region: region(id), ..Member::new(NodeId(id), "z", format!("r{id}")) };
         let keyspace = |prefix: &'static str, mode, regions: [u8; 3], sloppy| {
@@ -198,7 +202,7 @@ impl TestCluster {
         ];
         let bootstrap =
             BootstrapConfig::checked(ClusterId(7), (1..=9).map(member).collect(), 16, 8, keyspaces).unwrap();
-        let mut cluster = Self::from_bootstrap_config(bootstrap, scripted_config());
+        let mut cluster = Self::from_bootstrap_config(bootstrap, config);
         cluster.settle();
         cluster
     }

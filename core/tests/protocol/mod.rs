@@ -22,6 +22,7 @@ mod read_errors;
 mod rebuild;
 mod reconfiguration;
 mod recovery;
+mod region_faults;
 mod regions;
 mod replica_reports;
 mod scan;

@@ -10,16 +10,16 @@ use quorate_node::types::keyspace::{Consistency, Regional};
 use quorate_node::types::time::Duration;
 use quorate_node::types::version::{Record, Version};
 
-const A: [u32; 3] = [1, 4, 7];
-const B: [u32; 3] = [2, 5, 8];
+pub(crate) const A: [u32; 3] = [1, 4, 7];
+pub(crate) const B: [u32; 3] = [2, 5, 8];
 const C: [u32; 3] = [3, 6, 9];
 
-fn at_level(level: Regional, request: KeyRequest) -> KeyRequest {
+pub(crate) fn at_level(level: Regional, request: KeyRequest) -> KeyRequest {
     KeyRequest { consistency: Consistency::Regional(level), ..request }
 }
 
 /// Isolates region a, and notifies both sides of the lost connections.
-fn isolate_region_a(cluster: &mut TestCluster) {
+pub(crate) fn isolate_region_a(cluster: &mut TestCluster) {
     for other in [B, C] {
         cluster.partition(&A, &other);
         for (local, remote) in A.iter().flat_map(|local| other.iter().map(move |remote| (*local, *remote))) {
