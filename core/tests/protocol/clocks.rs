@@ -93,7 +93,7 @@ fn node_with_skewed_clock_rejects_writes_and_reports_offset() {
 }
 
 #[test]
-fn isolated_node_keeps_trusting_clock_but_does_not_serve_after_restart() {
+fn isolated_node_keeps_trusting_clock_but_does_not_write_after_restart() {
     let mut cluster = TestCluster::new(3);
     cluster.put(1, "k", "before");
     cluster.partition(&[1], &[2, 3]);
@@ -103,7 +103,7 @@ fn isolated_node_keeps_trusting_clock_but_does_not_serve_after_restart() {
     cluster.restart(1);
     cluster.run_for(Duration::from_secs(60));
     // No peer has confirmed yet that the node lost no state.
-    for request in [at_consistency_one(put("k", "late")), at_consistency_one(get("k"))] {
+    for request in [at_consistency_one(put("k", "late")), get("k")] {
         assert_eq!(cluster.execute(1, request).unwrap().outcome, Outcome::Unavailable(Unavailable::Starting));
     }
     cluster.heal();
