@@ -91,6 +91,10 @@ pub(crate) struct TestCluster {
     config: Config,
     now: Instant,
     in_flight: VecDeque<(u32, u32, Message)>,
+    /// The time that a message takes from one region to another.
+    pub(crate) remote_latency: Duration,
+    /// The messages between regions, each with the time at which it can be delivered.
+    delayed: VecDeque<(Instant, (u32, u32, Message))>,
     partition: BTreeSet<(u32, u32)>,
     lost_connections: BTreeSet<(u32, u32)>,
     /// Replay messages for this key are dropped.
@@ -218,6 +222,8 @@ impl TestCluster {
             config,
             now: Instant::ZERO,
             in_flight: VecDeque::new(),
+            remote_latency: Duration::ZERO,
+            delayed: VecDeque::new(),
             partition: BTreeSet::new(),
             lost_connections: BTreeSet::new(),
             blocked_replay_key: None,
@@ -246,7 +252,10 @@ impl TestCluster {
         host.node.handle(now, input, &mut effects);
         for effect in effects.drain() {
             match effect {
-                Effect::Send { to, message } => self.in_flight.push_back((id, to.0, message)),
+                Effect::Send { to, message } => match self.latency(id, to.0) {
+                    Duration::ZERO => self.in_flight.push_back((id, to.0, message)),
+                    latency => self.delayed.push_back((self.now + latency, (id, to.0, message))),
+                },
                 Effect::Reply { call, response } => {
                     assert!(self.responses.insert(call.sequence, response).is_none(), "a call completes only once");
                 }
@@ -267,6 +276,11 @@ impl TestCluster {
         if !self.hosts[&id].is_storage_stalled {
             self.release_storage(id);
         }
+    }
+
+    fn latency(&self, from: u32, to: u32) -> Duration {
+        let region = |id| self.bootstrap.members().iter().find(|member| member.id.0 == id).map(|member| &member.region);
+        if region(from) == region(to) { Duration::ZERO } else { self.remote_latency }
     }
 
     /// Pauses a process: time passes, but it handles no input.
@@ -446,7 +460,8 @@ impl TestCluster {
         let ids = self.ids();
         for (id, peer) in ids.iter().flat_map(|&id| ids.iter().map(move |&peer| (id, peer))) {
             if id != peer && self.hosts[&peer].up && !self.partition.contains(&(peer, id)) {
-                let (within, wall_clock) = (Duration::from_millis(1), self.wall_clock(peer));
+                let round_trip = self.latency(id, peer) + self.latency(peer, id);
+                let (within, wall_clock) = (round_trip.max(Duration::from_millis(1)), self.wall_clock(peer));
                 self.handle(id, Input::PeerWallClock { peer: NodeId(peer), within, wall: wall_clock });
             }
         }
@@ -456,6 +471,8 @@ impl TestCluster {
         let until = self.now + span;
         while self.now < until {
             self.now = (self.now + Duration::from_millis(10)).min(until);
+            let arrived = self.delayed.iter().take_while(|(at, _)| *at <= self.now).count();
+            self.in_flight.extend(self.delayed.drain(..arrived).map(|(_, message)| message));
             for id in self.ids() {
                 if self.hosts[&id].is_slow {
                     self.release_storage(id);
@@ -480,6 +497,11 @@ impl TestCluster {
                 self.partition.insert((b, a));
             }
         }
+    }
+
+    /// Drops the messages of one direction of a link.
+    pub(crate) fn block(&mut self, from: u32, to: u32) {
+        self.partition.insert((from, to));
     }
 
     /// Drops all messages to node `id`, but not those from it.

@@ -218,7 +218,7 @@ impl ClusterState {
         };
         let layout = self.layout();
         self.member_rows().next().is_none()
-            && self.rows.partitions.values().all(is_only_fenced)
+            && self.rows.partitions.values().all(|config| is_only_fenced(config) || self.is_only_reordered(config))
             && layout.weights.is_empty()
             && !layout.was_resized
     }

@@ -1,8 +1,8 @@
 //! Chain membership: interprets a partition's replicas as a chain, and applies the steps that add and remove members.
 //!
 //! A failed member is excluded and its neighbours are linked. A returning member joins at the tail, and serves once it
-//! has caught up. The relative order of the serving members thus never changes, and a successor's history is always a
-//! prefix of its predecessor's.
+//! has caught up. The relative order of the serving members thus stays the same, and a successor's history is always a
+//! prefix of its predecessor's. Only `chain_order.rs` changes the order, while all histories are equal.
 //!
 //! | replica state | meaning |
 //! |---|---|

@@ -397,7 +397,7 @@ impl ClusterState {
             return config.resized(epoch, nodes, self.is_chain(group));
         }
         if self.is_chain(group) {
-            return chain::apply_step(config, epoch, step);
+            return self.reordered(&config, epoch, step).map_or_else(|| chain::apply_step(config, epoch, step), Ok);
         }
         let stage = config.stage();
         config.epoch = epoch;

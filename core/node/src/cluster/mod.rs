@@ -21,6 +21,7 @@ mod amendment;
 mod balance;
 mod census;
 mod chain;
+mod chain_order;
 mod change;
 mod down_members;
 mod floor;

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 /// | message | from | to | when |
 /// |---|---|---|---|
 /// | `Order` | coordinator | head | a client writes; retried until answered |
+/// | | coordinator, then relay | relay, then head | the coordinator cannot reach the head; the `Answer` returns the same way |
 /// | `Read` | coordinator | serving member | a client reads and the coordinator is not a serving member |
 /// | `Answer` | head or member | coordinator | the update is committed, or the value is known to be current |
 /// | `Append` | member | successor | an update is durable locally; retried until committed |
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 /// | `Ready` | member | predecessor | the member has started or joined, and needs the next updates |
 /// | `Confirm` | serving member | other members | it serves a read without a lease |
 /// | | coordinator | second member | the head is unresponsive, and only members can exclude it |
+/// | | any node | member | it probes the link; a successor also replies with `Committed` and `Ready` |
 /// | `Confirmed` | recipient of `Confirm` | its sender | it knows of no later epoch |
 /// | `Knock` | excluded replica | last serving member | it wants to rejoin |
 /// | `Fetch` | joining member | last serving member | it lacks the writes made while it was excluded |

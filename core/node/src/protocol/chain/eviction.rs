@@ -1,67 +1,49 @@
 //! Chain membership decisions: proposals to exclude failed members and to readmit recovered ones.
 //!
-//! A member that does not respond for an election timeout is excluded. The proposal comes from the first live serving
-//! member, or from the predecessor whose updates go unanswered. A member that responds but takes far too long per
+//! A member that does not respond for an election timeout, or longer across a slow link, is excluded. The proposal
+//! comes from the first live serving member, or from the predecessor whose updates go unanswered. From cluster version 3
+//! on, any member that has lost only one other proposes it too, a little later: the link between the two may be cut, and
+//! the other end may not reach the Raft leader. A member that responds but takes far too long per
 //! update is excluded too. Exclusions go through the Raft log ([`ClusterStep::Out`]), so two members that accuse each
 //! other cannot both succeed, and the minority side of a network partition cannot exclude any member.
 
 use super::Chain;
-use super::join::half;
-use super::link::Link;
+use super::link::{Link, LinkState};
+use super::rejoin::Backoff;
+use super::timing::{SuccessorTimeouts, half, has_version_3, times};
 use crate::cluster::{
     ChainMembers, Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, Stage as Move, Step as ClusterStep,
 };
-use crate::io::message::{Body, ChainMessage};
+use crate::io::message::ChainId;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
-use crate::types::time::{Duration, Instant};
-use alloc::collections::BTreeSet;
+use crate::types::time::Duration;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Maximum number of a member's partitions with a join in progress. Each join briefly delays that partition's updates.
 const CONCURRENT_JOINS_MAX: usize = 32;
 
-/// The confirmation round used for liveness probes. Read rounds start at 1.
-pub(super) const PROBE_ROUND: u64 = 0;
-
-/// A member that takes this many election timeouts for one update is excluded: 1.5 s by default.
+/// A member that takes this many silence timeouts and local write times for one update is excluded: 1.5 s by default.
 const SLOW_TIMEOUTS: u64 = 5;
 /// A slow member is not readmitted for this many election timeouts: 30 s by default.
 const SLOW_BACKOFF_TIMEOUTS: u64 = 100;
 
 impl Chain {
-    /// Updates the set of unreachable members, and expires old rejoin requests, silent heads and backoffs.
-    pub(super) fn refresh_failure_state(&mut self, cx: &mut Context<'_>) {
-        let members: BTreeSet<NodeId> =
-            self.links.values().flat_map(|link| link.members.all().collect::<Vec<_>>()).collect();
+    /// Updates the unreachable and the silent members, given the `bytes` in transit, and expires old rejoin requests.
+    pub(super) fn refresh_failure_state(&mut self, cx: &mut Context<'_>, bytes: usize) {
+        let members: BTreeMap<NodeId, ChainId> =
+            self.links.values().flat_map(|link| link.members.all().map(|member| (member, link.chain))).collect();
         let reachability = &cx.shared.reachability;
-        self.unreachable_since.retain(|node, _| !reachability.is_reachable(*node) && members.contains(node));
-        for node in members.into_iter().filter(|node| !reachability.is_reachable(*node)) {
+        self.unreachable_since.retain(|node, _| !reachability.is_reachable(*node) && members.contains_key(node));
+        for &node in members.keys().filter(|node| !reachability.is_reachable(**node)) {
             self.unreachable_since.entry(node).or_insert(cx.now.monotonic);
         }
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
         self.rejoin_requests.retain(|_, (_, requested_at)| now < *requested_at + resend + resend);
-        self.unresponsive_heads.retain(|_, (_, last)| now < *last + resend + resend);
-        self.rejoin_backoff.retain(|_, until| now < *until);
-    }
-
-    /// Records that a head has not responded.
-    pub(super) fn record_silent_head(&mut self, cx: &Context<'_>, head: NodeId) {
-        let now = cx.instant();
-        self.unresponsive_heads.entry(head).or_insert((now, now)).1 = now;
-    }
-
-    /// Probes the head when a non-member sends a confirmation request, which is how it reports that the head is silent.
-    pub(super) fn on_head_suspected(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId) {
-        let Some(link) = self.links.get(&partition) else { return };
-        let is_non_member = link.members.all().all(|member| member != from);
-        if let Some(head) = link.members.head().filter(|head| is_non_member && *head != cx.shared.me) {
-            sometimes!(cx, "chain: a non-member suspects the head");
-            let probe = ChainMessage::Confirm { of: link.chain, round: PROBE_ROUND };
-            self.record_silent_head(cx, head);
-            cx.send(head, Body::Chain(probe));
-        }
+        self.rejoin_backoff.retain(|node, backoff| now < backoff.until || *node == cx.shared.me);
+        self.refresh_contacts(cx, &members, bytes);
     }
 
     /// Resets failure detection if this node was itself paused, since it cannot tell how long the others took
@@ -72,7 +54,7 @@ impl Chain {
             return;
         }
         sometimes!(cx, "chain: the local node was paused");
-        self.unresponsive_heads.clear();
+        self.reset_silence();
         self.unreachable_since.values_mut().for_each(|since| *since = now);
         for link in self.links.values_mut() {
             (link.successor_seen_at, link.successor_lag) = (now, None);
@@ -87,7 +69,7 @@ impl Chain {
         }
         // A node that receives nothing sees all others as failed, and its proposals might still get through.
         let is_receiving = now < cx.shared.reachability.last_message_at() + half(timeout);
-        let mut joining = self.links.values().filter(|link| link.members.joins.is_some()).count();
+        let mut joining = self.joins();
         let (mut steps, mut backoffs) = (Vec::new(), Vec::new());
         for (&partition_ref, link) in &self.links {
             let step = match self.desired_step(cx, partition_ref, link, timeout) {
@@ -99,7 +81,7 @@ impl Chain {
             match (&step, link.members.joins) {
                 (Some(ClusterStep::Abort), Some(node)) => backoffs.push((node, 3)),
                 // If readmitted soon, it would be just as slow.
-                (Some(ClusterStep::Out { node }), _) if is_slow(link, now, timeout) => {
+                (Some(ClusterStep::Out { node }), _) if is_slow(cx, link) => {
                     sometimes!(cx, "chain: a member responds but is too slow");
                     backoffs.push((*node, SLOW_BACKOFF_TIMEOUTS));
                 }
@@ -110,7 +92,10 @@ impl Chain {
             steps.extend(step.map(|step| PartitionChange { group, partition, step }));
         }
         steps.truncate(PARTITIONS_PER_CHANGE_MAX);
-        self.rejoin_backoff.extend(backoffs.into_iter().map(|(node, timeouts)| (node, now + times(timeout, timeouts))));
+        for (node, timeouts) in backoffs {
+            let length = times(timeout, timeouts);
+            self.rejoin_backoff.insert(node, Backoff { until: now + length, length });
+        }
         if steps.is_empty() {
             return None;
         }
@@ -139,24 +124,35 @@ impl Chain {
         }
         // A stopped process stays connected, so check for silence as well as unreachability.
         let has_failed = |node: &NodeId| {
-            let since = [self.unreachable_since.get(node), self.unresponsive_heads.get(node).map(|(first, _)| first)];
-            since.into_iter().flatten().any(|since| now >= *since + timeout)
+            self.unreachable_since.get(node).is_some_and(|since| now >= *since + timeout)
+                || self.has_stayed_silent(cx, *node, Duration::ZERO)
         };
         if serving.iter().find(|node| !has_failed(node)) == Some(&me)
             && let Some(failed) = link.members.all().find(has_failed)
         {
             return Some(exclude(failed));
         }
+        // A member that has lost several others is more likely to be the faulty one.
+        if has_version_3(cx)
+            && let Some(failed) = link.members.all().find(|node| self.has_stayed_silent(cx, *node, timeout))
+            && link.members.all().filter(has_failed).count() == 1
+        {
+            return Some(exclude(failed));
+        }
         // The successor does not respond, although it may be connected.
         let next = link.members.successor(me).filter(|_| link.stored > link.committed);
-        if let Some(next) = next.filter(|_| now >= link.successor_seen_at + timeout || is_slow(link, now, timeout)) {
+        if let Some(next) = next.filter(|_| is_silent(cx, link) || is_slow(cx, link)) {
             return Some(exclude(next));
+        }
+        if link.is_reordering {
+            let is_drained = link.stage == LinkState::Open && link.committed == link.last_sequence();
+            return (is_drained && link.members.head() == Some(me)).then_some(ClusterStep::UseNew);
         }
         let rejoin_request =
             self.rejoin_requests.get(&partition).filter(|_| joins.is_none() && serving.last() == Some(&me));
         let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
         let is_out = |node: NodeId| replicas.replica_on(node).is_some_and(|replica| !replica.counted);
-        let (node, _) = *rejoin_request.filter(|(node, _)| is_out(*node) && !self.rejoin_backoff.contains_key(node))?;
+        let (node, _) = *rejoin_request.filter(|(node, _)| is_out(*node) && !self.is_backing_off(cx, *node))?;
         if replicas.stage() != Move::Settled {
             return None;
         }
@@ -167,11 +163,12 @@ impl Chain {
 
 /// Returns whether the successor responds but takes far too long for an update. A silent one counts as failed instead,
 /// and is readmitted as soon as it returns.
-fn is_slow(link: &Link, now: Instant, timeout: Duration) -> bool {
-    let is_lagging = link.successor_lag.is_some_and(|(_, since)| now >= since + times(timeout, SLOW_TIMEOUTS));
-    is_lagging && now < link.successor_seen_at + timeout
+fn is_slow(cx: &Context<'_>, link: &Link) -> bool {
+    let Some((_, since)) = link.successor_lag else { return false };
+    let allowed = times(SuccessorTimeouts::of(cx, link).silence + link.write_time, SLOW_TIMEOUTS);
+    cx.instant() >= since + allowed && !is_silent(cx, link)
 }
 
-fn times(duration: Duration, count: u64) -> Duration {
-    Duration::from_micros(duration.as_micros() * count)
+fn is_silent(cx: &Context<'_>, link: &Link) -> bool {
+    cx.instant() >= link.successor_seen_at + SuccessorTimeouts::of(cx, link).silence
 }

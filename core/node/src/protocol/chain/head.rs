@@ -26,6 +26,9 @@ use crate::types::row::Row;
 use crate::types::transaction::{ChainWrite, Transaction, Written};
 use crate::types::version::{Content, Expiry, VersionedValue};
 
+/// Maximum requests that wait at the head for a reordering to end. The coordinators of further ones resend them.
+const REORDERING_QUEUE_MAX: usize = 64;
+
 impl Chain {
     /// Handles a write request from a coordinator.
     pub(super) fn on_write_request(
@@ -46,7 +49,9 @@ impl Chain {
             return;
         }
         let bytes = order.write.bytes() + key.bytes().len();
-        if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max {
+        let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
+        let is_queue_full = link.is_reordering && queued() >= REORDERING_QUEUE_MAX;
+        if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max || is_queue_full {
             // The coordinator retries, and by then there may be space.
             return Self::send_keepalive(cx, partition, order.from);
         }
@@ -90,7 +95,9 @@ impl Chain {
         }
         let entry = link.updates.get_mut(&sequence).expect("an uncommitted update is still in memory");
         let requester = (order.from, order.request_id);
-        if entry.update.request_id != order.request_id {
+        // The same request can arrive both directly and through a relay, and only one way may lead back.
+        let has_other_route = entry.requester.as_ref().is_some_and(|(first, _)| *first != order.from);
+        if entry.update.request_id != order.request_id || has_other_route {
             if !entry.other_requesters.contains(&requester) {
                 entry.other_requesters.push(requester);
             }
@@ -139,6 +146,10 @@ impl Chain {
                 link.awaiting_read.remove(&key);
                 return;
             };
+            if link.is_reordering {
+                // The queue is resumed in the next epoch.
+                return;
+            }
             let (born, transaction) = (link.instance, order.write.to_transaction());
             // A request for another key may have taken the id while this one waited.
             let mut status = link.client_id_status(order, &key, cx.now.wall);
@@ -216,11 +227,14 @@ impl Chain {
     /// Sends a committed update's result to all coordinators waiting for it.
     pub(super) fn reply_committed(cx: &mut Context<'_>, entry: &mut PendingUpdate) {
         let verdict = Verdict::of_update(&entry.update);
-        if let Some((to, previous)) = entry.requester.take() {
-            Self::answer(cx, to, entry.update.request_id, to_answer(verdict, previous));
+        let first = entry.requester.take();
+        if let Some((to, previous)) = &first {
+            Self::answer(cx, *to, entry.update.request_id, to_answer(verdict, previous.clone()));
         }
         for (to, request_id) in core::mem::take(&mut entry.other_requesters) {
-            Self::answer(cx, to, request_id, to_answer(verdict, None));
+            let same_request = first.as_ref().filter(|_| request_id == entry.update.request_id);
+            let previous = same_request.and_then(|(_, previous)| previous.clone());
+            Self::answer(cx, to, request_id, to_answer(verdict, previous));
         }
     }
 }

@@ -11,27 +11,24 @@
 //! Source: the order of steps is that for adding a tail in van Renesse and Schneider, section 3.3.
 
 use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
+use super::resend::asks_first;
+use super::timing::transit;
 use super::{Chain, ReplicaInstance, StorePurpose, checkpoint_steps};
-use crate::cluster::{Change, ClusterVersion, Stage as Move};
+use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{Body, ChainMessage, JoinBase};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
-use crate::state::merkle::round_robin_ranges;
-use crate::types::chain_update::{ChainCheckpoint, Forgotten, Update, forget, row_at, update_range};
+use crate::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::dedup::CLIENT_KEY_BYTES;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef};
 use crate::types::non_empty::NonEmpty;
-use crate::types::row::{Row, RowRange, RowValue};
+use crate::types::row::{Row, RowValue};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Record;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-
-/// Maximum number of partitions to send rejoin requests for at once, round-robin. There may be thousands, and no more
-/// than this could join concurrently.
-const REJOIN_REQUESTS_MAX: usize = 64;
 
 impl Chain {
     /// Handles a change to the replica sets or replica states of some partitions.
@@ -41,7 +38,11 @@ impl Chain {
                 continue;
             }
             self.last_proposed_at = None;
+            let joined_at = self.links.get(&partition).and_then(|link| link.joined_at);
             self.sync_membership(cx.shared, partition, cx.instant());
+            if self.excluded.contains(&partition) {
+                self.back_off_if_unstable(cx, joined_at);
+            }
             self.resume(cx, partition);
             self.resend_partition_requests(cx, partition);
         }
@@ -79,13 +80,17 @@ impl Chain {
             }
             (_, None) => self.replace_link(partition, None),
         }
+        if let Some(link) = self.links.get_mut(&partition) {
+            link.is_reordering = replicas.is_reordering();
+        }
     }
 
     /// Replaces a link with a new instance, to be reloaded from disk.
     pub(super) fn reload(&mut self, partition: PartitionRef, now: Instant) {
         self.last_instance += 1;
-        let Link { generation, chain, members, .. } = &self.links[&partition];
-        let link = Link::new(self.last_instance, *generation, *chain, members.clone(), now);
+        let Link { generation, chain, members, is_reordering, .. } = &self.links[&partition];
+        let mut link = Link::new(self.last_instance, *generation, *chain, members.clone(), now);
+        link.is_reordering = *is_reordering;
         self.replace_link(partition, Some(link));
     }
 
@@ -108,7 +113,12 @@ impl Chain {
                 link.pending_reads.restart_confirmation();
                 Self::start_confirmation(cx, link);
                 let committed = link.committed;
+                // The predecessor's updates were dropped here if it had the epoch first.
+                if asks_first(cx, link) && link.chain.epoch > ClusterState::BOOTSTRAP_EPOCH {
+                    self.send_ready(cx, partition);
+                }
                 self.forward(cx, partition, committed);
+                self.repeat_key_reads(cx, partition);
             }
             LinkState::Joining(_) | LinkState::Damaged => {}
         }
@@ -229,6 +239,7 @@ impl Chain {
             return self.resume(cx, partition);
         }
         let above = link.checkpoint.lacks.unwrap_or(link.checkpoint.settled);
+        link.joined_at = Some(cx.instant());
         let is_based = link.checkpoint.joined == link.chain.epoch;
         sometimes!(cx, is_based, "joining: a node restarts while joining");
         link.stage = LinkState::Joining(Joining { above, has_base: is_based, ..Joining::default() });
@@ -250,76 +261,6 @@ impl Chain {
                 Body::Chain(ChainMessage::Ready { of: link.chain, up_to: link.stored, stored: link.stored }),
             );
         }
-    }
-
-    /// Handles a joining member's request for the rows that it missed.
-    pub(super) fn on_fetch(
-        &mut self,
-        cx: &mut Context<'_>,
-        partition: PartitionRef,
-        from: NodeId,
-        above: u64,
-        after: Option<Key>,
-    ) {
-        let me = cx.shared.me;
-        let open = self.links.get_mut(&partition).filter(|link| link.stage == LinkState::Open);
-        let Some(link) = open.filter(|link| link.members.joins == Some(from)) else { return };
-        if link.members.predecessor(from) != Some(me) {
-            return;
-        }
-        link.successor_seen_at = cx.instant();
-        link.pending_fetch = Some((from, above, after));
-        if link.checkpoint.settled < link.committed {
-            // Committed updates must be applied to the data rows before the scan.
-            return self.apply_committed(cx, partition);
-        }
-        self.continue_fetch(cx, partition);
-    }
-
-    /// Scans rows for a joining member, once all committed updates have been applied.
-    pub(super) fn continue_fetch(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        if link.checkpoint.settled < link.committed && link.pending_fetch.is_some() {
-            return self.apply_committed(cx, partition);
-        }
-        let Some((to, above, after)) = link.pending_fetch.take() else { return };
-        let instance = link.instance;
-        let (range, from) =
-            (RowRange::data(partition.group, partition.id), after.as_ref().map(|key| key.bytes().clone()));
-        let bytes_max = cx.shared.config.hint_window_bytes;
-        let token = cx.store(Owner::Chain, StoreOp::Scan { range, after: from, bytes_max });
-        self.in_flight
-            .insert(token, (ReplicaInstance { partition, instance }, StorePurpose::Fetch { to, above, after }));
-    }
-
-    pub(super) fn on_fetched(
-        &mut self,
-        cx: &mut Context<'_>,
-        partition: PartitionRef,
-        to: NodeId,
-        above: u64,
-        after: Option<Key>,
-        outcome: StoreOutcome,
-    ) {
-        let (rows, resume) = match outcome {
-            StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
-            StoreOutcome::Failed { .. } => return self.mark_damaged(cx, partition),
-            StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
-        };
-        let link = &self.links[&partition];
-        let key = |bytes| Key::new(bytes).expect("a data row has a valid key");
-        let is_missing = |record: &Record| record.summary().newest().hlc.as_ticks() > above;
-        let rows = rows.into_iter().filter_map(|(row_key, value)| Some((key(row_key), value.into_record()?)));
-        let rows: Vec<(Key, Record)> = rows.filter(|(_, record)| is_missing(record)).collect();
-        let mut forgotten: Forgotten = link.checkpoint.forgotten.clone();
-        link.recorded_requests().for_each(|request_id| forget(&mut forgotten, request_id));
-        // The client table is sent only with the first chunk.
-        let clients = if after.is_none() { link.clients.all() } else { Vec::new() };
-        let (settled, stored, evicted_clients) =
-            (link.checkpoint.settled, link.stored, link.checkpoint.strangers.clone());
-        let base = JoinBase { settled, stored, forgotten, strangers: evicted_clients, clients };
-        let (chain, resume) = (link.chain, resume.map(key));
-        cx.send(to, Body::Chain(ChainMessage::Rows { of: chain, after, rows, resume, base }));
     }
 
     /// Handles a chunk of missed rows from the predecessor.
@@ -431,9 +372,14 @@ impl Chain {
         }
         let active: Vec<PartitionRef> =
             self.links.iter().filter(|(_, link)| link.has_work()).map(|(partition, _)| *partition).collect();
-        active.into_iter().for_each(|partition| self.check_link(cx, partition));
+        let bytes = self.bytes_in_transit(cx);
+        for partition in active {
+            let link = self.links.get_mut(&partition).expect("the link exists");
+            link.transit = link.members.successor(cx.shared.me).map_or(Duration::ZERO, |next| transit(cx, next, bytes));
+            self.check_link(cx, partition);
+        }
         self.apply_idle_partitions(cx);
-        self.refresh_failure_state(cx);
+        self.refresh_failure_state(cx, bytes);
         self.send_rejoin_requests(cx);
         let change = self.propose(cx);
         self.schedule_check_if_needed(cx);
@@ -442,7 +388,7 @@ impl Chain {
 
     /// Does the pending work of one link.
     fn check_link(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
-        let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
+        let (now, resend) = (cx.instant(), self.fetch_timeout(cx, partition));
         let link = self.links.get_mut(&partition).expect("the link exists");
         let chain = link.chain;
         let serves = link.members.serving.contains(&cx.shared.me);
@@ -462,8 +408,8 @@ impl Chain {
                 if joining.is_cleared
                     && !joining.has_all_rows
                     && !joining.is_writing
-// Updates wait until the joiner has its base, so the first chunk is exempt from the rate limit.
-&& (!joining.has_base || now >= cx.rebuilds.next_request_at())
+                    // Updates wait until the joiner has its base, so the first chunk is exempt from the rate limit.
+                    && (!joining.has_base || now >= cx.rebuilds.next_request_at())
                     && joining.requested_at.is_none_or(|requested_at| now >= requested_at + joining.backoff) =>
             {
                 let max_backoff = cx.shared.config.request_timeout.max(resend);
@@ -482,25 +428,19 @@ impl Chain {
         }
         link.take_failed().into_iter().for_each(|at| self.write(cx, partition, at));
         self.repeat_key_reads(cx, partition);
-        let link = self.links.get_mut(&partition).expect("the link exists");
-        let committed = link.committed;
-        if now >= link.resend_at {
-            link.resend_at = now + resend;
-            Self::resend_confirmation(cx, link);
-            if link.stored > committed {
-                sometimes!(cx, "chain: updates are resent");
-                let from = committed.max(link.successor_received);
-                self.forward(cx, partition, from);
-            }
-        } else if link.stored > committed && now >= link.successor_seen_at + half(cx.shared.config.election_timeout) {
-            // Probe the silent successor by resending one update.
-            let next = link.members.successor(cx.shared.me).zip(link.updates.get(&(committed + 1)));
-            if let Some((next, entry)) = next {
-                cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: entry.update.clone() }));
-            }
-        }
+        self.resend_overdue(cx, partition);
         self.links.get_mut(&partition).expect("the link exists").track_lag(now);
         self.finish_join(cx, partition);
+    }
+
+    /// Returns how long a joiner waits for a page before it first asks again.
+    fn fetch_timeout(&self, cx: &Context<'_>, partition: PartitionRef) -> Duration {
+        let (link, resend) = (&self.links[&partition], cx.shared.config.resend_interval);
+        let (LinkState::Joining(joining), Some(source)) = (&link.stage, link.members.predecessor(cx.shared.me)) else {
+            return resend;
+        };
+        let bytes = if joining.resume_after.is_some() { self.join_page_bytes(cx, source) * self.joins() } else { 0 };
+        cx.round_trips.timeout(source, resend) + transit(cx, source, bytes)
     }
 
     /// Persists that a joining member has caught up, if it has.
@@ -517,33 +457,4 @@ impl Chain {
             self.write_checkpoint(cx, partition, steps);
         }
     }
-
-    /// Sends rejoin requests for the chains that this node is excluded from.
-    fn send_rejoin_requests(&mut self, cx: &mut Context<'_>) {
-        let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
-        if self.last_rejoin_at.is_some_and(|last| now < last + resend) {
-            return;
-        }
-        self.last_rejoin_at = Some(now);
-        let batch =
-            round_robin_ranges(self.last_rejoin_partition).into_iter().flat_map(|range| self.excluded.range(range));
-        let batch = batch
-            .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
-            .copied()
-            .take(REJOIN_REQUESTS_MAX);
-        let batch: Vec<PartitionRef> = batch.collect();
-        self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
-        for partition in batch {
-            let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
-            let last = replicas.chain().serving.last().copied();
-            if let Some(last) = last.filter(|_| replicas.stage() == Move::Settled) {
-                let chain = super::chain_id(&cx.shared.cluster, partition);
-                cx.send(last, Body::Chain(ChainMessage::Knock { of: chain }));
-            }
-        }
-    }
-}
-
-pub(super) fn half(duration: Duration) -> Duration {
-    Duration::from_micros(duration.as_micros() / 2)
 }

@@ -29,6 +29,8 @@ pub(super) struct Link {
     pub(super) generation: Epoch,
     pub(super) chain: ChainId,
     pub(super) members: ChainMembers,
+    /// Whether the chain is about to change its order. The head sequences no updates meanwhile.
+    pub(super) is_reordering: bool,
     pub(super) stage: LinkState,
     /// The checkpoint on disk.
     pub(super) checkpoint: ChainCheckpoint,
@@ -67,8 +69,14 @@ pub(super) struct Link {
     pub(super) successor_stored: u64,
     /// The first update that is durable here but not on the successor, and since when.
     pub(super) successor_lag: Option<(u64, Instant)>,
-    /// When to resend the uncommitted updates.
+    /// The earliest time to resend the uncommitted updates.
     pub(super) resend_at: Instant,
+    /// How long the bytes in transit may delay the successor's response, as of the last check.
+    pub(super) transit: Duration,
+    /// How long the last update took to become durable here.
+    pub(super) write_time: Duration,
+    /// When this replica began to join, if it did.
+    pub(super) joined_at: Option<Instant>,
     /// When updates were last applied to the data rows.
     pub(super) applied_at: Instant,
     /// Since when update writes, or the reads that they need, have been failing on the local disk.
@@ -128,6 +136,8 @@ pub(super) struct CopiedKeys {
 pub(super) struct PendingUpdate {
     pub(super) update: Update,
     pub(super) disk: WriteState,
+    /// When the update was last sent on: first to the local disk, and then to the successor.
+    pub(super) sent_at: Instant,
     /// On the head: the coordinator waiting for the result, and the key's previous state.
     pub(super) requester: Option<(NodeId, Option<ObservedValue>)>,
     /// Other coordinators that sent the same client-chosen id, with their request ids.
@@ -166,6 +176,7 @@ impl Link {
             generation,
             chain,
             members,
+            is_reordering: false,
             stage: LinkState::Opening,
             checkpoint: ChainCheckpoint::default(),
             clients: Clients::default(),
@@ -188,6 +199,9 @@ impl Link {
             successor_stored: 0,
             successor_lag: None,
             resend_at: now,
+            transit: Duration::ZERO,
+            write_time: Duration::ZERO,
+            joined_at: None,
             applied_at: now,
             failing_since: None,
             pending_fetch: None,
@@ -197,6 +211,21 @@ impl Link {
     /// Returns the sequence number of the last accepted update.
     pub(super) fn last_sequence(&self) -> u64 {
         self.updates.last_key_value().map_or(self.checkpoint.settled, |(sequence, _)| *sequence)
+    }
+
+    /// Returns whether the replica takes updates from its predecessor.
+    pub(super) fn accepts_updates(&self) -> bool {
+        match &self.stage {
+            LinkState::Open => true,
+            LinkState::Joining(joining) => joining.has_base,
+            LinkState::Opening | LinkState::Damaged => false,
+        }
+    }
+
+    /// Returns the bytes of the durable updates that the successor is not known to have.
+    pub(super) fn unreceived_bytes(&self) -> usize {
+        let unreceived = self.updates.range(self.committed.max(self.successor_received) + 1..);
+        unreceived.take_while(|(at, _)| **at <= self.stored).map(|(_, entry)| entry.update.bytes()).sum()
     }
 
     /// Appends the next update.
@@ -211,7 +240,13 @@ impl Link {
         self.unapplied_bytes += update.bytes();
         self.updates.insert(
             sequence,
-            PendingUpdate { update, disk: WriteState::Writing, requester, other_requesters: Vec::new() },
+            PendingUpdate {
+                update,
+                disk: WriteState::Writing,
+                sent_at: Instant::ZERO,
+                requester,
+                other_requesters: Vec::new(),
+            },
         );
     }
 
@@ -344,6 +379,7 @@ impl Link {
             || !self.updates.is_empty()
             || self.pending_reads.has_pending()
             || !self.awaiting_read.is_empty()
+            || self.is_reordering
     }
 
     /// Discards all unapplied updates and the recorded results.

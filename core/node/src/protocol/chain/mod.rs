@@ -21,8 +21,14 @@
 //! | read_errors | retries after transient read errors |
 //! | scan | a member's part in a quorum scan |
 //! | requests | requests from this node's clients |
+//! | relay | requests across a cut link |
+//! | resend | resending of updates, and progress reports |
+//! | timing | timers and windows, from the measured round trips |
+//! | probes | which peers answer this node |
 //! | eviction | removal and readmission of members |
+//! | rejoin | an excluded replica's requests to be readmitted |
 //! | join | catch-up of a returning member |
+//! | fetch | the pages of rows that a member sends to a joiner |
 //! | resume | a joiner's cursor, and the rows that it keeps |
 //! | mod | propagation of updates, and shared state |
 //!
@@ -38,16 +44,22 @@
 
 mod eviction;
 mod expiry;
+mod fetch;
 mod head;
 mod join;
 mod link;
+mod probes;
 mod read;
 mod read_errors;
 mod read_queue;
+mod rejoin;
+mod relay;
 mod requests;
+mod resend;
 mod resume;
 mod retries;
 mod scan;
+mod timing;
 mod watch;
 
 use crate::cluster::ClusterState;
@@ -65,10 +77,14 @@ use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use fetch::Page;
 use link::{Link, LinkState, PendingCheckpoint, PendingUpdate, WriteRequest, WriteState};
+use probes::{Contact, PROBE_ROUND};
 use read_queue::ReadRequest;
+use rejoin::Backoff;
 use requests::ChainRequest;
 use serde::{Deserialize, Serialize};
+use timing::{check_interval, has_version_3};
 
 /// How long after the last read a member keeps renewing its read lease.
 const LEASE_RENEWAL_WINDOW: Duration = Duration::from_secs(1);
@@ -94,16 +110,16 @@ pub(crate) struct Chain {
     request_bytes: usize,
     /// The time since which each member has been unreachable.
     unreachable_since: BTreeMap<NodeId, Instant>,
-    /// Heads that have not responded to resent requests, with the times of the first and the last resend.
-    unresponsive_heads: BTreeMap<NodeId, (Instant, Instant)>,
+    /// Whether and when each peer has answered.
+    contacts: BTreeMap<NodeId, Contact>,
     /// The time of this node's last rejoin request.
     last_rejoin_at: Option<Instant>,
     /// The partition of that request.
     last_rejoin_partition: Option<PartitionRef>,
     /// For each partition, the excluded member that wants to rejoin and the time of its last request.
     rejoin_requests: BTreeMap<PartitionRef, (NodeId, Instant)>,
-    /// Members that failed to respond while joining, with the time until which they are not readmitted.
-    rejoin_backoff: BTreeMap<NodeId, Instant>,
+    /// Members that are not readmitted for a while, which may include this node.
+    rejoin_backoff: BTreeMap<NodeId, Backoff>,
     /// The time of the last read on this node.
     last_read_at: Option<Instant>,
     /// The time of the last proposed configuration change.
@@ -135,7 +151,7 @@ enum StorePurpose {
     /// Reading a key for a client.
     Read(ReadRequest),
     /// Reading rows for a joining member.
-    Fetch { to: NodeId, above: u64, after: Option<Key> },
+    Fetch(Page),
     /// Writing rows fetched while joining.
     Rows { resume: Option<Key>, has_checkpoint: bool },
     /// Reading a joiner's cursor.
@@ -147,7 +163,7 @@ enum StorePurpose {
 impl StorePurpose {
     fn is_read(&self) -> bool {
         match self {
-            Self::Open | Self::ReadForWrite(_) | Self::Read(_) | Self::Fetch { .. } | Self::Cursor => true,
+            Self::Open | Self::ReadForWrite(_) | Self::Read(_) | Self::Fetch(_) | Self::Cursor => true,
             Self::Clear { .. } | Self::Update { .. } | Self::Checkpoint | Self::Rows { .. } | Self::DropRows => false,
         }
     }
@@ -156,15 +172,6 @@ impl StorePurpose {
 /// Returns the id of a partition's chain at this node's current epoch.
 fn chain_id(cluster: &ClusterState, PartitionRef { group, id: partition }: PartitionRef) -> ChainId {
     ChainId { group, partition, epoch: cluster.partition_epoch(group, partition) }
-}
-
-/// Returns the interval between checks for pending work.
-fn check_interval(cx: &Context<'_>) -> Duration {
-    let quarter_timeout = cx.shared.config.election_timeout.as_micros() / 4;
-    match quarter_timeout {
-        0 => cx.shared.config.resend_interval,
-        _ => cx.shared.config.resend_interval.min(Duration::from_micros(quarter_timeout.max(1_000))),
-    }
 }
 
 impl Chain {
@@ -234,7 +241,7 @@ impl Chain {
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: ChainMessage) {
         if message.proves_sender_receives() {
-            self.unresponsive_heads.remove(&from);
+            self.on_peer_answered(cx, from);
         }
         if let Some(chain) = message.of()
             && !self.has_current_epoch(cx, from, chain, &message)
@@ -243,6 +250,9 @@ impl Chain {
         }
         let partition_ref =
             message.of().map_or_else(Default::default, |chain| PartitionRef::new(chain.group, chain.partition));
+        if let Some(target) = self.relay_target(cx, partition_ref, from, &message) {
+            return cx.send(target, Body::Chain(message));
+        }
         match message {
             // The key is going, or has gone, to a new keyspace, which the coordinator did not know.
             ChainMessage::Order { key, .. }
@@ -260,6 +270,9 @@ impl Chain {
             ChainMessage::Read { request, key, .. } => {
                 self.on_read_request(cx, partition_ref, ReadRequest { from, request, key })
             }
+            ChainMessage::Answer { request, answer } if request.incarnation != cx.shared.sender.incarnation => {
+                Self::relay_answer(cx, request, answer)
+            }
             ChainMessage::Answer { request, answer } => self.on_answer(cx, request, answer),
             ChainMessage::Append { update, .. } => self.on_append(cx, partition_ref, from, update),
             ChainMessage::Committed { up_to, .. } => self.on_committed(cx, partition_ref, from, up_to),
@@ -267,6 +280,9 @@ impl Chain {
             ChainMessage::Confirm { of: chain, round } => {
                 self.on_head_suspected(cx, partition_ref, from);
                 cx.send(from, Body::Chain(ChainMessage::Confirmed { of: chain, round }));
+                if round == PROBE_ROUND {
+                    self.report_progress(cx, partition_ref, from);
+                }
             }
             ChainMessage::Confirmed { round, .. } => self.on_confirmed(cx, partition_ref, from, round),
             ChainMessage::Knock { .. } => drop(self.rejoin_requests.insert(partition_ref, (from, cx.instant()))),
@@ -281,7 +297,13 @@ impl Chain {
 
     /// Returns whether a message has this node's epoch for the chain. On a mismatch, the side that is behind gets the
     /// newer configuration.
-    fn has_current_epoch(&self, cx: &mut Context<'_>, from: NodeId, chain: ChainId, message: &ChainMessage) -> bool {
+    fn has_current_epoch(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        chain: ChainId,
+        message: &ChainMessage,
+    ) -> bool {
         let cluster = &cx.shared.cluster;
         if !cluster.has_partition(chain.group, chain.partition) || !cluster.is_chain(chain.group) {
             return false;
@@ -291,6 +313,13 @@ impl Chain {
             sometimes!(cx, "chain: a message has a stale epoch");
             let config = cx.shared.cluster.config_of(chain.group, chain.partition);
             cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
+            let partition = PartitionRef::new(chain.group, chain.partition);
+            if matches!(message, ChainMessage::Behind { .. }) {
+                self.on_peer_behind(cx, partition, from);
+            } else if matches!(message, ChainMessage::Confirm { round: PROBE_ROUND, .. }) && has_version_3(cx) {
+                // The sender must not take this node for silent while it persists the configuration.
+                Self::send_keepalive(cx, partition, from);
+            }
         } else if chain.epoch > current.epoch && !matches!(message, ChainMessage::Behind { .. }) {
             sometimes!(cx, "chain: a message has an epoch that is not known yet");
             cx.send(from, Body::Chain(ChainMessage::Behind { of: current }));
@@ -306,12 +335,7 @@ impl Chain {
     fn on_append(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, update: Update) {
         let me = cx.shared.me;
         let Some(link) = self.links.get_mut(&partition) else { return };
-        let accepts = match &link.stage {
-            LinkState::Open => true,
-            LinkState::Joining(joining) => joining.has_base,
-            LinkState::Opening | LinkState::Damaged => false,
-        };
-        if !accepts || link.members.predecessor(me) != Some(from) {
+        if !link.accepts_updates() || link.members.predecessor(me) != Some(from) {
             return;
         }
         let at = update.sequence();
@@ -363,7 +387,9 @@ impl Chain {
     fn write(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let row = row_at(update_range(partition.group, partition.id), at);
-        let value = link.updates[&at].update.encode();
+        let entry = link.updates.get_mut(&at).expect("only an accepted update is written");
+        entry.sent_at = cx.instant();
+        let value = entry.update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
         if link.should_apply() {
             steps.more = apply_steps(link).unwrap_or_default();
@@ -406,7 +432,7 @@ impl Chain {
             StorePurpose::Checkpoint => self.on_checkpoint_written(cx, partition, failed),
             StorePurpose::ReadForWrite(key) => self.on_key_read(cx, partition, key, outcome),
             StorePurpose::Read(reader) => self.on_read(cx, partition, reader, outcome),
-            StorePurpose::Fetch { to, above, after } => self.on_fetched(cx, partition, to, above, after, outcome),
+            StorePurpose::Fetch(page) => self.on_fetched(cx, partition, page, outcome),
             StorePurpose::Rows { resume, has_checkpoint } => {
                 if has_checkpoint {
                     self.on_base_written(cx, partition, failed);
@@ -428,7 +454,12 @@ impl Chain {
             return;
         }
         entry.disk = WriteState::Durable;
+        link.write_time = cx.instant().since(entry.sent_at);
         let from = link.stored;
+        if from == link.committed {
+            // The successor's time runs from here, however long the local write took.
+            (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+        }
         while link.updates.get(&(link.stored + 1)).is_some_and(|entry| entry.disk == WriteState::Durable) {
             link.stored += 1;
         }
@@ -455,13 +486,13 @@ impl Chain {
             return;
         }
         let mut bytes = 0;
-        for (at, PendingUpdate { update, .. }) in link.updates.range(from + 1..=up_to) {
+        for (at, PendingUpdate { update, sent_at, .. }) in link.updates.range_mut(from + 1..=up_to) {
             // The successor reports its progress after these, which triggers the next burst.
             if bytes > BURST_BYTES_MAX {
                 break;
             }
             bytes += update.bytes();
-            link.sent_up_to = *at;
+            (link.sent_up_to, *sent_at) = (*at, cx.instant());
             cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: update.clone() }));
         }
     }
@@ -488,21 +519,6 @@ impl Chain {
             Self::reply_committed(cx, entry);
         }
         self.wake_readers(cx, partition);
-    }
-
-    /// Handles a progress report from the successor.
-    fn on_ready(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, (up_to, stored): (u64, u64)) {
-        let Some(link) = self.links.get_mut(&partition) else { return };
-        if link.members.successor(cx.shared.me) == Some(from) && link.stage == LinkState::Open {
-            link.successor_seen_at = cx.instant();
-            (link.successor_received, link.successor_stored) = (up_to, stored);
-            // Missing updates are in flight or will be resent on a timer. Resending on every report would create
-            // duplicates, each of which triggers another report.
-            if up_to >= link.sent_up_to {
-                let from = up_to.max(link.checkpoint.settled);
-                self.forward(cx, partition, from);
-            }
-        }
     }
 
     /// Applies committed updates on partitions that have no new write to carry them. Handles few partitions at a time,
@@ -584,7 +600,7 @@ impl Chain {
             || self.has_recent_reads(cx)
             || !self.excluded.is_empty()
             || !self.rejoin_requests.is_empty()
-            || !self.unresponsive_heads.is_empty()
+            || self.has_silent_peers()
             || self.links.values().any(|link| link.has_work() || has_unreachable_member(link))
     }
 

@@ -25,7 +25,7 @@ impl Chain {
             StorePurpose::ReadForWrite(_) => link.failing_since = link.failing_since.or(Some(cx.instant())),
             StorePurpose::Read(reader) => Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere),
             // The joiner asks again.
-            StorePurpose::Fetch { .. } => {}
+            StorePurpose::Fetch(_) => {}
             StorePurpose::Clear { .. }
             | StorePurpose::Update { .. }
             | StorePurpose::Checkpoint

@@ -2,15 +2,16 @@
 //!
 //! Writes go to the head. Reads go to any serving member, preferably this node. An unanswered request is resent with
 //! the same id, to the new head if the head has changed. A client therefore notices a head failure only if its request
-//! times out first.
+//! times out first. If the head does not answer, the request also goes through a relay.
 //!
 //! A write that may have reached a head may have been applied, so if it times out, its outcome is `Unknown`.
 //!
 //! A read that finds a value past its expiry time continues as an empty transaction, so that the head decides.
 
-use super::eviction::PROBE_ROUND;
 use super::link::{LinkState, WriteRequest};
+use super::probes::PROBE_ROUND;
 use super::retries::RequestStatus;
+use super::timing::{check_interval, has_version_3, is_remote, transit, write_timeout};
 use super::{Chain, chain_id};
 use crate::cluster::ClusterVersion;
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
@@ -191,55 +192,120 @@ impl Chain {
         Ok(())
     }
 
-    /// Sends a request to the head or, for a read, to a serving member, if that node is reachable.
+    /// Sends a request to the head or, for a read, to a serving member, if that node or a relay is reachable.
     fn send_request(&mut self, cx: &mut Context<'_>, counter: u64) {
         let request_id = self.request_id(cx, counter);
-        let Some(request) = self.requests.get_mut(&counter) else { return };
+        let Some(request) = self.requests.get(&counter) else { return };
         let (now, chain) = (cx.instant(), chain_id(&cx.shared.cluster, request.partition));
-        request.resend_at = now + cx.shared.config.resend_interval;
-        let serving = cx.shared.cluster.replicas(request.partition.group, request.partition.id).chain().serving;
-        let me = cx.shared.me;
+        let members = cx.shared.cluster.replicas(request.partition.group, request.partition.id).chain();
+        let (tries, resend) = (request.tries, cx.shared.config.resend_interval);
         let target = match request.write {
-            Some(_) => serving.first().copied(),
-            None => Self::pick_read_target(cx, &serving, counter + u64::from(request.tries)),
+            Some(_) => members.head(),
+            None => self.pick_read_target(cx, &members.serving, counter, tries),
         };
-        let Some(target) = target.filter(|node| *node == me || cx.shared.reachability.is_reachable(*node)) else {
+        let key = request.key.clone();
+        let (message, timeout) = match &request.write {
+            Some(write) => {
+                let (named, within, write) = (request.named, request.deadline.since(now), write.clone());
+                let queued = target.map_or(Duration::ZERO, |head| transit(cx, head, self.request_bytes));
+                let timeout = write_timeout(cx, &members, request.bytes()) + queued;
+                (ChainMessage::Order { of: chain, request_id, named, within, key, write }, timeout)
+            }
+            None => {
+                let timeout = target.map_or(resend, |member| cx.round_trips.timeout(member, resend));
+                (ChainMessage::Read { of: chain, request: request_id, key }, timeout)
+            }
+        };
+        let is_write = request.write.is_some();
+        let routes = target.map_or([None; 2], |target| self.routes(cx, &members.serving, target, (is_write, tries)));
+        let request = self.requests.get_mut(&counter).expect("checked above");
+        let Some(target) = target.filter(|_| routes != [None; 2]) else {
+            request.resend_at = now + resend;
             return;
         };
-        if request.tries > 0 && request.write.is_some() && target != me {
-            self.record_silent_head(cx, target);
+        (request.resend_at, request.tries) = (now + timeout, tries + 1);
+        sometimes!(cx, tries > 0 && is_write, "chain: a write is resent");
+        if tries > 0 && is_write && target != cx.shared.me {
+            self.record_silence(cx, target);
             // A non-member cannot have the head excluded, so it asks the head's successor to probe it.
-            let next = serving.get(1).filter(|_| !serving.contains(&me));
+            let next = members.serving.get(1).filter(|_| !members.serving.contains(&cx.shared.me));
             if let Some(next) = next.filter(|next| cx.shared.reachability.is_reachable(**next)) {
                 cx.send(*next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
             }
         }
-        let request = self.requests.get_mut(&counter).expect("checked above");
-        request.tries += 1;
-        sometimes!(cx, request.tries > 1 && request.write.is_some(), "chain: a write is resent");
-        let key = request.key.clone();
-        let message = match &request.write {
-            Some(write) => {
-                let within = request.deadline.since(now);
-                ChainMessage::Order { of: chain, request_id, named: request.named, within, key, write: write.clone() }
+        if !is_write && has_version_3(cx) {
+            // Reads avoid a suspected member, so only a probe shows that it is back.
+            let suspects: Vec<NodeId> =
+                members.serving.into_iter().filter(|node| self.is_suspected(cx, *node)).collect();
+            suspects.into_iter().for_each(|member| self.probe(cx, member, chain, resend));
+        }
+        match routes {
+            [Some(direct), Some(relay)] => {
+                cx.send(direct, Body::Chain(message.clone()));
+                cx.send(relay, Body::Chain(message));
             }
-            None => ChainMessage::Read { of: chain, request: request_id, key },
-        };
-        cx.send(target, Body::Chain(message));
+            [Some(direct), None] => cx.send(direct, Body::Chain(message)),
+            [None, relay] => {
+                // An answer ends the detour.
+                self.probe(cx, target, chain, resend);
+                cx.send(relay.expect("a request without a route is not sent"), Body::Chain(message));
+            }
+        }
+    }
+
+    /// Returns `target` if a request goes straight to it, and the relay that it goes to as well or instead.
+    fn routes(
+        &self,
+        cx: &Context<'_>,
+        serving: &[NodeId],
+        target: NodeId,
+        (is_write, tries): (bool, u32),
+    ) -> [Option<NodeId>; 2] {
+        if target == cx.shared.me {
+            return [Some(target), None];
+        }
+        let is_suspected = self.is_suspected(cx, target);
+        // A request to another region has time for few tries, and cannot wait until the link is suspected.
+        let is_urgent = tries > 0 && is_remote(cx, target) && (is_write || serving.len() == 1);
+        let is_quiet = || !self.has_answered(cx, target, cx.round_trips.timeout(target, check_interval(cx)));
+        let needs_relay = is_suspected || (is_urgent || tries > 1) && is_quiet();
+        let relay = needs_relay.then(|| self.pick_relay(cx, serving, target, tries)).flatten();
+        // The head knows a write's previous value only until its first answer, which must take a way that works.
+        let is_direct = cx.shared.reachability.is_reachable(target) && !(is_suspected && relay.is_some() && tries == 0);
+        [is_direct.then_some(target), relay]
     }
 
     /// Picks the member for a read: this node if it serves, otherwise one of the most responsive and nearest members,
-    /// in rotation.
-    fn pick_read_target(cx: &Context<'_>, serving: &[NodeId], rotation: u64) -> Option<NodeId> {
-        let (me, cluster) = (cx.shared.me, &cx.shared.cluster);
+    /// in rotation. From cluster version 3 on, retries go to the others in turn, since a link may be cut unnoticed.
+    pub(super) fn pick_read_target(
+        &self,
+        cx: &Context<'_>,
+        serving: &[NodeId],
+        counter: u64,
+        tries: u32,
+    ) -> Option<NodeId> {
+        let (me, reachability) = (cx.shared.me, &cx.shared.reachability);
         if serving.contains(&me) {
             return Some(me);
         }
-        let rank =
-            |node: &NodeId| (cx.shared.reachability.suspicion(*node), cluster.region(*node) != cluster.region(me));
+        let rank = |node: &NodeId| (self.is_suspected(cx, *node), reachability.suspicion(*node), is_remote(cx, *node));
         let best = serving.iter().map(rank).min()?;
-        let candidates: Vec<NodeId> = serving.iter().copied().filter(|node| rank(node) == best).collect();
-        Some(candidates[(rotation % candidates.len() as u64) as usize])
+        let mut candidates: Vec<NodeId> = serving.iter().copied().filter(|node| rank(node) == best).collect();
+        let first = (counter % candidates.len() as u64) as usize;
+        candidates.rotate_left(first);
+        if has_version_3(cx) && tries > 0 {
+            candidates.extend(serving.iter().filter(|node| rank(node) != best && reachability.is_reachable(**node)));
+        }
+        Some(candidates[tries as usize % candidates.len()])
+    }
+
+    /// Resends a partition's writes soon if `peer` is the head, which has dropped them and is about to get the epoch.
+    pub(super) fn hasten_requests(&mut self, cx: &Context<'_>, partition: PartitionRef, peer: NodeId) {
+        if cx.shared.cluster.replicas(partition.group, partition.id).chain().head() == Some(peer) {
+            let soon = cx.instant() + cx.shared.config.resend_interval;
+            let matching = self.requests.values_mut().filter(|request| request.partition == partition);
+            matching.for_each(|request| request.resend_at = request.resend_at.min(soon));
+        }
     }
 
     /// Resends a partition's open requests after its chain has changed.
@@ -336,7 +402,7 @@ impl Chain {
             ChainAnswer::Unknown => (Outcome::Unknown, Version::ABSENT),
             ChainAnswer::Elsewhere => {
                 // Retry soon: the next member may be able to serve, or the configuration may have caught up by then.
-                request.resend_at = request.resend_at.min(cx.instant() + super::check_interval(cx));
+                request.resend_at = request.resend_at.min(cx.instant() + check_interval(cx));
                 return;
             }
         };

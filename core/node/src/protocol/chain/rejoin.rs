@@ -1,0 +1,87 @@
+//! Rejoin requests: an excluded replica asks the last serving member to readmit it.
+//!
+//! From cluster version 3 on, it asks only while every serving member answers its probes. Otherwise one end of a cut
+//! link would be readmitted and excluded again without end, and stall the chain each time. If it is excluded again soon
+//! after a join anyway, it waits twice as long as before.
+
+use super::timing::{has_version_3, times};
+use super::{Chain, chain_id};
+use crate::cluster::Stage as Move;
+use crate::io::message::{Body, ChainMessage};
+use crate::state::context::Context;
+use crate::state::merkle::round_robin_ranges;
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, PartitionRef};
+use crate::types::time::{Duration, Instant};
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of partitions to send rejoin requests for at once, round-robin. There may be thousands, and no more
+/// than this could join concurrently.
+const REJOIN_REQUESTS_MAX: usize = 64;
+
+/// The longest wait after repeated exclusions, in election timeouts. An exclusion is repeated if it follows a join or
+/// the end of a wait within as long.
+const BACKOFF_TIMEOUTS_MAX: u64 = 16;
+
+/// A period in which a member is not readmitted.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Backoff {
+    pub(super) until: Instant,
+    pub(super) length: Duration,
+}
+
+impl Chain {
+    /// Starts or doubles this node's own backoff, if a chain that it has just joined has excluded it again.
+    pub(super) fn back_off_if_unstable(&mut self, cx: &Context<'_>, joined_at: Option<Instant>) {
+        let (now, me, timeout) = (cx.instant(), cx.shared.me, cx.shared.config.election_timeout);
+        let longest = times(timeout, BACKOFF_TIMEOUTS_MAX);
+        // One fault excludes this node from many chains, and counts once.
+        if !has_version_3(cx) || joined_at.is_none_or(|at| now >= at + longest) || self.is_backing_off(cx, me) {
+            return;
+        }
+        let previous = self.rejoin_backoff.get(&me).filter(|backoff| now < backoff.until + longest);
+        let length = previous.map_or(timeout, |backoff| times(backoff.length, 2).min(longest));
+        self.rejoin_backoff.insert(me, Backoff { until: now + length, length });
+    }
+
+    pub(super) fn is_backing_off(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        self.rejoin_backoff.get(&node).is_some_and(|backoff| cx.instant() < backoff.until)
+    }
+
+    /// Sends rejoin requests for the chains that this node is excluded from.
+    pub(super) fn send_rejoin_requests(&mut self, cx: &mut Context<'_>) {
+        let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
+        if self.last_rejoin_at.is_some_and(|last| now < last + resend) || self.is_backing_off(cx, cx.shared.me) {
+            return;
+        }
+        self.last_rejoin_at = Some(now);
+        let batch =
+            round_robin_ranges(self.last_rejoin_partition).into_iter().flat_map(|range| self.excluded.range(range));
+        let batch = batch
+            .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
+            .copied()
+            .take(REJOIN_REQUESTS_MAX);
+        let batch: Vec<PartitionRef> = batch.collect();
+        self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
+        for partition in batch {
+            let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
+            let (serving, is_settled) = (replicas.chain().serving, replicas.stage() == Move::Settled);
+            if let Some(&last) = serving.last().filter(|_| is_settled)
+                && (!has_version_3(cx) || self.reaches_all(cx, partition, &serving))
+            {
+                let chain = chain_id(&cx.shared.cluster, partition);
+                cx.send(last, Body::Chain(ChainMessage::Knock { of: chain }));
+            }
+        }
+    }
+
+    /// Probes a chain's serving members, and returns whether all have answered one of the last probes.
+    fn reaches_all(&mut self, cx: &mut Context<'_>, partition: PartitionRef, serving: &[NodeId]) -> bool {
+        let (chain, resend) = (chain_id(&cx.shared.cluster, partition), cx.shared.config.resend_interval);
+        serving.iter().for_each(|member| self.probe(cx, *member, chain, Duration::ZERO));
+        let answering = serving.iter().filter(|member| self.has_answered(cx, **member, times(resend, 3))).count();
+        sometimes!(cx, (1..serving.len()).contains(&answering), "joining: a replica reaches only part of its chain");
+        answering == serving.len()
+    }
+}

@@ -1,0 +1,110 @@
+//! Resending of updates, and the progress reports that guide it.
+//!
+//! An update can be overdue because it was lost, or because a later member is slow. Within a region it is simply sent
+//! again. In a chain that spans regions, from cluster version 3 on, the member first asks its successor for its
+//! progress, and resends only what that lacks. An update then crosses each link once, however slow the chain is.
+
+use super::Chain;
+use super::link::{Link, LinkState};
+use super::probes::PROBE_ROUND;
+use super::timing::{SuccessorTimeouts, has_version_3, is_remote, times};
+use crate::io::message::{Body, ChainMessage};
+use crate::state::context::Context;
+use crate::types::coverage::sometimes;
+use crate::types::id::{NodeId, PartitionRef};
+use alloc::vec::Vec;
+
+/// The number of local write times that a successor may need to persist a new configuration.
+const CONFIGURATION_WRITES: u64 = 4;
+
+impl Chain {
+    /// Resends a link's overdue updates and confirmation requests, and probes a silent successor.
+    pub(super) fn resend_overdue(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
+        let link = self.links.get_mut(&partition).expect("the link exists");
+        let (chain, committed, timeouts) = (link.chain, link.committed, SuccessorTimeouts::of(cx, link));
+        let is_due = now >= link.resend_at + (timeouts.resend - resend);
+        let is_waiting = link.stored > committed;
+        let is_silent = now >= link.successor_seen_at + timeouts.probe;
+        let next = link.members.successor(cx.shared.me).filter(|_| is_waiting);
+        let mut unconfirmed = Vec::new();
+        if is_due {
+            link.resend_at = now + resend;
+            unconfirmed.extend(link.pending_reads.confirming.iter().flat_map(|(missing, _)| missing));
+            Self::resend_confirmation(cx, link);
+        }
+        if let Some(next) = next.filter(|_| asks_first(cx, link)) {
+            if is_due || is_silent {
+                cx.send(next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
+            }
+        } else if is_due && is_waiting {
+            sometimes!(cx, "chain: updates are resent");
+            let from = committed.max(link.successor_received);
+            self.forward(cx, partition, from);
+        } else if let Some((next, entry)) = next.filter(|_| is_silent).zip(link.updates.get(&(committed + 1))) {
+            // Probe the silent successor by resending one update.
+            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: entry.update.clone() }));
+        }
+        if has_version_3(cx) {
+            // The link to a member that is no neighbour can be cut without holding up any update.
+            unconfirmed.into_iter().for_each(|member| self.record_silence(cx, member));
+        }
+    }
+
+    /// Answers the predecessor's probe with this member's progress.
+    pub(super) fn report_progress(&self, cx: &mut Context<'_>, partition: PartitionRef, to: NodeId) {
+        let Some(link) = self.links.get(&partition).filter(|link| link.accepts_updates()) else { return };
+        if link.members.predecessor(cx.shared.me) == Some(to) && asks_first(cx, link) {
+            let (of, stored) = (link.chain, link.stored);
+            cx.send(to, Body::Chain(ChainMessage::Committed { of, up_to: link.committed }));
+            cx.send(to, Body::Chain(ChainMessage::Ready { of, up_to: link.last_sequence(), stored }));
+        }
+    }
+
+    /// Handles a progress report from the successor.
+    pub(super) fn on_ready(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        from: NodeId,
+        (up_to, stored): (u64, u64),
+    ) {
+        let Some(link) = self.links.get_mut(&partition) else { return };
+        if link.members.successor(cx.shared.me) == Some(from) && link.stage == LinkState::Open {
+            link.successor_seen_at = cx.instant();
+            (link.successor_received, link.successor_stored) = (up_to, stored);
+            let is_lost = asks_first(cx, link)
+                && link
+                    .updates
+                    .get(&(up_to.max(link.committed) + 1))
+                    .is_some_and(|missing| cx.instant() >= missing.sent_at + SuccessorTimeouts::of(cx, link).resend);
+            // Other missing updates are in flight or will be resent on a timer. Resending on every report would create
+            // duplicates, each of which triggers another report.
+            if up_to >= link.sent_up_to || is_lost {
+                let from = up_to.max(link.checkpoint.settled);
+                self.forward(cx, partition, from);
+            }
+        }
+    }
+
+    /// Handles a peer's report that it lacks the chain's epoch. It has dropped what this node sent in that epoch.
+    pub(super) fn on_peer_behind(&mut self, cx: &Context<'_>, partition: PartitionRef, peer: NodeId) {
+        let is_successor = |link: &&mut Link| link.members.successor(cx.shared.me) == Some(peer);
+        if let Some(link) = self.links.get_mut(&partition).filter(is_successor) {
+            let allowed = times(link.write_time, CONFIGURATION_WRITES);
+            if link.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
+                link.successor_seen_at = cx.instant();
+            }
+            if asks_first(cx, link) {
+                // It reports its progress when it has the epoch, which triggers the resend.
+                link.sent_up_to = link.sent_up_to.min(link.successor_received);
+            }
+        }
+        self.hasten_requests(cx, partition, peer);
+    }
+}
+
+/// Returns whether a chain's members ask for their successor's progress before they resend.
+pub(super) fn asks_first(cx: &Context<'_>, link: &Link) -> bool {
+    has_version_3(cx) && link.members.all().any(|member| is_remote(cx, member))
+}
