@@ -44,6 +44,7 @@ use crate::state::rebuilds::Rebuilds;
 use crate::state::restart::{Restart, Service};
 use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
+use crate::state::window::StreamWindows;
 use crate::types::chain_position::ChainPosition;
 use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
@@ -96,6 +97,8 @@ struct InitializedNode {
     restart: Restart,
     #[serde(default, deserialize_with = "codec::if_present")]
     down_after: Duration,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    stream_windows: StreamWindows,
 }
 
 impl Node {
@@ -260,6 +263,7 @@ impl Node {
                 round_trips: RoundTrips::default(),
                 restart: Restart::recover(durable),
                 down_after: Duration::ZERO,
+                stream_windows: StreamWindows::new(),
             })),
         }
     }
@@ -653,6 +657,7 @@ impl InitializedNode {
             round_trips,
             restart,
             down_after,
+            stream_windows,
         } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
@@ -668,6 +673,7 @@ impl InitializedNode {
             round_trips,
             restart,
             down_after: *down_after,
+            stream_windows,
             effects,
         };
         protocols.on_input(cx, input);

@@ -32,3 +32,4 @@ mod siblings;
 mod streams;
 mod swim;
 mod ttl;
+mod wan_transfers;

@@ -129,6 +129,8 @@ pub(crate) enum Observation<'a> {
     QuorumReached { by: (usize, u64), phase: PhaseKind, config: &'a PartitionConfig, repliers: &'a [NodeId] },
     /// A forwarded write arrives at its new coordinator.
     ForwardedWriteArrived { from: usize, to: usize, counter: u64 },
+    /// The transport tells `node` the round trip to `peer`.
+    RoundTripMeasured { node: usize, peer: usize, micros: u64 },
     /// A replica grants `node` a window for sending it missed writes.
     WindowGranted { node: usize, replica: usize },
     /// `node` sends the replica one record of `bytes` bytes.

@@ -90,6 +90,7 @@ impl Oracles {
             | Observation::PhaseDone { .. }
             | Observation::QuorumReached { .. } => self.dispatch_coordinator(keys, seen, violations),
             Observation::HintUsage { .. }
+            | Observation::RoundTripMeasured { .. }
             | Observation::WindowGranted { .. }
             | Observation::RecordSent { .. }
             | Observation::RecordAcked { .. }
@@ -241,6 +242,7 @@ impl Oracles {
             Observation::HintUsage { node, bytes, bytes_max } => {
                 violations.record(None, None, bytes.check_limit(node, bytes_max))
             }
+            Observation::RoundTripMeasured { node, peer, micros } => self.pace.on_round_trip(node, peer, micros),
             Observation::WindowGranted { node, replica } => self.pace.on_granted(node, replica),
             Observation::RecordSent { node, replica, number, bytes } => {
                 violations.record(None, None, self.pace.on_record_sent(node, replica, number, bytes));

@@ -56,6 +56,9 @@ impl Hosts {
     fn step_node(&mut self, cx: &mut Context, node: usize, input: Input, completed: &mut CompletedOps) -> bool {
         let mut effects = std::mem::take(&mut self.effects);
         let read = self.all[node].clock.read(cx.now);
+        if let Input::PeerWallClock { peer, within, .. } = &input {
+            cx.observe(Observation::RoundTripMeasured { node, peer: peer.0 as usize - 1, micros: within.as_micros() });
+        }
         let is_mismatch_reply = is_epoch_mismatch(&input);
         let (comparison, heartbeat) = (hashes_in_request(&input), heartbeat_sent_at(&input));
         let peer_clock = match &input {

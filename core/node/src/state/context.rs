@@ -17,6 +17,7 @@ use crate::state::rebuilds::Rebuilds;
 use crate::state::restart::Restart;
 use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
+use crate::state::window::{Link, StreamWindows};
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
@@ -139,6 +140,7 @@ pub(crate) struct Context<'a> {
     pub(crate) restart: &'a mut Restart,
     /// See [`crate::Node::set_down_after`].
     pub(crate) down_after: Duration,
+    pub(crate) stream_windows: &'a mut StreamWindows,
     pub(crate) effects: &'a mut Effects,
 }
 
@@ -158,6 +160,10 @@ impl Context<'_> {
     /// Returns the actor id for write events created on this node.
     pub(crate) fn actor(&self) -> Actor {
         Actor { node: self.shared.me, incarnation: self.shared.sender.incarnation }
+    }
+
+    pub(crate) fn link(&self, peer: NodeId) -> Link {
+        Link::new(self.round_trips, &self.shared.config, peer)
     }
 
     /// Sends a message to a peer. A message to this node itself is handled within the current input.

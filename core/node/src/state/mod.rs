@@ -14,3 +14,4 @@ pub(crate) mod rebuilds;
 pub(crate) mod restart;
 pub(crate) mod round_trips;
 pub(crate) mod timestamps;
+pub(crate) mod window;

@@ -55,7 +55,8 @@ pub struct Config {
     /// node when it returns. At most 30 days; default 3 hours.
     pub hint_age_max: Duration,
     /// Maximum bytes of records that one peer may have in flight to this node, when it replays missed writes or streams
-    /// to a joining chain member. A single record is always allowed. 1 byte to 16 MiB; default 256 KiB.
+    /// to a joining chain member. A single record is always allowed. 1 byte to 16 MiB; default 256 KiB. Replays and
+    /// rebuilds over a round trip of 6 ms or more scale it with their rate, to at most 64 times this and 16 MiB.
     pub hint_window_bytes: u32,
     /// Maximum percentage of its time that this node spends receiving data that it missed or lost; the rest is left for
     /// clients. Cleanup and tombstone GC use the same share. 1 to 100; default 25.

@@ -18,25 +18,30 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// The initiator, its peer and a partition that they compare.
+type Pair = (NodeId, NodeId, PartitionRef);
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct RepairOracle {
     /// The versions of each key on each node, and the real time since which it has held them.
     stored: BTreeMap<(NodeId, usize), (Summary, u64)>,
-    /// The latest round, by initiator and peer.
-    rounds: BTreeMap<(NodeId, NodeId), Round>,
-    /// The number of key lists that are being compared, by initiator and peer. The round is known if there is one list.
-    comparing: BTreeMap<(NodeId, NodeId), (u32, Option<Round>)>,
+    /// When the latest round began, by initiator and peer.
+    started_at: BTreeMap<(NodeId, NodeId), u64>,
+    /// The latest round in which each partition was listed.
+    rounds: BTreeMap<Pair, Round>,
+    /// The number of key lists that are being compared. The round is known if there is one list.
+    comparing: BTreeMap<Pair, (u32, Option<Round>)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Round {
     started_at: u64,
-    last_list: Option<RepairMessage>,
+    last_list: RepairMessage,
 }
 
 impl RepairOracle {
     pub(super) fn on_started(&mut self, check: &Check<'_>) {
-        self.comparing.retain(|(_, peer), _| *peer != check.id);
+        self.comparing.retain(|(_, peer, _), _| *peer != check.id);
         for (key, info) in check.keys.iter().enumerate() {
             self.stored.insert((check.id, key), (check.stored(&info.row()), check.view.at));
         }
@@ -49,21 +54,24 @@ impl RepairOracle {
     }
 
     pub(super) fn on_step(&mut self, check: &Check<'_>, handoff: &HandoffOracle) {
-        if let Some((from, Body::Repair(list @ RepairMessage::List { .. }))) = check.received()
+        if let Some((from, Body::Repair(list @ RepairMessage::List { of, .. }))) = check.received()
             && check.effects.iter().any(|effect| matches!(effect, Effect::Store { .. }))
         {
-            let (count, round) = self.comparing.entry((from, check.id)).or_default();
-            let latest = self.rounds.get(&(from, check.id)).filter(|round| round.last_list.as_ref() == Some(list));
+            let pair = (from, check.id, PartitionRef::new(of.group, of.partition));
+            let (count, round) = self.comparing.entry(pair).or_default();
+            let latest = self.rounds.get(&pair).filter(|round| round.last_list == *list);
             (*count, *round) = (*count + 1, latest.filter(|_| *count == 0).cloned());
         }
         for (to, body) in check.sent() {
             match body {
                 Body::Repair(RepairMessage::Compare { .. }) => {
-                    self.rounds.insert((check.id, to), Round { started_at: check.view.at, last_list: None });
+                    self.started_at.insert((check.id, to), check.view.at);
+                    self.rounds.retain(|&(initiator, peer, _), _| (initiator, peer) != (check.id, to));
                 }
                 Body::Repair(list @ RepairMessage::List { .. }) => self.on_list_sent(check, to, list),
-                Body::Repair(RepairMessage::Listed { .. }) => {
-                    let (count, round) = self.comparing.entry((to, check.id)).or_default();
+                Body::Repair(RepairMessage::Listed { of }) => {
+                    let pair = (to, check.id, PartitionRef::new(of.group, of.partition));
+                    let (count, round) = self.comparing.entry(pair).or_default();
                     *count = count.saturating_sub(1);
                     if let Some(round) = round.take() {
                         self.check_comparison(check, to, &round, handoff);
@@ -75,12 +83,14 @@ impl RepairOracle {
     }
 
     fn on_list_sent(&mut self, check: &Check<'_>, peer: NodeId, list: &RepairMessage) {
-        let (Some(round), RepairMessage::List { keys: listed, .. }) = (self.rounds.get_mut(&(check.id, peer)), list)
+        let (Some(&started_at), RepairMessage::List { of, keys: listed, .. }) =
+            (self.started_at.get(&(check.id, peer)), list)
         else {
             return;
         };
-        round.last_list = Some(list.clone());
-        let round = &self.rounds[&(check.id, peer)];
+        let pair = (check.id, peer, PartitionRef::new(of.group, of.partition));
+        self.rounds.insert(pair, Round { started_at, last_list: list.clone() });
+        let round = &self.rounds[&pair];
         for key in round.keys(check) {
             let Some(versions) = self.unchanged(check.id, key, round) else { continue };
             let is_listed = listed.iter().any(|(listed, _)| *listed == check.keys[key].key);
@@ -123,7 +133,7 @@ impl RepairOracle {
 impl Round {
     /// Returns the keys that the last list covers, unless its partition has changed since.
     fn keys(&self, check: &Check<'_>) -> Vec<usize> {
-        let Some(RepairMessage::List { of, leaves, after, until, .. }) = &self.last_list else { return Vec::new() };
+        let RepairMessage::List { of, leaves, after, until, .. } = &self.last_list else { return Vec::new() };
         let seed = check.cluster.bootstrap().fingerprint();
         let is_covered = |key: &usize| {
             let key = &check.keys[*key].key;

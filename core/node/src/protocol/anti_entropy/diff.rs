@@ -1,29 +1,33 @@
 //! Merkle diff: narrows a mismatch with one peer from partitions to leaves to keys.
 //!
+//! The leaves of many partitions are compared at once, with one pause between the two passes. Key lists are read one at
+//! a time. A distant peer may have several to answer, within a window.
+//!
 //! A key list covers some leaves within a key range. From the hash index, that is either whole leaves or a range of one
 //! leaf. From the data rows, it is a range of all differing leaves. Either side may be the one without an index.
 
-use super::leaf_scan::{LeafScan, ScanStatus, first_leaf, select_leaves};
+use super::leaf_scan::{ENTRY_OVERHEAD_BYTES, LeafScan, ScanStatus, first_leaf, select_leaves};
 use super::{ReadPurpose, Repair, SCAN_CHUNK_BYTES, comparable_tree, has_all_hashes, may_use_index, scan_partition};
-use crate::io::effect::RepairNotice;
-use crate::io::message::{Body, HintMessage, PartitionAtEpoch, RepairMessage, Root};
+use crate::io::message::{Body, PartitionAtEpoch, RepairMessage, Root};
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::RepairTimer;
 use crate::state::context::Context;
-use crate::state::merkle::{BRANCHES, LEAVES, contains_leaf};
+use crate::state::merkle::{BRANCHES, HashTree, LEAVES, contains_leaf};
+use crate::state::window::{Departure, Window};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, PartitionRef};
 use crate::types::row::RowValue;
-use crate::types::time::{Duration, Instant};
+use crate::types::time::Instant;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The further pages of data that a node without an index reads for a list of whole leaves, or of one leaf. Each such
-/// list could cost a scan of the partition. The node finds the remaining differences in the rounds that it initiates.
-const UNINDEXED_PAGES_MAX: u32 = 16;
+/// Maximum number of partitions compared at once. The leaf hashes of each take up to 2 KiB.
+const PARTITIONS_MAX: usize = 64;
+/// Maximum number of key lists that a distant peer has to answer. Each may make it scan a page of data.
+const LISTS_MAX: usize = 16;
 
 /// State of a Merkle diff that this node initiated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,30 +36,40 @@ pub(super) struct MerkleDiff {
     pub(super) started_at: Instant,
     /// Time of the last progress, used to detect a stalled diff.
     last_progress: Instant,
-    /// Partitions whose roots differ. The first one is being compared.
+    /// Partitions whose roots differ, and whose comparison has not started.
     differing: VecDeque<PartitionAtEpoch>,
+    partitions: Vec<PartitionDiff>,
     /// True if both nodes have hashes for every shared partition and every difference so far was transient, caused by a
     /// write in flight.
     is_in_sync: bool,
-    /// XOR of the local and remote leaf hashes in the first of the two passes.
-    first_pass: Option<Vec<u64>>,
+    /// Bytes of key lists.
+    window: Window,
+}
+
+/// A partition that is being compared.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct PartitionDiff {
+    of: PartitionAtEpoch,
+    stage: Stage,
     /// Bitmap of the leaves that still differ. `after` is the last key listed so far.
     leaves: [u64; 4],
     after: Option<Bytes>,
 }
 
-/// A peer's key list, held while this node scans the same key range to compare it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct KeyListComparison {
-    from: NodeId,
-    partition_id: PartitionAtEpoch,
-    leaves: [u64; 4],
-    until: Option<Key>,
-    remote_hashes: BTreeMap<Key, u64>,
-    /// Keys that are missing or different on the peer.
-    missing_remotely: Vec<Key>,
-    /// Keys that are missing or different on this node.
-    missing_locally: Vec<Key>,
+enum Stage {
+    FirstPass,
+    /// Holds the XOR of the local and remote leaf hashes in the first pass, as does `SecondPass`.
+    Paused(Vec<u64>),
+    SecondPass(Vec<u64>),
+    /// The next key list waits for its turn.
+    Queued,
+    /// The next key list is being read. At most one partition is in this stage.
+    Listing,
+    Listed {
+        departure: Departure,
+        bytes: usize,
+    },
 }
 
 impl MerkleDiff {
@@ -65,52 +79,52 @@ impl MerkleDiff {
             started_at: began,
             last_progress: began,
             differing: VecDeque::new(),
+            partitions: Vec::new(),
             is_in_sync: true,
-            first_pass: None,
-            leaves: [0; 4],
-            after: None,
+            window: Window::default(),
         }
     }
 
-    pub(super) fn is_stalled(&self, now: Instant, timeout: Duration) -> bool {
-        now > self.last_progress + timeout
-    }
-}
-
-impl KeyListComparison {
-    pub(super) fn new(
-        from: NodeId,
-        of: PartitionAtEpoch,
-        leaves: [u64; 4],
-        until: Option<Key>,
-        keys: Vec<(Key, u64)>,
-    ) -> Self {
-        let remote_hashes = keys.into_iter().collect();
-        Self {
-            from,
-            partition_id: of,
-            leaves,
-            until,
-            remote_hashes,
-            missing_remotely: Vec::new(),
-            missing_locally: Vec::new(),
-        }
+    pub(super) fn is_stalled(&self, cx: &Context<'_>) -> bool {
+        cx.instant() > self.last_progress + self.window.timeout(cx.link(self.peer))
     }
 
-    pub(super) fn partition(&self) -> PartitionRef {
-        PartitionRef::new(self.partition_id.group, self.partition_id.partition)
+    fn listing(&mut self) -> Option<&mut PartitionDiff> {
+        self.partitions.iter_mut().find(|partition| matches!(partition.stage, Stage::Listing))
     }
 
-    /// Compares a local record's entry hash with the peer's.
-    fn compare(&mut self, key: Key, local_hash: u64) {
-        match self.remote_hashes.remove(&key) {
-            Some(remote_hash) if remote_hash == local_hash => {}
-            Some(_) => {
-                self.missing_locally.push(key.clone());
-                self.missing_remotely.push(key);
+    /// Asks for a partition's leaves. Returns false if it has changed its epoch or lost its hashes.
+    fn request_leaves(&mut self, cx: &mut Context<'_>, of: PartitionAtEpoch) -> bool {
+        let Some(hashes) = comparable_tree(cx, self.peer, of).map(HashTree::branches) else {
+            self.is_in_sync = false;
+            return false;
+        };
+        cx.send(self.peer, Body::Repair(RepairMessage::Ask { of, hashes }));
+        true
+    }
+
+    /// Returns the partition whose key list is to be read now, if any.
+    fn next_to_list(&mut self, cx: &Context<'_>) -> Option<&mut PartitionDiff> {
+        let (mut lists, mut bytes_in_flight) = (0, 0);
+        for partition in &self.partitions {
+            match partition.stage {
+                Stage::Listing => return None,
+                Stage::Listed { bytes, .. } => (lists, bytes_in_flight) = (lists + 1, bytes_in_flight + bytes),
+                Stage::FirstPass | Stage::Paused(_) | Stage::SecondPass(_) | Stage::Queued => {}
             }
-            None => self.missing_remotely.push(key),
         }
+        let link = cx.link(self.peer);
+        let has_space =
+            lists < link.scale().min(LISTS_MAX) && bytes_in_flight < self.window.size(link, SCAN_CHUNK_BYTES as usize);
+        self.partitions.iter_mut().find(|partition| has_space && matches!(partition.stage, Stage::Queued))
+    }
+
+    /// Sends the key list that was being read.
+    fn send_list(&mut self, cx: &mut Context<'_>, list: RepairMessage, bytes: usize) {
+        let departure = self.window.departure(cx.instant());
+        self.listing().expect("the caller has found the partition").stage = Stage::Listed { departure, bytes };
+        self.last_progress = cx.instant();
+        cx.send(self.peer, Body::Repair(list));
     }
 }
 
@@ -129,33 +143,49 @@ impl Repair {
         let Some(diff) = self.active_diff(cx, from) else { return };
         diff.differing = differing;
         diff.is_in_sync = is_complete;
-        self.next_partition(cx);
-    }
-
-    fn next_partition(&mut self, cx: &mut Context<'_>) {
-        let Some(diff) = &mut self.current_diff else { return };
-        (diff.first_pass, diff.after) = (None, None);
+        diff.partitions.clear();
         let listings = self.pending_reads.values_mut().filter(|purpose| purpose.is_listing());
         listings.for_each(|purpose| *purpose = ReadPurpose::Abandoned);
-        if diff.differing.is_empty() {
+        self.advance_diff(cx);
+    }
+
+    /// Starts further partitions and the next key list, or ends the comparison.
+    fn advance_diff(&mut self, cx: &mut Context<'_>) {
+        let Some(diff) = &mut self.current_diff else { return };
+        while diff.partitions.len() < PARTITIONS_MAX
+            && let Some(of) = diff.differing.pop_front()
+        {
+            if diff.request_leaves(cx, of) {
+                diff.partitions.push(PartitionDiff { of, stage: Stage::FirstPass, leaves: [0; 4], after: None });
+            }
+        }
+        if let Some(partition) = diff.next_to_list(cx) {
+            partition.stage = Stage::Listing;
+            let (of, leaves, after) = (partition.of, partition.leaves, partition.after.clone());
+            self.list_next_keys(cx, of, leaves, after);
+        } else if diff.partitions.is_empty() {
             // Any differences were caused by writes in flight.
             if diff.is_in_sync {
                 self.record_in_sync(cx);
             }
             self.finish_comparison(cx);
-        } else {
-            self.request_leaves(cx);
         }
     }
 
-    pub(super) fn request_leaves(&mut self, cx: &mut Context<'_>) {
-        if let Some(MerkleDiff { peer: with, differing, .. }) = &self.current_diff
-            && let Some(&of) = differing.front()
-            && let Some(tree) = comparable_tree(cx, *with, of)
-        {
-            let hashes = tree.branches();
-            cx.send(*with, Body::Repair(RepairMessage::Ask { of, hashes }));
+    /// Ends the pause of all partitions that have had their first pass.
+    pub(super) fn start_second_pass(&mut self, cx: &mut Context<'_>) {
+        // The timer may belong to an earlier comparison.
+        let Some(diff) = self.current_diff.as_mut().filter(|diff| !diff.partitions.is_empty()) else { return };
+        for mut partition in core::mem::take(&mut diff.partitions) {
+            if let Stage::Paused(first_pass) = partition.stage {
+                (partition.stage, diff.last_progress) = (Stage::SecondPass(first_pass), cx.instant());
+                if !diff.request_leaves(cx, partition.of) {
+                    continue;
+                }
+            }
+            diff.partitions.push(partition);
         }
+        self.advance_diff(cx);
     }
 
     pub(super) fn on_leaves(
@@ -166,52 +196,48 @@ impl Repair {
         branches: u16,
         hashes: &[u64],
     ) {
-        let Some(tree) = comparable_tree(cx, from, of) else { return };
-        let mut remote_branches = hashes.chunks(LEAVES / BRANCHES);
-        let mut differences = Vec::with_capacity(LEAVES);
-        for branch in 0..BRANCHES {
-            // The peer omits branches that match.
-            let remote_leaves = if branches & 1 << branch != 0 { remote_branches.next() } else { None };
-            let difference = |(at, local_hash): (usize, u64)| {
-                remote_leaves.map_or(0, |remote_leaves| local_hash ^ remote_leaves.get(at).copied().unwrap_or(0))
-            };
-            differences.extend(tree.branch(branch).enumerate().map(difference));
-        }
-        let second_pass_at = cx.instant() + cx.shared.config.resend_interval;
-        let Some(diff) = self.active_diff(cx, from).filter(|diff| diff.differing.front() == Some(&of)) else {
-            return;
-        };
-        let Some(before) = diff.first_pass.take() else {
-            if differences.iter().all(|&difference| difference == 0) {
-                diff.differing.pop_front();
-                return self.next_partition(cx);
+        let tree = comparable_tree(cx, from, of);
+        let Some(differences) = tree.map(|tree| leaf_differences(tree, branches, hashes)) else { return };
+        let Some(diff) = self.active_diff(cx, from) else { return };
+        let Some(index) = diff.partitions.iter().position(|partition| partition.of == of) else { return };
+        let partition = &mut diff.partitions[index];
+        match &partition.stage {
+            Stage::FirstPass if differences.iter().all(|&difference| difference == 0) => {
+                diff.partitions.remove(index);
             }
-            diff.first_pass = Some(differences);
-            return cx.shared.timers.set(RepairTimer::LookAgain, second_pass_at);
-        };
-        diff.is_in_sync &= (0..LEAVES).all(|leaf| differences[leaf] == 0 || before[leaf] == 0);
-        // A difference that changed between the passes comes from a write in flight. The next round checks that leaf
-        // again.
-        let is_persistent = |leaf: &usize| differences[*leaf] != 0 && differences[*leaf] == before[*leaf];
-        let mut leaves = [0; 4];
-        (0..LEAVES).filter(is_persistent).for_each(|leaf| leaves[leaf / 64] |= 1 << (leaf % 64));
-        diff.leaves = leaves;
-        if leaves == [0; 4] {
-            diff.differing.pop_front();
-            sometimes!(cx, "merkle diff: a difference disappeared without repair");
-            return self.next_partition(cx);
+            Stage::FirstPass => {
+                partition.stage = Stage::Paused(differences);
+                // Each reply moves the end of the pause, so that it is long enough for every partition.
+                let second_pass_at = cx.instant() + cx.round_trips.timeout(from, cx.shared.config.resend_interval);
+                cx.shared.timers.set(RepairTimer::LookAgain, second_pass_at);
+            }
+            Stage::SecondPass(before) => {
+                diff.is_in_sync &= (0..LEAVES).all(|leaf| differences[leaf] == 0 || before[leaf] == 0);
+                // A difference that changed between the passes comes from a write in flight. The next round checks that
+                // leaf again.
+                let is_persistent = |leaf: usize| differences[leaf] != 0 && differences[leaf] == before[leaf];
+                (partition.leaves, partition.stage) = (select_leaves(&[u64::MAX; 4], is_persistent), Stage::Queued);
+                if partition.leaves == [0; 4] {
+                    sometimes!(cx, "merkle diff: a difference disappeared without repair");
+                    diff.partitions.remove(index);
+                } else {
+                    self.in_sync_peers.remove(&from);
+                }
+            }
+            // The reply is a duplicate.
+            Stage::Paused(_) | Stage::Queued | Stage::Listing | Stage::Listed { .. } => {}
         }
-        self.in_sync_peers.remove(&from);
-        self.list_next_keys(cx, of, leaves, None);
+        self.advance_diff(cx);
     }
 
-    /// Skips the current partition because it cannot be read locally.
+    /// Skips the partition that is being listed, because it cannot be read locally.
     pub(super) fn skip_partition(&mut self, cx: &mut Context<'_>) {
         let Some(diff) = &mut self.current_diff else { return };
-        let Some(of) = diff.differing.pop_front() else { return };
+        let Some(&mut PartitionDiff { of, .. }) = diff.listing() else { return };
+        diff.partitions.retain(|partition| partition.of != of);
         diff.is_in_sync = false;
         cx.shared.merkle.mark_unreadable(PartitionRef::new(of.group, of.partition));
-        self.next_partition(cx);
+        self.advance_diff(cx);
     }
 
     /// Starts to read the next key list.
@@ -219,18 +245,16 @@ impl Repair {
         if !may_use_index(cx, PartitionRef::new(of.group, of.partition)) {
             return self.scan_next_keys(cx, of, after);
         }
-        // A duplicate message must not start a second listing.
-        if !self.pending_reads.values().any(ReadPurpose::is_listing) {
-            let leaves = if after.is_some() { first_leaf(&leaves) } else { leaves };
-            let (scan, op) = LeafScan::start(PartitionRef::new(of.group, of.partition), leaves, after, None);
-            self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
-        }
+        let leaves = if after.is_some() { first_leaf(&leaves) } else { leaves };
+        let (scan, op) = LeafScan::start(PartitionRef::new(of.group, of.partition), leaves, after, None);
+        self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
     }
 
     pub(super) fn list_indexed_keys(&mut self, cx: &mut Context<'_>, mut scan: LeafScan, outcome: &StoreOutcome) {
         let Some(diff) = &mut self.current_diff else { return };
-        let Some(&of) = diff.differing.front() else { return };
         diff.last_progress = cx.instant();
+        let Some(partition) = diff.listing() else { return };
+        let of = partition.of;
         let until = match scan.on_stored(cx.shared.fingerprint, outcome) {
             ScanStatus::NoIndex => return self.scan_next_keys(cx, of, scan.after),
             ScanStatus::Continues(op) if scan.bytes < SCAN_CHUNK_BYTES as usize => {
@@ -240,13 +264,15 @@ impl Repair {
             ScanStatus::Done => None,
         };
         sometimes!(cx, "merkle diff: keys are listed from the hash index");
-        diff.after = until.clone().map(Key::into_bytes);
+        partition.after = until.clone().map(Key::into_bytes);
         if until.is_none() {
-            diff.leaves = select_leaves(&diff.leaves, |leaf| !contains_leaf(&scan.leaves, leaf));
+            partition.leaves = select_leaves(&partition.leaves, |leaf| !contains_leaf(&scan.leaves, leaf));
         }
         let after = scan.after.take().map(|key| Key::new(key).expect("a listed key is valid"));
-        let list = RepairMessage::List { of, leaves: scan.leaves, after, until, keys: scan.into_keys().collect() };
-        cx.send(diff.peer, Body::Repair(list));
+        let (leaves, keys): (_, Vec<_>) = (scan.leaves, scan.into_keys().collect());
+        let bytes = list_bytes(&keys);
+        diff.send_list(cx, RepairMessage::List { of, leaves, after, until, keys }, bytes);
+        self.advance_diff(cx);
     }
 
     /// Scans the next page of data rows for the leaves that differ.
@@ -256,16 +282,14 @@ impl Repair {
     }
 
     pub(super) fn send_key_list(&mut self, cx: &mut Context<'_>, rows: &[(Bytes, RowValue)], resume: Option<Bytes>) {
-        let Some(MerkleDiff { peer: with, differing, leaves, after, last_progress, .. }) = &mut self.current_diff
-        else {
-            return;
-        };
-        let Some(&of) = differing.front() else { return };
+        let Some(diff) = &mut self.current_diff else { return };
+        let Some(&mut PartitionDiff { of, ref mut leaves, ref mut after, .. }) = diff.listing() else { return };
         let hashes = &cx.shared.merkle;
         let hashed = rows.iter().map(|(key, value)| (key, hashes.leaf_and_entry_hash(key, value)));
         let listed = hashed.filter(|(_, (leaf, _))| contains_leaf(leaves, *leaf));
         let key = |bytes: &Bytes| Key::new(bytes.clone()).expect("a data row has a valid key");
-        let keys = listed.map(|(name, (_, key_hash))| (key(name), key_hash)).collect();
+        let keys: Vec<_> = listed.map(|(name, (_, key_hash))| (key(name), key_hash)).collect();
+        let bytes = list_bytes(&keys);
         let list = RepairMessage::List {
             of,
             leaves: *leaves,
@@ -276,111 +300,43 @@ impl Repair {
         if resume.is_none() && cx.shared.uses_indexes() {
             *leaves = [0; 4];
         }
-        (*after, *last_progress) = (resume, cx.instant());
-        cx.send(*with, Body::Repair(list));
+        *after = resume;
+        diff.send_list(cx, list, bytes);
+        self.advance_diff(cx);
     }
 
     pub(super) fn on_listed(&mut self, cx: &mut Context<'_>, from: NodeId, of: PartitionAtEpoch) {
-        let Some(diff) = self.active_diff(cx, from).filter(|diff| diff.differing.front() == Some(&of)) else {
-            return;
-        };
-        let (leaves, after) = (diff.leaves, diff.after.clone());
+        let Some(diff) = self.active_diff(cx, from) else { return };
+        let Some(index) = diff.partitions.iter().position(|partition| partition.of == of) else { return };
+        let partition = &mut diff.partitions[index];
+        // In any other stage, the reply is a duplicate.
+        let Stage::Listed { departure, bytes } = partition.stage else { return };
+        diff.window.on_ack(cx.link(from), cx.instant(), departure, bytes);
         // At cluster version 1, every list covers all differing leaves.
-        if after.is_some() || leaves != [0; 4] && cx.shared.uses_indexes() {
-            self.list_next_keys(cx, of, leaves, after);
+        if partition.after.is_some() || partition.leaves != [0; 4] && cx.shared.uses_indexes() {
+            partition.stage = Stage::Queued;
         } else {
-            diff.differing.pop_front();
-            self.next_partition(cx);
+            diff.partitions.remove(index);
         }
-    }
-
-    /// Starts to read the local keys that a peer's key list covers.
-    pub(super) fn on_key_list(&mut self, cx: &mut Context<'_>, comparison: KeyListComparison, after: Option<Bytes>) {
-        let (partition, leaves, until) = (comparison.partition(), comparison.leaves, comparison.until.clone());
-        // A key range of several leaves is scattered in the index, but contiguous in the data.
-        let is_scattered = (after.is_some() || until.is_some()) && leaves != first_leaf(&leaves);
-        if is_scattered || !may_use_index(cx, partition) {
-            return self.scan_for_comparison(cx, comparison, after, None);
-        }
-        let (scan, op) = LeafScan::start(partition, leaves, after, until);
-        self.read(cx, op, ReadPurpose::CompareIndexedKeys(Box::new((comparison, scan))));
-    }
-
-    pub(super) fn compare_indexed_keys(
-        &mut self,
-        cx: &mut Context<'_>,
-        (mut comparison, mut scan): (KeyListComparison, LeafScan),
-        outcome: &StoreOutcome,
-    ) {
-        match scan.on_stored(cx.shared.fingerprint, outcome) {
-            ScanStatus::NoIndex => self.scan_for_comparison(cx, comparison, scan.after, Some(UNINDEXED_PAGES_MAX)),
-            ScanStatus::Continues(op) => {
-                self.read(cx, op, ReadPurpose::CompareIndexedKeys(Box::new((comparison, scan))))
-            }
-            ScanStatus::Done => {
-                scan.into_keys().for_each(|(key, hash)| comparison.compare(key, hash));
-                hint_differing_keys(cx, comparison);
-            }
-        }
-    }
-
-    /// Scans the next page of local records to compare with a peer's key list.
-    fn scan_for_comparison(
-        &mut self,
-        cx: &mut Context<'_>,
-        comparison: KeyListComparison,
-        after: Option<Bytes>,
-        pages_left: Option<u32>,
-    ) {
-        let token = scan_partition(cx, comparison.partition_id, after);
-        let purpose = match pages_left {
-            Some(pages_left) => ReadPurpose::CompareFirstKeys(Box::new(comparison), pages_left),
-            None => ReadPurpose::CompareKeys(Box::new(comparison)),
-        };
-        self.pending_reads.insert(token, purpose);
-    }
-
-    pub(super) fn compare_scanned_keys(
-        &mut self,
-        cx: &mut Context<'_>,
-        mut comparison: KeyListComparison,
-        rows: Vec<(Bytes, RowValue)>,
-        resume: Option<Bytes>,
-        pages_left: Option<u32>,
-    ) {
-        let until = comparison.until.clone();
-        let is_listed = |key: &Bytes| until.as_ref().is_none_or(|until| key <= until.bytes());
-        for (name, value) in rows.into_iter().take_while(|(key, _)| is_listed(key)) {
-            let (leaf, key_hash) = cx.shared.merkle.leaf_and_entry_hash(&name, &value);
-            if !contains_leaf(&comparison.leaves, leaf) {
-                continue;
-            }
-            comparison.compare(Key::new(name).expect("a data row has a valid key"), key_hash);
-        }
-        match resume.filter(is_listed) {
-            Some(last) if pages_left == Some(0) => {
-                comparison.remote_hashes.retain(|key, _| *key.bytes() <= last);
-                hint_differing_keys(cx, comparison);
-            }
-            Some(after) => self.scan_for_comparison(cx, comparison, Some(after), pages_left.map(|pages| pages - 1)),
-            None => hint_differing_keys(cx, comparison),
-        }
+        self.advance_diff(cx);
     }
 }
 
-/// Creates a hint for each key that differs, so that hinted handoff repairs it, and acknowledges the key list.
-fn hint_differing_keys(cx: &mut Context<'_>, comparison: KeyListComparison) {
-    let KeyListComparison { from, partition_id: of, remote_hashes, missing_remotely, mut missing_locally, .. } =
-        comparison;
-    missing_locally.extend(remote_hashes.into_keys());
-    sometimes!(cx, !missing_locally.is_empty(), "merkle diff: the local replica is missing a write");
-    sometimes!(cx, !missing_remotely.is_empty(), "merkle diff: the remote replica is missing a write");
-    cx.notice(RepairNotice::Differed { with: from, keys: (missing_locally.len() + missing_remotely.len()) as u64 });
-    let me = cx.shared.me;
-    for (holder, target, keys) in [(from, me, missing_locally), (me, from, missing_remotely)] {
-        for key in keys {
-            cx.send(holder, Body::Hint(HintMessage::Keep { key, replicas: Vec::from([target]) }));
-        }
+/// Returns the XOR of the local and the remote hash of each leaf.
+fn leaf_differences(tree: &HashTree, branches: u16, hashes: &[u64]) -> Vec<u64> {
+    let mut remote_branches = hashes.chunks(LEAVES / BRANCHES);
+    let mut differences = Vec::with_capacity(LEAVES);
+    for branch in 0..BRANCHES {
+        // The peer omits branches that match.
+        let remote_leaves = if branches & 1 << branch != 0 { remote_branches.next() } else { None };
+        let difference = |(at, local_hash): (usize, u64)| {
+            remote_leaves.map_or(0, |remote_leaves| local_hash ^ remote_leaves.get(at).copied().unwrap_or(0))
+        };
+        differences.extend(tree.branch(branch).enumerate().map(difference));
     }
-    cx.send(from, Body::Repair(RepairMessage::Listed { of }));
+    differences
+}
+
+fn list_bytes(keys: &[(Key, u64)]) -> usize {
+    keys.iter().map(|(key, _)| key.bytes().len() + ENTRY_OVERHEAD_BYTES).sum()
 }

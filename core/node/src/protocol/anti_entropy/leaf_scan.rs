@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 const PAGE_BYTES_MIN: u32 = 512;
 const PAGE_BYTES_MAX: u32 = 64 << 10;
 /// The size of an entry in a key list, apart from its key.
-const ENTRY_OVERHEAD_BYTES: usize = 10;
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 10;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct LeafScan {

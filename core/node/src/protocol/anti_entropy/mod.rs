@@ -10,6 +10,7 @@
 //! |---|---|
 //! | mod | scheduling of rounds, and the responder's side |
 //! | diff | one comparison, from the differing partitions down to the keys |
+//! | comparison | the responder's comparison of a key list |
 //! | leaf_scan | reading the keys of some leaves from the hash index |
 //!
 //! Writes in flight cause transient differences all the time. Leaves are therefore compared twice, and a difference is
@@ -23,6 +24,7 @@
 //!
 //! See DeCandia et al., *Dynamo* (SOSP 2007), section 4.7.
 
+mod comparison;
 mod diff;
 mod leaf_scan;
 
@@ -41,7 +43,8 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use diff::{KeyListComparison, MerkleDiff};
+use comparison::KeyListComparison;
+use diff::MerkleDiff;
 use leaf_scan::LeafScan;
 use serde::{Deserialize, Serialize};
 
@@ -98,7 +101,7 @@ impl Repair {
                 }
                 self.schedule_round(cx);
             }
-            RepairTimer::LookAgain => self.request_leaves(cx),
+            RepairTimer::LookAgain => self.start_second_pass(cx),
         }
     }
 
@@ -144,8 +147,7 @@ impl Repair {
     }
 
     fn start_round(&mut self, cx: &mut Context<'_>) {
-        let (now, timeout) = (cx.instant(), cx.shared.config.request_timeout);
-        if self.current_diff.as_ref().is_some_and(|diff| !diff.is_stalled(now, timeout)) {
+        if self.current_diff.as_ref().is_some_and(|diff| !diff.is_stalled(cx)) {
             return;
         }
         self.current_diff = None;
@@ -159,7 +161,7 @@ impl Repair {
             self.last_peer = peer;
         }
         let hashes = bucket_hashes(cx, peer);
-        self.current_diff = Some(MerkleDiff::new(peer, now));
+        self.current_diff = Some(MerkleDiff::new(peer, cx.instant()));
         cx.send(peer, Body::Repair(RepairMessage::Compare { hashes }));
     }
 

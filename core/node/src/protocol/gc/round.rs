@@ -11,7 +11,7 @@ use crate::io::message::gc::{Action, GcMessage, Request};
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, NodeId, PartitionRef, RequestId};
-use crate::types::time::Instant;
+use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -140,7 +140,9 @@ impl Rounds {
             self.partitions.clear();
             return None;
         };
-        self.wake_at = Some(now + cx.shared.config.resend_interval);
+        let resend = cx.shared.config.resend_interval;
+        let replies = attempt.awaited.iter().map(|node| cx.round_trips.timeout(*node, resend));
+        self.wake_at = Some(now + replies.fold(resend, Duration::max));
         match task {
             Task::Ask(partition, question) => {
                 let Progress { batch, epoch, .. } = &self.partitions[partition];
@@ -176,12 +178,9 @@ impl Rounds {
                 counter: self.request_counter,
                 slot: 0,
             };
-            Attempt {
-                id,
-                awaited: recipients(cx.shared, task),
-                started_at: cx.instant(),
-                deadline: cx.instant() + timeout + timeout,
-            }
+            let awaited = recipients(cx.shared, task);
+            let timeout = awaited.iter().map(|node| cx.link(*node).timeout()).fold(timeout, Duration::max);
+            Attempt { id, awaited, started_at: cx.instant(), deadline: cx.instant() + timeout + timeout }
         });
         match task {
             Task::Ask(partition, _) => attempt.awaited.is_empty() || !self.partitions.contains_key(partition),

@@ -7,11 +7,10 @@
 //! The hashes are compared after the target made its request, so anything it was missing then shows up as a difference.
 //! Later writes reach it as normal writes or as hints.
 
-use super::handoff::Handoff;
-use super::transfer::TransferPhase;
+use super::transfer::{PartitionTransfer, TransferPhase};
 use super::{Hints, RecordLocation};
 use crate::io::message::{Body, HintMessage, PartitionAtEpoch};
-use crate::io::storage_op::{HintBacklog, HintTarget};
+use crate::io::storage_op::HintTarget;
 use crate::state::context::Context;
 use crate::state::merkle::{HashTree, LEAVES, contains_leaf};
 use crate::types::coverage::sometimes;
@@ -20,40 +19,32 @@ use crate::types::id::PartitionRef;
 use alloc::vec::Vec;
 
 impl Hints {
-    /// Returns a requested partition that this node should send first. The other sources start with the rest.
-    pub(super) fn preferred_rebuild_partition(
+    /// Returns the requested partitions that this node should send first. The other sources start with the rest.
+    pub(super) fn preferred_rebuild_partitions(
         &self,
         cx: &Context<'_>,
         replica: NodeId,
-    ) -> Option<(&HintTarget, &HintBacklog)> {
-        // After a failure, skip this preference: the failing partition would be chosen again and again.
-        if self.stalled_at.contains_key(&replica) {
-            return None;
-        }
+    ) -> impl Iterator<Item = HintTarget> {
         let fills =
-            self.rebuilds.range(HintTarget::first_of(replica)..).take_while(|(target, _)| target.home == replica);
-        let mut open = fills.filter(|(_, (_, is_full))| !is_full).map(|(target, _)| target);
-        open.find(|target| is_first_source(cx, target)).and_then(|target| self.backlogs.get_key_value(target))
+            self.rebuilds.range(HintTarget::first_of(replica)..).take_while(move |(target, _)| target.home == replica);
+        let open = fills.filter(|(_, (_, is_full))| !is_full).map(|(target, _)| *target);
+        open.filter(|target| is_first_source(cx, target) && self.backlogs.contains_key(target))
     }
 
-    /// Asks the target for its leaf hashes, if the current transfer is a full one.
-    pub(super) fn request_leaf_hashes(&mut self, cx: &mut Context<'_>, replica: NodeId) {
-        let transfer = self
-            .handoffs
-            .get_mut(&replica)
-            .and_then(|handoff| handoff.transfer.as_mut())
-            .expect("the caller checked that the handoff has a transfer");
-        let HintTarget { group, partition, .. } = transfer.target;
+    /// Asks the target for its leaf hashes, if the transfer is a full one.
+    pub(super) fn request_leaf_hashes(&mut self, cx: &mut Context<'_>, target: HintTarget) {
+        let transfer = self.handoff_mut(target.home).transfer_mut(target).expect("the caller has found the transfer");
+        let HintTarget { home: replica, group, partition } = target;
         if transfer.phase == TransferPhase::AllRecords(RecordLocation::DataRows)
             && cx.shared.merkle.tree(PartitionRef::new(group, partition)).is_some()
         {
-            transfer.matching_leaves = None;
+            (transfer.matching_leaves, transfer.compared_at) = (None, Some(cx.instant()));
             let epoch = cx.shared.cluster.partition_epoch(group, partition);
             cx.send(replica, Body::Hint(HintMessage::Weigh { of: PartitionAtEpoch { group, partition, epoch } }));
         }
     }
 
-    /// Handles the target's leaf hashes for the current transfer.
+    /// Handles the target's leaf hashes for a partition.
     pub(super) fn on_leaf_hashes(
         &mut self,
         cx: &mut Context<'_>,
@@ -63,12 +54,11 @@ impl Hints {
         hashes: &[u64],
     ) {
         let partition_key = PartitionRef::new(compared.group, compared.partition);
-        let Some(Handoff { transfer: Some(transfer), last_progress, .. }) = self.handoffs.get_mut(&replica) else {
-            return;
-        };
+        let target = HintTarget { home: replica, group: compared.group, partition: compared.partition };
+        let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
+        let Some(transfer) = handoff.transfer_mut(target) else { return };
         // Ignore a reply that was not requested, or that describes an earlier epoch's replica.
-        let is_expected = transfer.matching_leaves.is_none()
-            && PartitionRef::new(transfer.target.group, transfer.target.partition) == partition_key;
+        let is_expected = transfer.matching_leaves.is_none();
         if !is_expected || compared.epoch != cx.shared.cluster.partition_epoch(compared.group, compared.partition) {
             return;
         }
@@ -83,10 +73,18 @@ impl Hints {
             matching_leaves == [u64::MAX; 4] && leaves != [0; 4],
             "leaf filter: target already has the whole partition from another source"
         );
-        (transfer.matching_leaves, transfer.is_scan_done, *last_progress) =
-            (Some(matching_leaves), matching_leaves == [u64::MAX; 4], cx.instant());
+        (transfer.matching_leaves, transfer.is_scan_done) = (Some(matching_leaves), matching_leaves == [u64::MAX; 4]);
+        transfer.compared_at = Some(cx.instant());
+        handoff.last_progress = cx.instant();
         self.advance_handoff(cx, replica);
     }
+}
+
+/// Returns whether a transfer has waited so long for its turn that another source may have sent the partition since
+/// the leaves were compared. If so, forgets the time of that comparison.
+pub(super) fn take_outdated_comparison(cx: &Context<'_>, transfer: &mut PartitionTransfer) -> bool {
+    let age_max = cx.round_trips.timeout(transfer.target.home, cx.shared.config.resend_interval);
+    transfer.compared_at.take_if(|at| cx.instant() > *at + age_max).is_some()
 }
 
 /// Sends this node's leaf hashes for a partition to a source that is about to transfer all of it.
@@ -100,7 +98,7 @@ pub(super) fn send_leaf_hashes(cx: &mut Context<'_>, to: NodeId, compared: Parti
 }
 
 /// Returns whether this node is the source that starts with this partition. Partitions are assigned round-robin to the
-/// replicas that hold them.
+/// replicas that hold them. This affects only the order: any source that is asked sends the partition.
 fn is_first_source(cx: &Context<'_>, target: &HintTarget) -> bool {
     let replicas = cx.shared.cluster.replicas(target.group, target.partition);
     let is_source = |replica: &NodeId| *replica != target.home && !replicas.needs_rebuild(*replica);

@@ -8,8 +8,10 @@
 //! | file | contents |
 //! |---|---|
 //! | mod | recording of hints, and the check for targets that have returned |
-//! | handoff | replay to one target, partition by partition, at the rate that it grants |
-//! | transfer | replay of one partition |
+//! | handoff | replay to one target: its window, and the partitions in progress |
+//! | transfer | the state of one partition's replay |
+//! | replay | scanning, reading and sending records |
+//! | completion | deletion of delivered hints and backlogs |
 //! | region_fanout | one replica in a remote region receives a write for all of them |
 //! | overflow | targets that missed more than their hints record |
 //! | receiver | the receiving side, which admits few senders at a time |
@@ -36,12 +38,14 @@
 //!
 //! Source: DeCandia et al., *Dynamo* (SOSP 2007), section 4.6.
 
+mod completion;
 mod handoff;
 mod leaf_filter;
 mod overflow;
 mod quota;
 mod receiver;
 mod region_fanout;
+mod replay;
 mod transfer;
 
 use crate::cluster::{KeyLocation, PartitionConfig};
@@ -206,7 +210,7 @@ impl Hints {
         let token = cx.persist(Owner::Hints, Fact::Hints { of: target, kept: backlog });
         self.in_flight.insert(token, StorePurpose::Record(target));
         // The progress of a transfer to an earlier generation does not apply to this one.
-        if self.handoffs.get(&replica).is_some_and(|handoff| handoff.current_target() == Some(target)) {
+        if self.handoffs.get(&replica).is_some_and(|handoff| handoff.targets().any(|other| other == target)) {
             self.handoffs.remove(&replica);
         }
         if !self.handoffs.contains_key(&replica) {
@@ -259,7 +263,7 @@ impl Hints {
             partitions.contains(&PartitionRef::new(group, partition))
                 && cx.shared.cluster.gc_floor(group, partition) > Hlc::ZERO
         };
-        self.handoffs.retain(|_, handoff| !handoff.current_target().is_some_and(is_outdated));
+        self.handoffs.retain(|_, handoff| !handoff.targets().any(is_outdated));
         for &PartitionRef { group, id: partition } in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
             self.rebuilds.retain(|target, (generation, _)| {
@@ -461,13 +465,12 @@ impl Hints {
     /// Drops stuck replays and starts replays to the targets that have hints. A node that is not serving yet starts
     /// none.
     fn check_targets(&mut self, cx: &mut Context<'_>, is_serving: bool) {
-        let timeout = cx.shared.config.request_timeout;
         let now = cx.instant();
         self.relayed.expire(now);
         let Self { handoffs, stalled_at, .. } = self;
         handoffs.retain(|&replica, handoff| {
-            let is_stuck = handoff.is_stuck(now, timeout);
-            stalled_at.extend(handoff.current_target().filter(|_| is_stuck).map(|target| (replica, target)));
+            let is_stuck = handoff.is_stuck(cx.link(replica), now);
+            stalled_at.extend(handoff.stalled_target().filter(|_| is_stuck).map(|target| (replica, target)));
             !is_stuck
         });
         let done: Vec<HintTarget> =
@@ -527,8 +530,14 @@ impl Hints {
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
         assert!(self.backlogs.is_empty() || shared.timers.is_set(HintTimer::Look), "pending hints have a timer set");
+        self.handoffs.values().for_each(Handoff::check_invariants);
         self.receiver.check_invariants(shared);
     }
+}
+
+/// Returns whether this node is itself a replica of the partition.
+fn is_local_replica(cx: &Context<'_>, target: HintTarget) -> bool {
+    cx.shared.cluster.replicas(target.group, target.partition).replica_on(cx.shared.me).is_some()
 }
 
 impl HintTarget {
@@ -547,6 +556,11 @@ impl HintTarget {
 }
 
 impl RecordLocation {
+    /// Returns the row range that holds the partition's records of this kind.
+    fn range(self, HintTarget { group, partition, .. }: HintTarget) -> RowRange {
+        RowRange { kind: self.kind(), group, partition }
+    }
+
     fn kind(self) -> RowKind {
         match self {
             Self::DataRows => RowKind::Data,

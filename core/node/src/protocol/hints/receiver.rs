@@ -54,7 +54,7 @@ impl HintReceiver {
             return sometimes!(cx, "hint receiver: sender must wait for a grant");
         }
         self.waiting.remove(&from);
-        self.admitted.insert(from, now + cx.shared.config.request_timeout);
+        self.admitted.insert(from, now + cx.link(from).timeout());
         let bytes = cx.shared.config.hint_window_bytes;
         cx.send(from, Body::Hint(HintMessage::Grant { bytes }));
     }
@@ -62,7 +62,7 @@ impl HintReceiver {
     /// Extends an admitted sender's grant. Returns false if the sender has not been admitted.
     pub(super) fn renew_grant(&mut self, cx: &Context<'_>, from: NodeId) -> bool {
         let until = self.admitted.get_mut(&from);
-        until.map(|until| *until = cx.instant() + cx.shared.config.request_timeout).is_some()
+        until.map(|until| *until = cx.instant() + cx.link(from).timeout()).is_some()
     }
 
     /// Counts a replayed record that is about to be written.
@@ -128,9 +128,10 @@ impl Hints {
     ) {
         let bytes = replayed.key.bytes().len() + replayed.record.encoded_bytes();
         let (from, is_admitted) = match route {
-            Route::HandedOn { coordinator } => {
-                (coordinator, cx.shared.cluster.is_member(coordinator) && self.has_capacity_for_forwarded(cx, bytes))
-            }
+            Route::HandedOn { coordinator } => (
+                coordinator,
+                cx.shared.cluster.is_member(coordinator) && self.has_capacity_for_forwarded(cx, coordinator, bytes),
+            ),
             Route::Direct | Route::HandOn(_) => (from, self.receiver.renew_grant(cx, from)),
         };
         let Some(PartitionRef { group, id: partition }) =
@@ -150,11 +151,12 @@ impl Hints {
 
     /// Returns whether there is capacity for a forwarded record, which arrives without a grant. The limit is the total
     /// window of all admitted senders. A dropped record is replayed directly later.
-    fn has_capacity_for_forwarded(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+    fn has_capacity_for_forwarded(&self, cx: &mut Context<'_>, holder: NodeId, bytes: usize) -> bool {
         let pending_bytes =
             |purpose: &StorePurpose| if let StorePurpose::Receive { bytes, .. } = purpose { *bytes } else { 0 };
         let waiting: usize = self.in_flight.values().map(pending_bytes).sum();
-        let has_capacity = waiting == 0 || waiting + bytes <= SENDERS_MAX * cx.shared.config.hint_window_bytes as usize;
+        let window_max = cx.link(holder).limit(cx.shared.config.hint_window_bytes as usize);
+        let has_capacity = waiting == 0 || waiting + bytes <= SENDERS_MAX * window_max;
         sometimes!(cx, !has_capacity, "hint receiver: forwarded record is dropped for lack of capacity");
         has_capacity
     }

@@ -34,7 +34,8 @@ pub(super) struct ReplayedRecord {
     pub(super) record: Record,
 }
 
-/// Maximum number of forwarded records tracked at once. Beyond it, records are replayed directly.
+/// Maximum number of forwarded records tracked at once, per base window of the link. Beyond it, records are replayed
+/// directly.
 const MAX_FORWARDED_RECORDS: usize = 256;
 
 /// The records that replicas were asked to forward, by sequence number.
@@ -91,11 +92,12 @@ impl FanoutTracker {
                 && backlogs.contains_key(&HintTarget { home: replica, ..target })
                 && cluster.region(replica) == cluster.region(target.home)
         });
-        if to.is_empty() || self.0.len() >= MAX_FORWARDED_RECORDS {
+        let link = cx.link(target.home);
+        if to.is_empty() || self.0.len() >= link.limit(MAX_FORWARDED_RECORDS) {
             return Route::Direct;
         }
         sometimes!(cx, "region fanout: record is replayed once for a whole region");
-        let deadline = cx.instant() + cx.shared.config.request_timeout;
+        let deadline = cx.instant() + link.timeout();
         let partition_key = PartitionRef::new(target.group, target.partition);
         self.0.insert(
             number,

@@ -4,6 +4,7 @@
 use super::{KeyHint, RecordLocation};
 use crate::io::storage_op::{HintBacklog, HintTarget};
 use crate::types::id::{Key, NodeId, StoreToken};
+use crate::types::time::Instant;
 use crate::types::version::Record;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -42,10 +43,14 @@ pub(super) struct PartitionTransfer {
     /// Bitmap of the Merkle leaves that already match on the target and are skipped. `None` while its hashes are
     /// awaited.
     pub(super) matching_leaves: Option<[u64; 4]>,
+    /// When the target's hashes were requested, and then when they arrived.
+    pub(super) compared_at: Option<Instant>,
     /// The storage operation that this transfer waits for. Completions with another token belong to an abandoned
     /// handoff to the same replica, and are ignored.
     pub(super) pending_store: Option<StoreToken>,
     pub(super) queue: VecDeque<QueuedRecord>,
+    /// The number of records in flight.
+    pub(super) unacknowledged: usize,
     /// The keys that each replica has missed since the transfer began. The record that this transfer reads may be older, so
     /// it neither deletes the target's hint for them nor forwards them to another replica.
     pub(super) missed_since: BTreeSet<(NodeId, Key)>,
@@ -78,8 +83,10 @@ impl PartitionTransfer {
             after: None,
             is_scan_done: false,
             matching_leaves: Some([0; 4]),
+            compared_at: None,
             pending_store: None,
             queue: VecDeque::new(),
+            unacknowledged: 0,
             missed_since: BTreeSet::new(),
             delivered: Vec::new(),
             needs_rescan: false,
@@ -87,6 +94,11 @@ impl PartitionTransfer {
             uses_anti_entropy,
             cleanup_cursor: None,
         }
+    }
+
+    /// Returns whether the transfer waits for storage or for the target's leaf hashes.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.pending_store.is_some() || self.matching_leaves.is_none()
     }
 
     /// Takes the delivered hints that can be deleted. The others wait for the next pass, which starts with a barrier.
@@ -97,6 +109,6 @@ impl PartitionTransfer {
     }
 
     pub(super) fn start_phase(&mut self, phase: TransferPhase) {
-        (self.phase, self.after, self.is_scan_done) = (phase, None, false);
+        (self.phase, self.after, self.is_scan_done, self.compared_at) = (phase, None, false, None);
     }
 }

@@ -201,8 +201,11 @@ impl Scan {
 
     fn send(&mut self, cx: &mut Context<'_>) {
         let request = self.request(cx);
-        self.recipients(cx, self.round.sends).into_iter().for_each(|node| cx.send(node, request.clone()));
-        let interval = cx.shared.config.resend_interval.as_micros() << self.round.sends.min(BACKOFF_STEPS);
+        let (recipients, resend) = (self.recipients(cx, self.round.sends), cx.shared.config.resend_interval);
+        recipients.iter().for_each(|node| cx.send(*node, request.clone()));
+        let reply_time =
+            recipients.iter().map(|node| cx.round_trips.timeout(*node, resend)).fold(resend, Duration::max);
+        let interval = reply_time.as_micros() << self.round.sends.min(BACKOFF_STEPS);
         self.resend_at = cx.instant() + Duration::from_micros(interval);
         self.round.sends += 1;
     }

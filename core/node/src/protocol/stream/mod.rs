@@ -7,6 +7,7 @@
 //! A stream only saves time. The replica is in sync once `rebuild` has reconciled it with every required source, which
 //! skips the Merkle leaves that already match. Chains have their own transfer (`chain/join.rs`).
 
+mod pulls;
 mod source;
 mod target;
 
@@ -37,7 +38,7 @@ impl Streams {
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: StreamMessage) {
         match message {
             StreamMessage::Pull(pull) => self.source.on_pull(cx, from, pull),
-            StreamMessage::Batch(pull, batch) => self.target.on_batch(cx, &pull, batch),
+            StreamMessage::Batch(pull, batch) => self.target.on_batch(cx, from, &pull, batch),
         }
     }
 

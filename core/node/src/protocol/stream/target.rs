@@ -1,7 +1,8 @@
-//! The target of streams: pulls a few partitions at a time, within its rate limit and its share of time.
+//! The target of streams: pulls several partitions at a time, within its windows, its rate limit and its share of time.
 //!
 //! State: one cursor row per partition, valid for one generation of the replica.
 
+use super::pulls::{STREAMS_MAX, SentPull, SourceLoad, batch_bytes, streams_max};
 use crate::cluster::ClusterVersion;
 use crate::io::message::Body;
 use crate::io::message::stream::{Batch, Pull, StreamMessage};
@@ -17,12 +18,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// Partitions streamed at once, each with one batch in flight.
-const STREAMS_MAX: usize = 4;
-
-/// The batch size of a node that keeps time for its clients, whose requests wait while a batch is applied.
-const SHARED_BATCH_BYTES: u32 = 32 << 10;
 
 /// After this many unanswered pulls, a stream makes room for another partition.
 const PULLS_MAX: u32 = 6;
@@ -47,6 +42,10 @@ struct Stream {
     cursor: Cursor,
     /// Selects the source. It advances when one is silent.
     source_turn: usize,
+    /// The source of the last pull, or the expected one before the first.
+    source: NodeId,
+    /// The pull whose batch is awaited.
+    sent: Option<SentPull>,
     state: State,
 }
 
@@ -117,11 +116,15 @@ impl StreamTarget {
         }
         let mut next = now + cx.shared.config.resend_interval;
         if is_serving {
-            self.streams =
-                core::mem::take(&mut self.streams).into_iter().filter_map(|stream| self.advance(cx, stream)).collect();
+            self.advance_streams(cx);
             self.start_streams(cx);
             let due = |stream: &Stream| if let State::Pulling { at, .. } = stream.state { Some(at) } else { None };
-            next = self.streams.iter().filter_map(due).map(|at| at.max(self.next_pull_at(cx))).fold(next, Instant::min);
+            let due = self.streams.iter().filter_map(due).map(|at| at.max(self.next_pull_at(cx)));
+            // A pull that is due but was not sent waits for its window, which opens when a batch arrives.
+            next = due.filter(|at| *at > now).fold(next, Instant::min);
+        }
+        if self.streams.is_empty() && self.waiting.is_empty() {
+            cx.stream_windows.clear();
         }
         self.wake_at = (!self.streams.is_empty() || !self.waiting.is_empty()).then_some(next);
     }
@@ -134,64 +137,111 @@ impl StreamTarget {
         self.replicas.get(&stream.partition) == Some(&(stream.cursor.generation, false))
     }
 
-    /// Sends a stream's pull if it is due. Returns the stream unless it gives up its place.
-    fn advance(&mut self, cx: &mut Context<'_>, mut stream: Stream) -> Option<Stream> {
-        let State::Pulling { at, pulls } = stream.state else { return Some(stream) };
-        if !self.is_current(&stream) {
-            return None;
+    fn advance_streams(&mut self, cx: &mut Context<'_>) {
+        let mut index = 0;
+        while index < self.streams.len() {
+            if self.advance(cx, index) {
+                index += 1;
+            } else {
+                self.streams.remove(index);
+            }
+        }
+    }
+
+    /// Sends a stream's pull if it is due. Returns false if the stream gives up its place.
+    fn advance(&mut self, cx: &mut Context<'_>, index: usize) -> bool {
+        let stream = &self.streams[index];
+        let State::Pulling { at, pulls } = stream.state else { return true };
+        if !self.is_current(stream) {
+            return false;
         }
         if stream.cursor.is_complete {
             self.replicas.insert(stream.partition, (stream.cursor.generation, true));
-            return None;
+            return false;
         }
         if cx.instant() < at.max(self.next_pull_at(cx)) {
-            return Some(stream);
+            return true;
         }
         let sources = sources(cx.shared, stream.partition);
         if sources.is_empty() || pulls == PULLS_MAX {
             self.waiting.push_back(stream.partition);
-            return None;
+            return false;
         }
-        sometimes!(cx, pulls > 0, "stream: a source does not answer");
-        stream.source_turn += usize::from(pulls > 0);
-        cx.send(sources[stream.source_turn % sources.len()], Body::Stream(StreamMessage::Pull(stream.pull(cx.shared))));
-        let backoff = Duration::from_micros(cx.shared.config.resend_interval.as_micros() << pulls);
-        stream.state =
-            State::Pulling { at: cx.instant() + backoff.min(cx.shared.config.request_timeout), pulls: pulls + 1 };
+        let stream = &mut self.streams[index];
+        if stream.sent.take().is_some() {
+            sometimes!(cx, "stream: a source does not answer");
+            stream.source_turn += 1;
+        }
+        let source = sources[stream.source_turn % sources.len()];
+        stream.source = source;
+        let Some(bytes_max) = batch_bytes(cx, source, self.load_of(source)) else { return true };
+        let (stream, sent) = (&mut self.streams[index], SentPull::new(cx, source));
+        cx.send(source, Body::Stream(StreamMessage::Pull(stream.pull(cx.shared, bytes_max))));
+        (stream.sent, stream.state) = (Some(sent), State::Pulling { at: sent.deadline(cx, pulls), pulls: pulls + 1 });
         self.pause_until = cx.instant() + core::mem::take(&mut self.time_owed);
-        Some(stream)
+        true
+    }
+
+    fn load_of(&self, source: NodeId) -> SourceLoad {
+        let streams = || self.streams.iter().filter(|stream| stream.source == source);
+        SourceLoad { streams: streams().count(), unanswered_pulls: streams().filter_map(|stream| stream.sent).count() }
     }
 
     fn start_streams(&mut self, cx: &mut Context<'_>) {
         for _ in 0..self.waiting.len() {
-            if self.streams.len() == STREAMS_MAX {
-                return;
-            }
             let partition = self.waiting.pop_front().expect("the loop visits each waiting partition once");
             let Some(&(generation, false)) = self.replicas.get(&partition) else { continue };
+            let (sources, source_turn) = (sources(cx.shared, partition), usize::from(partition.id.0));
+            if sources.is_empty() && has_regional_source(cx.shared, partition) {
+                // The rebuild can proceed, and must not wait for a region that is down.
+                self.replicas.insert(partition, (generation, true));
+                continue;
+            }
             let is_ready = cx.is_screened(partition)
                 && !cx.shared.damaged_partitions.contains_key(&partition)
-                && !sources(cx.shared, partition).is_empty()
+                && !sources.is_empty()
                 && self.streams.iter().all(|stream| stream.partition != partition);
             if !is_ready {
                 self.waiting.push_back(partition);
                 continue;
             }
+            let source = sources[source_turn % sources.len()];
+            if self.streams.len() >= streams_max(cx, source) {
+                return self.waiting.push_front(partition);
+            }
             let state = State::Loading(cx.store(Owner::Stream, StoreOp::Read { row: cursor_row(partition) }));
             let cursor = Cursor { generation, after: None, is_complete: false };
-            self.streams.push(Stream { partition, cursor, source_turn: partition.id.0.into(), state });
+            self.streams.push(Stream { partition, cursor, source_turn, source, sent: None, state });
         }
     }
 
-    pub(super) fn on_batch(&mut self, cx: &mut Context<'_>, pull: &Pull, batch: Option<Batch>) {
+    /// Updates the source's window, and restarts the timeouts of the batches that were queued behind this one.
+    fn on_answered(&mut self, cx: &mut Context<'_>, answered: SentPull, bytes: usize) {
+        answered.on_answered(cx, bytes);
+        if !cx.link(answered.source).is_distant() {
+            return;
+        }
+        for stream in &mut self.streams {
+            if let (Some(sent), State::Pulling { at, pulls }) = (stream.sent, &mut stream.state)
+                && sent.is_behind(&answered)
+            {
+                *at = sent.deadline(cx, *pulls);
+            }
+        }
+    }
+
+    pub(super) fn on_batch(&mut self, cx: &mut Context<'_>, from: NodeId, pull: &Pull, batch: Option<Batch>) {
         let is_awaited = |stream: &Stream| {
             matches!(stream.state, State::Pulling { .. })
                 && self.is_current(stream)
                 && !stream.cursor.is_complete
-                && stream.pull(cx.shared) == *pull
+                && stream.pull(cx.shared, pull.bytes_max) == *pull
         };
         // A duplicate needs no action, and rows of an earlier epoch may have been deleted since.
         let Some(at) = self.streams.iter().position(is_awaited) else { return };
+        if let Some(sent) = self.streams[at].sent.take().filter(|sent| sent.source == from) {
+            self.on_answered(cx, sent, batch.as_ref().map_or(0, |batch| batch.rows.len()));
+        }
         let (stream, PartitionRef { group, id: partition }) = (&mut self.streams[at], pull.partition);
         let rows = batch.as_ref().and_then(Batch::decode).unwrap_or_default();
         let are_valid = rows.iter().all(|(key, record)| cx.shared.cluster.is_record_of(pull.partition, key, record));
@@ -255,10 +305,7 @@ impl Stream {
         matches!(self.state, State::Loading(issued) | State::Storing { token: issued, .. } if issued == token)
     }
 
-    fn pull(&self, NodeState { cluster, config, .. }: &NodeState) -> Pull {
-        // A batch may exceed its size by one record, and must still fit in a log record.
-        let bytes_max = config.hint_window_bytes.min(config.record_bytes_max / 32);
-        let bytes_max = if config.refill_share < 100 { bytes_max.min(SHARED_BATCH_BYTES) } else { bytes_max };
+    fn pull(&self, NodeState { cluster, .. }: &NodeState, bytes_max: u32) -> Pull {
         let epoch = cluster.partition_epoch(self.partition.group, self.partition.id);
         Pull { partition: self.partition, epoch, after: self.cursor.after.clone(), bytes_max }
     }
@@ -274,6 +321,12 @@ fn sources(
         .filter(|node| reachability.is_reachable(*node))
         .partition(|node| cluster.region(*node) == cluster.region(*me));
     if near.is_empty() { far } else { near }
+}
+
+/// Returns whether a replica is reachable that is in sync only for its region. It serves a rebuild, but no stream.
+fn has_regional_source(NodeState { cluster, reachability, me, .. }: &NodeState, partition: PartitionRef) -> bool {
+    let mut others = cluster.replicas(partition.group, partition.id).replicas().map(|slot| slot.node);
+    others.any(|node| node != *me && reachability.is_reachable(node) && cluster.is_in_sync_for_region(partition, node))
 }
 
 fn cursor_row(PartitionRef { group, id: partition }: PartitionRef) -> Row {
