@@ -84,10 +84,11 @@ class Cluster(contextlib.ExitStack):
         wait_until_started(self.members, probe)
         return self.members
 
-    def start_joiner(self, node: Node, binary: str | None = None) -> Node:
+    def start_joiner(self, node: Node, binary: str | None = None, more_settings: Sequence[str] = ()) -> Node:
         """Configures and starts a node that asks the current members to admit it. Returns the node."""
         others = [member for member in self.members if member.name != node.name]
         settings = [f"cluster.seeds={','.join(str(member.peer) for member in others)}", *node.listen_settings()]
+        settings += more_settings
         flags = ["--config", others[0].config, "--out", ".", "--force", *(f"--set={each}" for each in settings)]
         self.run("config", "join", f"{node}={node.client.host}", *flags)
         node.start(binary=binary)
