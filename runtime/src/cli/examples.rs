@@ -117,7 +117,8 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         "demo",
         &[
             ("quorate demo -n 5", "five processes, with a prompt to inject faults"),
-            ("quorate demo -n 6 --regions 2", "two regions that you can partition"),
+            ("quorate demo --regions eu=3,us=2,ap=2", "three regions, 80 ms apart, with a prompt"),
+            ("quorate demo -n 6 --regions 3 --chaos --yes", "compare consistency levels under faults"),
             ("quorate demo -n 3 --chaos --time 10m --yes", "inject faults unattended, then check"),
             ("quorate demo --chaos --faults leader,kill --yes", "see the impact of losing the Raft leader"),
         ],

@@ -17,6 +17,7 @@ use super::certificates::Certificates;
 use super::keyspaces::Keyspaces;
 use super::log::{NodeLog, ReaderState};
 use super::proxy::Links;
+use super::regions::{Region, region_of};
 use super::transport::Endpoint;
 use crate::cli::access::Access;
 use crate::cli::current_exe;
@@ -26,9 +27,12 @@ use crate::cli::http;
 #[derive(Clone, Debug)]
 pub(super) struct Layout {
     pub(super) nodes: usize,
-    /// The number of regions. Nodes are assigned to them round-robin.
-    pub(super) regions: usize,
+    pub(super) regions: Vec<Region>,
+    /// The round-trip time between nodes in different regions.
+    pub(super) delay: Duration,
     pub(super) rf: usize,
+    /// The number of replicas in each region. If it is empty, the cluster spreads the replicas itself.
+    pub(super) replicas_per_region: Vec<(String, usize)>,
     /// The read quorum of the lww keyspace; `w` is its write quorum.
     pub(super) r: usize,
     pub(super) w: usize,
@@ -39,13 +43,6 @@ pub(super) struct Layout {
     pub(super) clock: Option<PathBuf>,
     /// Whether all ports require TLS.
     pub(super) tls: bool,
-}
-
-impl Layout {
-    /// Returns the name of a node's region.
-    pub(super) fn region(&self, node: usize) -> String {
-        format!("region{}", node % self.regions + 1)
-    }
 }
 
 /// The state of a node's process.
@@ -75,8 +72,7 @@ pub(super) struct Node {
 pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     pub(super) links: Links,
-    /// The nodes of each region.
-    pub(super) regions: Vec<Vec<usize>>,
+    pub(super) regions: Vec<Region>,
     /// The TLS files, if the cluster uses TLS.
     pub(super) certificates: Option<Certificates>,
 }
@@ -99,7 +95,9 @@ impl Cluster {
         let access = Access { connector, ..Access::default() };
         let (ports, reservations) = free_ports(layout.nodes)?;
         let peers: Vec<u16> = ports.iter().map(|ports| ports.peer).collect();
-        let links = Links::start(&peers).await.context("cannot start the relays between the nodes")?;
+        let is_remote = |from, to| !region_of(&layout.regions, from).nodes.contains(&to);
+        let one_way_delay = |from, to| if is_remote(from, to) { layout.delay / 2 } else { Duration::ZERO };
+        let links = Links::start(&peers, one_way_delay).await.context("cannot start the relays between the nodes")?;
         // The ports were held until now so that nothing else, including the relays, could take them.
         drop(reservations);
         let mut nodes = Vec::new();
@@ -123,8 +121,7 @@ impl Cluster {
                 clock: layout.clock.clone(),
             });
         }
-        let regions = (0..layout.regions).map(|first| (first..layout.nodes).step_by(layout.regions).collect());
-        Ok(Cluster { nodes, links, regions: regions.collect(), certificates })
+        Ok(Cluster { nodes, links, regions: layout.regions.clone(), certificates })
     }
 
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
@@ -162,7 +159,7 @@ impl Cluster {
 
     /// Returns whether the nodes in this node's region are connected to each other and to no other node.
     pub(super) fn is_region_cut_off(&self, node: usize) -> bool {
-        let region = self.regions.iter().find(|region| region.contains(&node)).expect("every node is in a region");
+        let region = &region_of(&self.regions, node).nodes;
         region.iter().all(|&inside| self.linked_nodes(inside) == *region)
     }
 
@@ -429,7 +426,7 @@ fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
 /// Generates one node's configuration file.
 ///
 /// The peer addresses are those of the relays. The memtable is small, so that tables are written within minutes and are
-/// exposed to disk faults.
+/// exposed to disk faults. The timeouts are the server's defaults.
 fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
     use std::fmt::Write;
     let Ports { client, peer, admin, grpc, cluster_client } = ports[me];
@@ -457,7 +454,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
     if non_atomic_multi {
         text += "\n[redis]\nnon_atomic_multi = true\n";
     }
-    text += &keyspaces.configuration([rf, r, w]);
+    text += &keyspaces.configuration([rf, r, w], &layout.replicas_per_region);
     for (other, ports) in ports.iter().enumerate() {
         let peer = if other == me { peer } else { links.port(me, other) };
         write!(
@@ -471,7 +468,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
              admin = \"127.0.0.1:{admin}\"\n\
              region = \"{region}\"\n",
             id = other + 1,
-            region = layout.region(other),
+            region = region_of(&layout.regions, other).name,
             client = ports.client,
             admin = ports.admin,
         )

@@ -188,6 +188,9 @@ struct PlannedOp<'a> {
     /// The value that a compare-and-set expects.
     expected: Option<Vec<u8>>,
     level: Option<&'a str>,
+    /// Whether the operation comes from the prompt. It is then sent only once, because a retry on another node would
+    /// hide the fault that the user wants to observe.
+    is_manual: bool,
 }
 
 /// One client.
@@ -296,7 +299,7 @@ impl Client {
         self.load.manual_keys.borrow_mut().insert(key.to_owned());
         let verb = if value.is_some() { Verb::Put } else { Verb::Get };
         let value = value.unwrap_or_default().to_owned();
-        self.execute(&PlannedOp { verb, key, value, expected: None, level: None }, via).await
+        self.execute(&PlannedOp { verb, key, value, expected: None, level: None, is_manual: true }, via).await
     }
 
     /// Executes one operation with retries, and records it. Written values are unique. Returns `None` if there was no
@@ -311,7 +314,7 @@ impl Client {
         self.written += u64::from(matches!(verb, Verb::Put | Verb::Cas));
         let value = format!("{}-{}", self.value_prefix, self.written);
         let expected = self.last_seen.get(key).cloned().flatten();
-        let planned = PlannedOp { verb, key, value, expected, level };
+        let planned = PlannedOp { verb, key, value, expected, level, is_manual: false };
         let response = self.execute(&planned, via).await;
         if let Some(response) = response.as_ref().filter(|_| self.load.keyspaces.is_chain(key)) {
             let seen = match (verb, &response.answer) {
@@ -325,7 +328,7 @@ impl Client {
     }
 
     async fn execute(&mut self, planned: &PlannedOp<'_>, via: usize) -> Option<KeyResponse> {
-        let PlannedOp { verb, key, value, expected, level } = planned;
+        let PlannedOp { verb, key, value, expected, level, is_manual } = planned;
         let invoked_us = self.load.recorder.borrow().now_us();
         let when = expected.as_ref().map_or(vec![&b"NIL"[..]], |seen| vec![&b"VALUE"[..], seen]);
         let request = KeyRequest {
@@ -341,6 +344,7 @@ impl Client {
         self.sequence += 1;
         let id = client_id.as_deref().map(|client_id| (client_id, self.sequence));
         let (mut via, mut is_open, mut presented) = (via, false, None::<String>);
+        let mut last_error = None;
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
                 self.load.update_stats(|stats| stats.retried += 1);
@@ -359,8 +363,9 @@ impl Client {
             self.load.witness.on_reply((self.pinned_node, via), *verb, self.load.keyspaces.mode_of(key), is_served);
             match answer {
                 Err(_) => is_open = true,
-                Ok(KeyResponse { answer: Answer::Unknown(_), version, .. }) => {
+                Ok(KeyResponse { answer: Answer::Unknown(text), version, .. }) => {
                     is_open = true;
+                    last_error = Some(text);
                     // A chain recognizes a retry only by its request ID.
                     presented = version.or(presented).filter(|_| !self.load.keyspaces.is_chain(key));
                 }
@@ -380,7 +385,7 @@ impl Client {
             }
             // An unanswered read observed nothing. A write without a version or request ID cannot be retried as the
             // same write.
-            if *verb == Verb::Get || presented.is_none() && id.is_none() {
+            if *verb == Verb::Get || *is_manual || presented.is_none() && id.is_none() {
                 break;
             }
         }
@@ -391,7 +396,7 @@ impl Client {
         if ending == OpOutcome::Unknown {
             self.names.renew();
         }
-        None
+        last_error.filter(|_| *is_manual).map(|text| KeyResponse::without_metadata(Answer::Unknown(text)))
     }
 
     /// Returns the client ID for the request IDs of chain writes, registering one on first use.
@@ -410,7 +415,7 @@ impl Client {
         response: &KeyResponse,
         via: usize,
     ) {
-        let PlannedOp { verb, key, value: written, expected, level } = planned;
+        let PlannedOp { verb, key, value: written, expected, level, .. } = planned;
         self.load.update_stats(|stats| {
             stats.operations += 1;
             stats.failed += u64::from(matches!(response.answer, Answer::Failed(_)));

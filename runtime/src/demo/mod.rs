@@ -1,9 +1,9 @@
 //! `quorate demo`: runs a local cluster for experiments and fault injection.
 //!
 //! The nodes are real processes with real disks: `quorate serve` children of this executable. Their connections pass
-//! through relays ([`proxy`]), so that the network can be partitioned. Every client operation is recorded, and at the
-//! end the history is checked by the same checker that checks simulated runs. With `--chaos`, a seed determines when
-//! each node is killed, paused or partitioned.
+//! through relays ([`proxy`]), so that the network can be partitioned, and delayed between regions. Every client
+//! operation is recorded, and at the end the history is checked by the same checker that checks simulated runs. With
+//! `--chaos`, a seed determines when each node is killed, paused or partitioned.
 
 mod availability;
 mod carts;
@@ -13,13 +13,16 @@ mod cleanup;
 mod cluster;
 mod introduction;
 mod keyspaces;
+mod levels;
 mod load;
 mod local_quorum;
 mod locks;
 mod log;
 mod partition_probe;
+mod plan;
 mod prompt;
 mod proxy;
+mod regions;
 mod repl;
 mod report;
 mod transport;
@@ -40,16 +43,18 @@ use crate::cli::history_writer::Recorder;
 use crate::cli::interrupt::interrupted;
 use crate::cli::units::{self, format_duration};
 use carts::CartWorkload;
-use chaos::{ActiveFaults, Chaos, Kind, Kinds, Until, find_libfaketime};
+use chaos::{ActiveFaults, Chaos, Kind, Kinds, Until};
 use cleanup::CleanupProcess;
-use cluster::{Cluster, Layout};
+use cluster::Cluster;
 use introduction::print_introduction;
-use keyspaces::Keyspaces;
+use levels::LevelWorkload;
 use load::{Client, Load};
 use local_quorum::LocalQuorumWorkload;
 use locks::LockWorkload;
+use plan::Plan;
 use proxy::Flow;
 use quorate_server::client::{Answer, Verb};
+use regions::{NODES_MAX, RegionsFlag};
 use repl::run_prompt;
 use report::{Outcome, RunStats};
 use transport::Protocol;
@@ -61,12 +66,16 @@ use verify::LwwKeyModel;
 /// exit, and the temporary files are removed unless a problem was found.
 #[derive(Args, Debug)]
 pub(crate) struct Demo {
-    /// Number of nodes
-    #[arg(short = 'n', long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
-    nodes: u8,
-    /// Number of regions, assigned to the nodes round-robin; used by levels such as local_quorum
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
-    regions: u8,
+    /// Number of nodes; defaults to 3, or to as many as --regions needs
+    #[arg(short = 'n', long, value_parser = clap::value_parser!(u8).range(1..=i64::from(NODES_MAX)), value_name = "N")]
+    nodes: Option<u8>,
+    /// Regions and their numbers of nodes, such as eu=3,us=2,ap=2; or a number of regions, to which the nodes are
+    /// assigned round-robin
+    #[arg(long, default_value = "1", value_name = "LIST|N")]
+    regions: RegionsFlag,
+    /// Round-trip time between any two regions, at most 500ms; defaults to 80ms, and 0s turns it off
+    #[arg(long, value_parser = units::duration, value_name = "TIME")]
+    delay: Option<Duration>,
     /// Replication factor; defaults to 3 per region, and is at most the number of nodes
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9), value_name = "N")]
     rf: Option<u8>,
@@ -76,7 +85,8 @@ pub(crate) struct Demo {
     /// Let MULTI span several keys; its commands then run in order, but not atomically
     #[arg(long)]
     non_atomic_multi: bool,
-    /// Inject faults under load: kill, pause and partition nodes, and damage their disks
+    /// Inject faults under load: kill, pause and partition nodes, and damage their disks. With several regions, also
+    /// report the share of successful requests per region and consistency level
     #[arg(long)]
     chaos: bool,
     /// Duration of the fault injection
@@ -86,9 +96,11 @@ pub(crate) struct Demo {
     /// kind
     #[arg(long, requires = "chaos", value_name = "N")]
     kills: Option<u32>,
-    /// Kinds of faults: kill, pause, cut, log, full, flip, clock, region (isolates one of several regions); or all, for
-    /// those available on this machine. The kinds leader, leader-pause and leader-cut target the Raft leader; these,
-    /// and any kill, pause or cut listed with them, come one at a time, and the impact of each is measured
+    /// Kinds of faults: kill, pause, cut, log, full, flip, clock, region (isolates one of several regions), region-link
+    /// (cuts the link between two of three or more regions), region-restart (restarts one or all nodes of an isolated
+    /// region); or all, for those available on this machine. The kinds leader, leader-pause and leader-cut target the
+    /// Raft leader; these, and any kill, pause or cut listed with them, come one at a time, and the impact of each is
+    /// measured
     #[arg(long, default_value = "all", value_name = "LIST")]
     faults: Kinds,
     /// Seed for the faults and the load; random by default, and printed
@@ -162,7 +174,8 @@ impl Demo {
                 tls_folder.display()
             )));
         }
-        self.check_outputs(&folder)?;
+        let plan = self.plan(console)?;
+        self.check_outputs(&folder, plan.layout.nodes)?;
         std::fs::create_dir_all(&folder).or_exit(Exit::Io)?;
         // Use an absolute path, so that the child processes do not depend on their working directory.
         let folder = folder.canonicalize().or_exit(Exit::Io)?;
@@ -179,7 +192,7 @@ impl Demo {
                 interrupted().await
             };
             tokio::select! {
-                demo_result = self.run_demo(console, &folder, seed, Stop(stop)) => demo_result,
+                demo_result = self.run_demo(console, plan, &folder, seed, Stop(stop)) => demo_result,
                 exit = second_signal => Ok((None, exit)),
             }
         });
@@ -203,8 +216,8 @@ impl Demo {
     }
 
     /// Rejects outputs that would overwrite each other, or a node's configuration, log, data or certificates.
-    fn check_outputs(&self, folder: &Path) -> Result<(), Failure> {
-        let nodes = (1..=self.nodes).map(|node| ("node", format!("n{node}")));
+    fn check_outputs(&self, folder: &Path, nodes: usize) -> Result<(), Failure> {
+        let nodes = (1..=nodes).map(|node| ("node", format!("n{node}")));
         for (kind, name) in nodes.chain(self.tls.then(|| ("TLS", certificates::FOLDER.to_owned()))) {
             let reserved = resolve(&folder.join(name));
             let mut outputs = self.record.iter().chain(&self.file.output);
@@ -236,13 +249,12 @@ impl Demo {
     async fn run_demo(
         &self,
         console: &Console,
+        Plan { layout, kinds, protocols }: Plan,
         folder: &Path,
         seed: u64,
         mut stop: Stop,
     ) -> Result<(Option<Outcome>, Exit), Failure> {
-        let (layout, kinds) = self.plan(console)?;
-        let protocols = self.protocols()?;
-        let Layout { nodes, regions, rf, keyspaces, .. } = layout;
+        let keyspaces = layout.keyspaces;
         let mut cluster = Cluster::prepare(&layout, folder).await.or_exit(Exit::Io)?;
         cluster.nodes.iter_mut().try_for_each(cluster::Node::start).or_exit(Exit::Io)?;
         tokio::select! {
@@ -256,10 +268,12 @@ impl Demo {
             seed,
             started: Instant::now(),
             endpoints: cluster.endpoints(),
+            layout: layout.clone(),
             chaos: None,
             carts: None,
             locals: None,
             locks: None,
+            levels: None,
         };
         print_introduction(console, &cluster, &layout);
         if self.scenario == Some(Scenario::UnsafeQuorum) {
@@ -272,8 +286,10 @@ impl Demo {
         let carts = self.chaos.then(|| CartWorkload::start(cluster.endpoints(), siblings, &protocols, layout.w, seed));
         let locks = self.chaos.then(|| LockWorkload::start(cluster.endpoints(), chain, seed));
         if self.chaos {
-            // With fewer replicas than regions, some region has no replica of a key.
-            let locals = (regions > 1 && rf >= regions).then(|| LocalQuorumWorkload::start(cluster.endpoints(), lww));
+            let has_regions = layout.regions.len() > 1;
+            stats.levels =
+                has_regions.then(|| LevelWorkload::start(Rc::clone(&load), cluster.endpoints(), &layout, seed));
+            let locals = keyspaces.has_local.then(|| LocalQuorumWorkload::start(cluster.endpoints(), lww));
             let trackers =
                 carts.iter().map(|carts| &carts.availability).chain(locals.iter().map(|locals| &locals.availability));
             let observe = |cluster: &Cluster, faults: ActiveFaults| {
@@ -287,6 +303,9 @@ impl Demo {
                     .or_exit(Exit::Bug)?,
             );
             load.set_rate(0);
+            if let Some(levels) = &stats.levels {
+                levels.stop().await;
+            }
             if let Some(locals) = &locals {
                 stats.locals = Some(locals.stop().await);
             }
@@ -315,7 +334,8 @@ impl Demo {
         // a quorum.
         let has_corruption = stats.chaos.as_ref().is_some_and(|chaos| chaos.count(Kind::Flip) > 0);
         let level = if has_corruption { "quorum" } else { "all" };
-        read_all_keys(&load, nodes, level).await;
+        let keys = load.keys().into_iter().chain(stats.levels.iter().flat_map(|levels| levels.keys()));
+        read_all_keys(&load, keys, layout.nodes, level).await;
         if let Some(carts) = &carts {
             stats.carts = Some(carts.check(level, READY_TIMEOUT).await);
         }
@@ -324,59 +344,6 @@ impl Demo {
         }
         let (outcome, check_exit) = stats.check(&load, &history, LwwKeyModel::Lww, Some(FINAL_READER))?;
         Ok((Some(outcome), if check_exit == Exit::Ok { exit } else { check_exit }))
-    }
-
-    /// Derives the cluster layout and the fault kinds from the flags.
-    fn plan(&self, console: &Console) -> Result<(Layout, Kinds), Failure> {
-        let nodes = usize::from(self.nodes);
-        let regions = usize::from(self.regions);
-        if !(1..=nodes).contains(&regions) {
-            return Err(Failure::usage(format!("{nodes} nodes can form 1 to {nodes} regions, not {regions}")));
-        }
-        let rf = self.rf.map_or(3 * regions, usize::from).min(nodes);
-        let (r, w) = if self.scenario.is_some() { (1, 1) } else { (rf / 2 + 1, rf / 2 + 1) };
-        let rf = if self.scenario.is_some() { nodes } else { rf };
-        let mut kinds = self.faults.clone();
-        let unavailable = if self.chaos { kinds.remove_unsupported() } else { Vec::new() };
-        for (kind, reason) in unavailable {
-            console.note(format!("skipping {} ({reason})", kind.plural_label()));
-        }
-        if kinds.is_sequential() && (!self.chaos || nodes < 3) {
-            return Err(Failure::usage(
-                "leader faults need --chaos and enough nodes to elect another leader: -n 3 or more",
-            ));
-        }
-        if regions == 1 && kinds.iter().eq([Kind::Region]) {
-            return Err(Failure::usage("region faults need more than one region: --regions 2 or more"));
-        }
-        if self.kills.is_some_and(|kills| kills > 0) && !kinds.is_sequential() && !kinds.has(Kind::Kill) {
-            console.print_diagnostic(
-                "warning",
-                "--kills is never reached, because --faults has no kill; stop with Ctrl-C",
-            );
-        }
-        if self.chaos && self.rate == 0 {
-            console.print_diagnostic("warning", "--rate 0 does not stop the load; using 1 operation per second");
-        }
-        let clock = find_libfaketime().filter(|_| self.chaos && kinds.has(Kind::Clock));
-        let (keyspaces, non_atomic_multi) = (Keyspaces { default_mode: self.default_mode }, self.non_atomic_multi);
-        Ok((Layout { nodes, regions, rf, r, w, keyspaces, non_atomic_multi, clock, tls: self.tls }, kinds))
-    }
-
-    /// Returns the protocols of the load, each once.
-    fn protocols(&self) -> Result<Vec<Protocol>, Failure> {
-        let is_selected = |protocol: &Protocol| match self.protocols[..] {
-            [] => *protocol == Protocol::Resp || (self.tls && self.scenario.is_none()),
-            _ => self.protocols.contains(protocol),
-        };
-        let protocols: Vec<Protocol> = Protocol::ALL.into_iter().filter(is_selected).collect();
-        if protocols.len() > self.clients as usize {
-            return Err(Failure::usage(format!(
-                "{0} protocols need at least {0} clients; raise --clients, or choose fewer with --protocols",
-                protocols.len()
-            )));
-        }
-        Ok(protocols)
     }
 
     async fn inject_faults(
@@ -468,10 +435,10 @@ async fn unsafe_quorum(console: &Console, cluster: &Cluster, load: &Rc<Load>) ->
 }
 
 /// Performs the final read of every key, at `level` for keys whose level can be chosen.
-async fn read_all_keys(load: &Rc<Load>, nodes: usize, level: &str) {
+async fn read_all_keys(load: &Rc<Load>, keys: impl Iterator<Item = String>, nodes: usize, level: &str) {
     let mut reader = Client::named(Rc::clone(load), FINAL_READER);
     let deadline = Instant::now() + READY_TIMEOUT;
-    for (at, key) in load.keys().into_iter().enumerate() {
+    for (at, key) in keys.enumerate() {
         let level = (!load.keyspaces.is_linearizable(&key)).then_some(level);
         loop {
             let response = reader.operation(Verb::Get, &key, at % nodes, level).await;

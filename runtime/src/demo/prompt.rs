@@ -21,6 +21,8 @@ pub(super) enum PromptCommand {
     Continue(usize),
     /// `partition n1,n2 / n3`.
     Partition(Vec<usize>, Vec<usize>),
+    /// `isolate eu`: partitions a region from all others.
+    Isolate(String),
     /// `heal`.
     Heal,
     /// `load 1000/s`, `load off`.
@@ -38,6 +40,7 @@ pub(super) const HELP: &str = "put cart apple        write a key; get cart reads
      kill n2               SIGKILL a node; start n2 restarts it with its data\n\
      stop n2, cont n2      pause and resume a node (SIGSTOP and SIGCONT)\n\
      partition n1,n2 / n3  partition the network between two groups; heal restores all links\n\
+     isolate eu            cut a region off from all others, until heal\n\
      load 1000/s           run clients at this rate; load off stops them\n\
      check                 check the history recorded so far\n\
      quit                  check the history and exit, like Ctrl-C";
@@ -65,6 +68,8 @@ impl FromStr for PromptCommand {
                     None => Ok(PromptCommand::Partition(left, right)),
                 }
             }
+            "isolate" if rest.is_empty() => Err("usage: isolate REGION".to_owned()),
+            "isolate" => Ok(PromptCommand::Isolate(rest.to_owned())),
             "load" if rest == "off" => Ok(PromptCommand::Load(0)),
             "load" => units::count(rest.strip_suffix("/s").unwrap_or(rest)).map(PromptCommand::Load),
             "heal" => without_arguments(PromptCommand::Heal),
@@ -116,7 +121,8 @@ impl PromptCommand {
             | PromptCommand::Stop(node)
             | PromptCommand::Continue(node) => Some(*node),
             PromptCommand::Partition(left, right) => left.iter().chain(right).max().copied(),
-            PromptCommand::Heal
+            PromptCommand::Isolate(_)
+            | PromptCommand::Heal
             | PromptCommand::Load(_)
             | PromptCommand::Check
             | PromptCommand::Status
@@ -145,6 +151,7 @@ mod tests {
             ("cont n3", PromptCommand::Continue(2)),
             ("partition n1,n2 / n3", PromptCommand::Partition(vec![0, 1], vec![2])),
             ("partition n2, n1,n2/n3", PromptCommand::Partition(vec![0, 1], vec![2])),
+            ("isolate eu", PromptCommand::Isolate("eu".to_owned())),
             ("heal", PromptCommand::Heal),
             ("load 1000/s", PromptCommand::Load(1_000)),
             ("load 5k", PromptCommand::Load(5_000)),
@@ -170,6 +177,7 @@ mod tests {
             "partition n1",
             "partition n1 / n1",
             "partition / n2",
+            "isolate",
             "load fast",
             "heal n1",
             "fly",

@@ -8,6 +8,8 @@
 //!   healing;
 //! - *severed*: existing connections are closed and new ones are closed immediately, as when a host refuses
 //!   connections.
+//!
+//! A link may also have a delay, for which the relay holds each chunk. This does not limit the bandwidth.
 
 use std::io;
 use std::rc::Rc;
@@ -17,8 +19,9 @@ use quorate_server::client::dial;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
+use tokio::time::Instant;
 
 /// The state of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,8 +55,9 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Starts one relay for each ordered pair of nodes. `peer_ports` are the ports on which the nodes will listen.
-    pub(super) async fn start(peer_ports: &[u16]) -> io::Result<Self> {
+    /// Starts one relay for each ordered pair of nodes. `peer_ports` are the ports on which the nodes will listen, and
+    /// `delay` gives the one-way delay between two nodes.
+    pub(super) async fn start(peer_ports: &[u16], delay: impl Fn(usize, usize) -> Duration) -> io::Result<Self> {
         let nodes = peer_ports.len();
         let (state, _) = watch::channel(Flows { nodes, states: vec![Flow::Open; nodes * nodes] });
         let mut ports = vec![0; nodes * nodes];
@@ -61,8 +65,13 @@ impl Links {
             for to in (0..nodes).filter(|to| *to != from) {
                 let listener = TcpListener::bind("127.0.0.1:0").await?;
                 ports[from * nodes + to] = listener.local_addr()?.port();
-                let relay =
-                    Relay { from, to, target: format!("127.0.0.1:{}", peer_ports[to]), state: state.subscribe() };
+                let relay = Relay {
+                    from,
+                    to,
+                    target: format!("127.0.0.1:{}", peer_ports[to]),
+                    delay: delay(from, to),
+                    state: state.subscribe(),
+                };
                 spawn_local(Rc::new(relay).accept(listener));
             }
         }
@@ -90,6 +99,12 @@ impl Links {
         }
     }
 
+    /// Sets both directions of every link between `inside` and the other nodes to `flow`.
+    pub(super) fn isolate(&self, inside: &[usize], flow: Flow) {
+        let outside: Vec<usize> = (0..self.nodes).filter(|node| !inside.contains(node)).collect();
+        self.cut(inside, &outside, flow);
+    }
+
     /// Opens all links.
     pub(super) fn heal(&self) {
         self.state.send_modify(|flows| flows.states.fill(Flow::Open));
@@ -108,11 +123,15 @@ struct Relay {
     from: usize,
     to: usize,
     target: String,
+    /// The delay in each direction.
+    delay: Duration,
     state: watch::Receiver<Flows>,
 }
 
 /// Timeout for a relay's connection to the real peer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of chunks in transit in one direction of a delayed link, above which the relay stops reading.
+const CHUNKS_IN_TRANSIT_MAX: usize = 1_024;
 
 impl Relay {
     async fn accept(self: Rc<Self>, listener: TcpListener) {
@@ -142,8 +161,8 @@ impl Relay {
         let (outbound_read, outbound_write) = outbound.into_split();
         // Close the whole connection when either direction ends.
         tokio::select! {
-            () = forward_bytes(inbound_read, outbound_write, self.state.clone(), forward) => {}
-            () = forward_bytes(outbound_read, inbound_write, self.state.clone(), backward) => {}
+            () = forward_bytes(inbound_read, outbound_write, self.state.clone(), forward, self.delay) => {}
+            () = forward_bytes(outbound_read, inbound_write, self.state.clone(), backward, self.delay) => {}
         }
     }
 }
@@ -156,8 +175,40 @@ async fn wait_until_open(state: &mut watch::Receiver<Flows>, (from, to): (usize,
 
 /// Forwards one direction until it is severed or either end closes.
 async fn forward_bytes(
-    mut read: OwnedReadHalf,
+    read: OwnedReadHalf,
     mut write: OwnedWriteHalf,
+    mut state: watch::Receiver<Flows>,
+    pair: (usize, usize),
+    delay: Duration,
+) {
+    let (sender, mut in_transit) = mpsc::channel(if delay.is_zero() { 1 } else { CHUNKS_IN_TRANSIT_MAX });
+    let reading = read_chunks(read, sender, state.clone(), pair);
+    let receive = async {
+        reading.await;
+        // The chunks that were read before the end of the stream are still delivered.
+        std::future::pending().await
+    };
+    let deliver = async {
+        while let Some((read_at, chunk)) = in_transit.recv().await {
+            // Even a timer that is already due can take a millisecond.
+            if !delay.is_zero() {
+                tokio::time::sleep_until(read_at + delay).await;
+            }
+            if !wait_until_open(&mut state, pair).await || write.write_all(&chunk).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        () = receive => {}
+        () = deliver => {}
+    }
+}
+
+/// Reads one direction until it is severed or closed, and queues each chunk with the time of its arrival.
+async fn read_chunks(
+    mut read: OwnedReadHalf,
+    in_transit: mpsc::Sender<(Instant, Vec<u8>)>,
     mut state: watch::Receiver<Flows>,
     pair: (usize, usize),
 ) {
@@ -177,7 +228,7 @@ async fn forward_bytes(
                 Ok(length) => length,
             },
         };
-        if write.write_all(&buffer[..length]).await.is_err() {
+        if in_transit.send((Instant::now(), buffer[..length].to_vec())).await.is_err() {
             return;
         }
     }
@@ -220,7 +271,7 @@ mod tests {
     fn stalled_link_delays_data_until_healed() {
         run(async {
             let (port, _echo) = echo_listener().await;
-            let links = Links::start(&[1, port]).await.unwrap();
+            let links = Links::start(&[1, port], |_, _| Duration::ZERO).await.unwrap();
             let mut stream = TcpStream::connect(("127.0.0.1", links.port(0, 1))).await.unwrap();
             assert!(is_echoed(&mut stream, 1).await);
             links.cut(&[0], &[1], Flow::Stalled);
@@ -240,7 +291,7 @@ mod tests {
     fn severed_link_closes_existing_and_new_connections() {
         run(async {
             let (port, _echo) = echo_listener().await;
-            let links = Links::start(&[1, port]).await.unwrap();
+            let links = Links::start(&[1, port], |_, _| Duration::ZERO).await.unwrap();
             let address = ("127.0.0.1", links.port(0, 1));
             let mut stream = TcpStream::connect(address).await.unwrap();
             assert!(is_echoed(&mut stream, 1).await);
@@ -255,10 +306,30 @@ mod tests {
     }
 
     #[test]
+    fn delayed_link_keeps_the_order_and_overlaps_the_delays() {
+        run(async {
+            let (port, _echo) = echo_listener().await;
+            let links = Links::start(&[1, port], |_, _| SHORT).await.unwrap();
+            let mut stream = TcpStream::connect(("127.0.0.1", links.port(0, 1))).await.unwrap();
+            stream.set_nodelay(true).unwrap();
+            let (sent, mut answer) = ((0..100).collect::<Vec<u8>>(), [0; 100]);
+            let mut last_sent = Instant::now();
+            for &byte in &sent {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                last_sent = Instant::now();
+                stream.write_all(&[byte]).await.unwrap();
+            }
+            stream.read_exact(&mut answer).await.unwrap();
+            assert_eq!(answer[..], sent);
+            assert!((2 * SHORT..50 * SHORT).contains(&last_sent.elapsed()), "{:?}", last_sent.elapsed());
+        });
+    }
+
+    #[test]
     fn link_can_be_blocked_in_one_direction() {
         run(async {
             let (port, _echo) = echo_listener().await;
-            let links = Links::start(&[1, port]).await.unwrap();
+            let links = Links::start(&[1, port], |_, _| Duration::ZERO).await.unwrap();
             let mut stream = TcpStream::connect(("127.0.0.1", links.port(0, 1))).await.unwrap();
             assert!(is_echoed(&mut stream, 1).await);
             links.set(1, 0, Flow::Stalled);

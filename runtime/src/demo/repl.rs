@@ -12,6 +12,7 @@ use super::cluster::{Cluster, ProcessState};
 use super::load::{Client, Load};
 use super::prompt::{self, PromptCommand};
 use super::proxy::Flow;
+use super::regions::node_names;
 use super::verify::{self, LwwKeyModel};
 use crate::cli::cluster::status_screen;
 use crate::cli::console::{Console, print_line, print_stderr};
@@ -104,6 +105,7 @@ async fn execute(
             cluster.links.cut(left, right, Flow::Stalled);
             format!("{} link directions are blocked", cluster.links.closed().len())
         }
+        PromptCommand::Isolate(name) => isolate(cluster, name)?,
         PromptCommand::Heal => {
             cluster.links.heal();
             "all links are open".to_string()
@@ -118,7 +120,8 @@ async fn execute(
         }
         PromptCommand::Check => {
             load.recorder.borrow_mut().flush()?;
-            let result = verify::verify_file(history, load.keyspaces, LwwKeyModel::Lww, None)?;
+            let result =
+                verify::verify_history(&verify::read_history(history)?, load.keyspaces, LwwKeyModel::Lww, None);
             let mut text: Vec<String> = result.findings.clone();
             text.push(format!("{} so far: {} operations", result.verdict.name(), result.operations));
             text.join("\n")
@@ -128,6 +131,16 @@ async fn execute(
         PromptCommand::Quit | PromptCommand::Empty => String::new(),
     };
     Ok(output)
+}
+
+fn isolate(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
+    anyhow::ensure!(cluster.regions.len() > 1, "this cluster has one region; start the demo with --regions 3");
+    let Some(region) = cluster.regions.iter().find(|region| region.name == name) else {
+        let names: Vec<&str> = cluster.regions.iter().map(|region| region.name.as_str()).collect();
+        anyhow::bail!("no such region: this cluster has {}", names.join(", "));
+    };
+    cluster.links.isolate(&region.nodes, Flow::Stalled);
+    Ok(format!("{name} ({}) is cut off from the other regions; heal reconnects it", node_names(&region.nodes)))
 }
 
 /// Returns the first running node, which is used if a command names none.
@@ -154,7 +167,13 @@ async fn status(console: &Console, cluster: &Cluster, load: &Load) -> String {
         .unwrap_or_else(|| "no node is reachable\n".to_owned());
     let stopped = cluster.nodes.iter().filter(|node| node.state == ProcessState::Paused);
     stopped.for_each(|node| text += &format!("{} is paused; cont {0} resumes it\n", node.name));
-    for (from, to, flow) in cluster.links.closed() {
+    let cut_off = cluster.regions.iter().filter(|region| cluster.is_region_cut_off(region.nodes[0]));
+    let cut_off: Vec<_> = cut_off.filter(|_| cluster.regions.len() > 1).collect();
+    cut_off.iter().for_each(|region| text += &format!("{} is cut off; heal restores all links\n", region.name));
+    let is_listed = |node: &usize| cut_off.iter().any(|region| region.nodes.contains(node));
+    for (from, to, flow) in
+        cluster.links.closed().into_iter().filter(|(from, to, _)| !is_listed(from) && !is_listed(to))
+    {
         text += &format!("the link from n{} to n{} is blocked ({flow:?}); heal restores all links\n", from + 1, to + 1);
     }
     let stats = load.stats();

@@ -1,6 +1,7 @@
 //! The result of a demo: the verdict line and the JSON report.
 
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Instant;
 
 use quorate_checker::Verdict;
@@ -8,9 +9,12 @@ use serde_json::{Value, json};
 
 use super::carts::CartResults;
 use super::chaos::{ChaosResults, Kind};
+use super::cluster::Layout;
+use super::levels::{LevelResults, LevelWorkload};
 use super::load::Load;
 use super::locks::LockResults;
 use super::partition_probe::AvailabilityCounts;
+use super::regions::region_of;
 use super::transport::{Endpoint, Protocol};
 use super::verify::{self, LwwKeyModel, Verification};
 use crate::cli::exit::{Exit, Failure, OrExit};
@@ -20,7 +24,7 @@ use crate::cli::units::{format_duration, grouped};
 pub(super) struct Outcome {
     pub(super) result: Verification,
     pub(super) headline: String,
-    /// The measured impact of individual faults, if any.
+    /// The measured impact of individual faults, and the results per region and level, if any.
     pub(super) table: String,
     pub(super) object: Value,
 }
@@ -30,9 +34,11 @@ pub(super) struct RunStats {
     pub(super) seed: u64,
     pub(super) started: Instant,
     pub(super) endpoints: Vec<Endpoint>,
+    pub(super) layout: Layout,
     pub(super) chaos: Option<ChaosResults>,
     pub(super) carts: Option<CartResults>,
     pub(super) locks: Option<LockResults>,
+    pub(super) levels: Option<Rc<LevelWorkload>>,
     /// The requests at a local consistency level in isolated regions.
     pub(super) locals: Option<AvailabilityCounts>,
 }
@@ -46,14 +52,19 @@ impl RunStats {
         reader: Option<&str>,
     ) -> Result<(Outcome, Exit), Failure> {
         load.recorder.borrow_mut().flush().or_exit(Exit::Io)?;
-        let mut result = verify::verify_file(file, load.keyspaces, lww_model, reader).or_exit(Exit::Io)?;
+        let history = verify::read_history(file).or_exit(Exit::Io)?;
+        let mut result = verify::verify_history(&history, load.keyspaces, lww_model, reader);
+        let corrupted_node = self.chaos.as_ref().and_then(|chaos| chaos.corrupted_node);
+        let levels = self.levels.as_ref().map(|levels| levels.check(&history, corrupted_node));
+        result.add(levels.iter().flat_map(LevelResults::findings));
         result.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
         result.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
         result.add(self.locks.iter().flat_map(|locks| locks.findings.iter().cloned()));
         let completed = load.completed_by_protocol().unwrap_or_default();
         let is_mixed = completed.iter().any(|(protocol, _)| *protocol != Protocol::Resp);
         let is_incomplete = is_mixed && completed.iter().any(|(_, count)| *count == 0)
-            || self.locks.as_ref().is_some_and(|locks| !locks.is_complete);
+            || self.locks.as_ref().is_some_and(|locks| !locks.is_complete)
+            || levels.as_ref().is_some_and(|levels| !levels.is_complete());
         if is_incomplete && result.verdict == Verdict::Ok {
             result.verdict = Verdict::Unknown;
         }
@@ -108,7 +119,8 @@ impl RunStats {
             "failed": done.failed, "unknown": done.unknown, "retried": done.retried,
             "linearizable_keys": result.linearizable_keys, "lww_keys": result.lww_keys,
             "completed_by_protocol": completed.iter().map(|&(protocol, count)| (protocol.name(), count)).collect::<Value>(),
-            "nodes": self.endpoints.iter().enumerate().map(node_to_json).collect::<Value>(),
+            "nodes": self.endpoints.iter().enumerate().map(|node| self.node_to_json(node)).collect::<Value>(),
+            "delay_us": self.layout.delay.as_micros() as u64, "levels": levels.as_ref().map(LevelResults::to_json),
             "things_in_carts": self.carts.as_ref().map(|carts| carts.items),
             "behind_cuts": self.carts.as_ref().map(|carts| carts.availability.to_json()),
             "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
@@ -121,13 +133,20 @@ impl RunStats {
                 "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
                 "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
                 "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
+                "region_link_cuts": chaos.count(Kind::RegionLink), "region_restarts": chaos.count(Kind::RegionRestart),
                 "memory_early_bytes": chaos.memory.warm_up_peaks, "memory_end_bytes": chaos.memory.final_bytes(),
                 "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
                 "restarts": chaos.restarts.len(), "costs": chaos.costs.to_json(),
             })),
         });
-        let table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
+        let mut table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
+        table.extend(levels.as_ref().map(LevelResults::table));
         Ok((Outcome { result, headline, table, object }, exit))
+    }
+
+    fn node_to_json(&self, (at, Endpoint { client, admin, grpc, .. }): (usize, &Endpoint)) -> Value {
+        let region = &region_of(&self.layout.regions, at).name;
+        json!({ "name": format!("n{}", at + 1), "region": region, "client": client, "admin": admin, "grpc": grpc })
     }
 }
 
@@ -138,8 +157,4 @@ fn describe_protocols(completed: &[(Protocol, u64)]) -> String {
         _ => format!("{} {}", protocol.name(), grouped(count)),
     });
     format!("; completed by protocol: {}", counts.collect::<Vec<_>>().join(", "))
-}
-
-fn node_to_json((at, Endpoint { client, admin, grpc, .. }): (usize, &Endpoint)) -> Value {
-    json!({ "name": format!("n{}", at + 1), "client": client, "admin": admin, "grpc": grpc })
 }

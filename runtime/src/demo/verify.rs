@@ -53,18 +53,12 @@ impl Verification {
     }
 }
 
-/// Checks a recorded history. `last_reader` names the client that performed the final reads, if there were any.
-pub(super) fn verify_file(
-    file: &Path,
-    keyspaces: Keyspaces,
-    model: LwwKeyModel,
-    last_reader: Option<&str>,
-) -> anyhow::Result<Verification> {
-    let history = read_jsonl(std::fs::File::open(file)?)?;
-    Ok(verify_history(&history, keyspaces, model, last_reader))
+pub(super) fn read_history(file: &Path) -> anyhow::Result<History> {
+    Ok(read_jsonl(std::fs::File::open(file)?)?)
 }
 
-fn verify_history(
+/// Checks a recorded history. `last_reader` names the client that performed the final reads, if there were any.
+pub(super) fn verify_history(
     history: &History,
     keyspaces: Keyspaces,
     model: LwwKeyModel,
@@ -73,17 +67,15 @@ fn verify_history(
     let is_strict = |key: KeyId| model == LwwKeyModel::Linearizable || keyspaces.is_linearizable(history.key_name(key));
     let by_key = history.by_key();
     // The value of a sibling key does not come from a single write. The cart workload checks those keys.
-    let is_checked = |key: &KeyId| keyspaces.mode_of(history.key_name(*key)) != Mode::Siblings;
+    // Local keys do not have R + W > N.
+    let is_checked = |key: &KeyId| {
+        let name = history.key_name(*key);
+        keyspaces.mode_of(name) != Mode::Siblings && !keyspaces.is_local(name) && !keyspaces.is_level_key(name)
+    };
     let keys = (0..by_key.keys() as u32).map(KeyId).filter(is_checked);
     let (strict, lww): (Vec<_>, Vec<_>) = keys.partition(|key| is_strict(*key));
-    let operations: Vec<_> = strict.iter().flat_map(|key| by_key.of(*key)).copied().collect();
-    let subset = history.subset(&operations);
-    let report = check_history(&subset, &Options::default());
     let mut findings = Vec::new();
-    if let Some(first) = report.first_violation(&subset) {
-        findings.push(format!("{} is not linearizable: {}", subset.key_name(first.key), first.words));
-        findings.extend(first.operations.iter().map(|id| format!("  {}", describe(&subset, *id))));
-    }
+    let strict_verdict = check_linearizable(history, &strict, &mut findings);
     let mut writes_checked = 0;
     for key in &lww {
         let operations: Vec<_> = by_key.of(*key).iter().map(|id| history.operation(*id)).collect();
@@ -96,7 +88,7 @@ fn verify_history(
         find_stale_reads(&operations, name, history, &mut findings);
         find_hidden_writes(&operations, name, history, &mut findings);
     }
-    let verdict = match (findings.is_empty(), report.verdict) {
+    let verdict = match (findings.is_empty(), strict_verdict) {
         (true, verdict) => verdict,
         (false, _) => Verdict::Violation,
     };
@@ -110,13 +102,26 @@ fn verify_history(
     }
 }
 
+/// Checks the operations on `keys` for linearizability, and describes the first violation.
+pub(super) fn check_linearizable(history: &History, keys: &[KeyId], findings: &mut Vec<String>) -> Verdict {
+    let by_key = history.by_key();
+    let operations: Vec<_> = keys.iter().flat_map(|key| by_key.of(*key)).copied().collect();
+    let subset = history.subset(&operations);
+    let report = check_history(&subset, &Options::default());
+    if let Some(first) = report.first_violation(&subset) {
+        findings.push(format!("{} is not linearizable: {}", subset.key_name(first.key), first.words));
+        findings.extend(first.operations.iter().map(|id| format!("  {}", describe(&subset, *id))));
+    }
+    report.verdict
+}
+
 fn version_of(operation: &Operation) -> Option<Version> {
     let bytes = operation.version()?.as_bytes()?;
     std::str::from_utf8(bytes).ok()?.parse().ok()
 }
 
 /// Compares the final reads of a key with its acknowledged writes. Returns the number of writes checked.
-fn find_lost_writes(
+pub(super) fn find_lost_writes(
     operations: &[&Operation],
     is_last: impl Fn(&Operation) -> bool,
     key: &str,
@@ -155,7 +160,7 @@ fn find_lost_writes(
 }
 
 /// Finds a read that returned an older version than an operation that completed before the read began.
-fn find_stale_reads(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
+pub(super) fn find_stale_reads(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
     let completed = operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
     let mut by_start: Vec<(&Operation, Version)> =
         completed.map(|operation| (*operation, version_of(operation).unwrap_or_default())).collect();
@@ -186,7 +191,7 @@ fn find_stale_reads(operations: &[&Operation], key: &str, history: &History, fin
 /// Finds a read that returned a write although a later, non-overlapping write was acknowledged before the read began.
 ///
 /// This is the effect of trusting a wrong clock. For its client the later write is lost, whatever the versions say.
-fn find_hidden_writes(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
+pub(super) fn find_hidden_writes(operations: &[&Operation], key: &str, history: &History, findings: &mut Vec<String>) {
     let mut writes: Vec<(&Operation, Version)> = (operations.iter())
         .filter(|operation| operation.kind == Kind::Write && operation.outcome == Outcome::Ok)
         .filter_map(|write| Some((*write, version_of(write)?)))
@@ -239,7 +244,7 @@ mod tests {
     fn verify_lines(lines: &str, model: LwwKeyModel) -> Verification {
         let history = read_jsonl(lines.as_bytes()).unwrap();
         assert!(values_are_unique(&history));
-        verify_history(&history, Keyspaces { default_mode: Mode::Lww }, model, Some("last"))
+        verify_history(&history, Keyspaces { default_mode: Mode::Lww, has_local: false }, model, Some("last"))
     }
 
     const VALID_HISTORY: &str = r#"

@@ -34,7 +34,8 @@ impl Demo {
         let lines: Vec<String> = (0..5).map(|_| read_output_line(&mut output)).collect();
         let fields: Vec<&str> = lines[1].split_whitespace().collect();
         let folder = Path::new(fields.last().unwrap()).parent().unwrap().to_owned();
-        let client = format!("{}:{}", fields[3], fields[5]);
+        let value_of = |flag: &str| fields[fields.iter().position(|field| *field == flag).unwrap() + 1];
+        let client = format!("{}:{}", value_of("-h"), value_of("-p"));
         assert!(folder.exists() && TcpStream::connect(&client).is_ok(), "{lines:?}");
         for line in &lines[1..4] {
             let grpc = line.split_whitespace().skip_while(|field| *field != "grpc").nth(1);
@@ -165,4 +166,58 @@ fn isolated_region_serves_local_levels() {
     // If local levels depended on another region, no request would be served. Require only half, because requests may
     // time out on a slow machine.
     assert!(report["chaos"]["region_cuts"].as_u64() > Some(0) && 2 * count("served") > count("asked"), "{report}");
+}
+
+#[test]
+fn chaos_in_regions_reports_every_region_and_level() {
+    let command =
+        "demo --regions eu=2,us=1,ap=1 --delay 40ms --chaos --faults region-restart --time 4s --rate 20 --yes";
+    let mut demo = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = demo.args(command.split(' ')).args(["--format", "json"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(report["chaos"]["region_restarts"] == 1 && report["nodes"][2]["region"] == "us", "{report}");
+    for level in ["one", "local_quorum", "quorum", "each_quorum", "chain"].map(|name| &report["levels"][name]) {
+        assert_eq!(level["verdict"], "ok", "{report}");
+        for region in ["eu", "us", "ap"] {
+            assert!(level["regions"][region]["requests"].as_u64() > Some(0), "{report}");
+        }
+    }
+    // An `each_quorum` request needs a round trip to the other regions, and all regions to be up.
+    let each_quorum = &report["levels"]["each_quorum"];
+    assert!(each_quorum["median_us"].as_u64().is_none_or(|median| median >= 40_000), "{report}");
+    assert!(each_quorum["regions"]["us"]["share"].as_f64().unwrap() < 1.0, "{report}");
+}
+
+#[test]
+fn region_isolated_at_the_prompt_serves_only_local_keys() {
+    let mut demo = Demo::start(&["--regions", "eu=1,us=2"]);
+    assert!(read_output_line(&mut demo.output).ends_with("between them; replicas: 1 in eu, 2 in us"));
+    assert!(read_output_line(&mut demo.output).contains("`isolate eu`"));
+    assert!(demo.send_command("isolate eu").starts_with("eu (n1) is cut off"));
+    assert_ne!(demo.send_command("put cart apple on n1"), "stored");
+    assert_eq!(demo.send_command("put local:cart apple on n1"), "stored");
+    assert_eq!(demo.send_command("heal"), "all links are open");
+    let deadline = Instant::now() + TIMEOUT;
+    while demo.send_command("get local:cart on n2") != "apple" {
+        assert!(Instant::now() < deadline, "the write did not reach the other region");
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+    let (_, rest) = demo.stop_with_signal("-INT");
+    assert!(rest.starts_with("OK  "), "{rest}");
+}
+
+#[test]
+fn region_flags_that_do_not_fit_together_are_rejected() {
+    for (flags, expected) in [
+        ("--delay 80ms", "--delay applies between regions"),
+        ("--regions 3 --delay 2s", "can be at most 500 ms"),
+        ("--regions eu=2,us=2 -n 3", "--regions lists 4 nodes"),
+        ("--chaos --faults region", "region faults need more than one region: --regions 2 or more"),
+        ("--regions 2 --chaos --faults region-link", "--regions 3 or more"),
+    ] {
+        let command: Vec<&str> = ["demo", "--yes"].into_iter().chain(flags.split(' ')).collect();
+        let (code, output) = quorate(&std::env::temp_dir(), &command);
+        assert!(code == 2 && output.contains(expected) && !output.contains("files kept"), "{flags}: {output}");
+    }
 }

@@ -23,6 +23,10 @@ pub(in super::super) enum Kind {
     Clock,
     /// A `Cut` that isolates one region from all others.
     Region,
+    /// A `Cut` between two regions, which both still reach the others.
+    RegionLink,
+    /// A `Region` partition, during which one or all nodes of that region restart after a `Kill`.
+    RegionRestart,
     /// A `Kill` of the Raft leader.
     Leader,
     /// A `Pause` of the Raft leader.
@@ -32,7 +36,7 @@ pub(in super::super) enum Kind {
 }
 
 impl Kind {
-    pub(in super::super) const ALL: [Self; 11] = [
+    pub(in super::super) const ALL: [Self; 13] = [
         Self::Kill,
         Self::Pause,
         Self::Cut,
@@ -41,6 +45,8 @@ impl Kind {
         Self::Flip,
         Self::Clock,
         Self::Region,
+        Self::RegionLink,
+        Self::RegionRestart,
         Self::Leader,
         Self::LeaderPause,
         Self::LeaderCut,
@@ -57,6 +63,8 @@ impl Kind {
             Self::Flip => "flip",
             Self::Clock => "clock",
             Self::Region => "region",
+            Self::RegionLink => "region-link",
+            Self::RegionRestart => "region-restart",
             Self::Leader => "leader",
             Self::LeaderPause => "leader-pause",
             Self::LeaderCut => "leader-cut",
@@ -74,6 +82,8 @@ impl Kind {
             Self::Flip => "flipped bits",
             Self::Clock => "clock jumps",
             Self::Region => "region partitions",
+            Self::RegionLink => "region link cuts",
+            Self::RegionRestart => "restarts in isolated regions",
             Self::Leader => "leader kills",
             Self::LeaderPause => "leader pauses",
             Self::LeaderCut => "leader partitions",
@@ -86,9 +96,18 @@ impl Kind {
             Self::Leader => Some(Self::Kill),
             Self::LeaderPause => Some(Self::Pause),
             Self::LeaderCut => Some(Self::Cut),
-            Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock | Self::Region => {
-                None
-            }
+            Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => None,
+            Self::Region | Self::RegionLink | Self::RegionRestart => None,
+        }
+    }
+
+    /// Returns the number of regions that the fault needs.
+    pub(in super::super) fn regions_min(self) -> usize {
+        match self {
+            Self::RegionLink => 3,
+            Self::Region | Self::RegionRestart => 2,
+            Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => 1,
+            Self::Leader | Self::LeaderPause | Self::LeaderCut => 1,
         }
     }
 
@@ -98,7 +117,8 @@ impl Kind {
             Self::Full if !cfg!(target_os = "linux") => Some("changing the limits of a running process requires Linux"),
             Self::Clock if find_libfaketime().is_none() => Some("libfaketime is not installed"),
             Self::Kill | Self::Pause | Self::Cut | Self::Log | Self::Full | Self::Flip | Self::Clock => None,
-            Self::Region | Self::Leader | Self::LeaderPause | Self::LeaderCut => None,
+            Self::Region | Self::RegionLink | Self::RegionRestart => None,
+            Self::Leader | Self::LeaderPause | Self::LeaderCut => None,
         }
     }
 }
@@ -205,9 +225,10 @@ mod tests {
     #[test]
     fn kinds_parse_from_comma_separated_list() {
         assert_eq!("kill, cut".parse(), Ok(Kinds(vec![Kind::Kill, Kind::Cut])));
-        assert_eq!("all".parse(), Ok(Kinds(Kind::ALL[..8].to_vec())));
+        assert_eq!("all".parse(), Ok(Kinds(Kind::ALL[..10].to_vec())));
         let error = "flood".parse::<Kinds>().unwrap_err();
-        let names = "kill, pause, cut, log, full, flip, clock, region, leader, leader-pause, leader-cut, all";
+        let names = "kill, pause, cut, log, full, flip, clock, region, region-link, region-restart, \
+                     leader, leader-pause, leader-cut, all";
         assert_eq!(error, format!("unknown fault 'flood'; expected one of {names}"));
     }
 

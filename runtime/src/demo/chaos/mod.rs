@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `kinds` | the kinds of faults, and which are available on this machine |
 //! | `partitions` | network partitions |
+//! | `regions` | partitions between regions, and restarts during them |
 //! | `failover` | one fault at a time, to measure the impact of losing the leader |
 //! | `impact` | the summary of the measured impact |
 //! | `corruption` | bit flips in data files |
@@ -21,6 +22,7 @@ mod impact;
 mod kinds;
 mod memory;
 mod partitions;
+mod regions;
 
 use std::cell::{Cell, RefCell};
 use std::process::ExitStatus;
@@ -35,6 +37,7 @@ use super::availability::ImpactMonitor;
 use super::certificates::CLOCK_BEHIND_SECONDS_MAX;
 use super::cluster::{Cluster, ProcessState, is_ready};
 use super::log::ReaderState;
+use super::regions::node_names;
 use crate::cli::exit::Exit;
 use corruption::BitFlip;
 use failover::MeasuredFault;
@@ -62,6 +65,8 @@ pub(super) struct ChaosResults {
     pub(super) restarts: Vec<Duration>,
     /// The problems that no injected fault explains.
     pub(super) findings: Vec<String>,
+    /// The node whose files were corrupted, if any were.
+    pub(super) corrupted_node: Option<usize>,
     pub(super) memory: MemoryMonitor,
     /// The impact of each fault, if faults were injected one at a time.
     pub(super) costs: FaultCosts,
@@ -111,6 +116,8 @@ pub(super) struct Chaos<'a> {
     starts: Vec<Rc<Cell<u32>>>,
     undo: Vec<(Instant, Undo)>,
     next_victim: usize,
+    /// The earliest time for the next partition between regions.
+    next_region_fault: Instant,
     /// The only node whose files are corrupted. No guarantee covers corruption on more than a minority of the disks.
     corrupted_node: usize,
     /// The bits that are currently flipped on that node.
@@ -141,6 +148,7 @@ impl<'a> Chaos<'a> {
             starts,
             undo,
             next_victim,
+            next_region_fault: Instant::now(),
             corrupted_node,
             flips,
             current_fault,
@@ -234,7 +242,9 @@ impl<'a> Chaos<'a> {
         let is_possible = |kind: &Kind| match kind {
             Kind::Kill | Kind::Pause => may_lose_one,
             Kind::Cut => nodes > 1 && !is_active(|undo| matches!(undo, Undo::Heal)),
-            Kind::Region => self.cluster.regions.len() > 1 && !is_active(|undo| matches!(undo, Undo::Heal)),
+            Kind::Region | Kind::RegionLink | Kind::RegionRestart => {
+                self.is_next_region_fault(*kind) && !is_active(|undo| matches!(undo, Undo::Heal))
+            }
             Kind::Log => unavailable < nodes,
             Kind::Full => unavailable < nodes && !is_active(|undo| matches!(undo, Undo::FreeDisk(_))),
             Kind::Flip => nodes > 2 && may_lose_one && self.is_up(self.corrupted_node),
@@ -246,7 +256,7 @@ impl<'a> Chaos<'a> {
         let mut possible: Vec<Kind> =
             Kind::ALL.into_iter().filter(|kind| self.kinds.has(*kind)).filter(is_possible).collect();
         // Prefer the common faults that a cluster is designed for; the others come on top of them.
-        let is_common = |kind: &Kind| matches!(kind, Kind::Kill | Kind::Pause | Kind::Cut | Kind::Region);
+        let is_common = |kind: &Kind| matches!(kind, Kind::Kill | Kind::Pause | Kind::Cut) || kind.regions_min() > 1;
         if self.rng.random_range(0..3) > 0 && possible.iter().any(is_common) {
             possible.retain(is_common);
         }
@@ -259,6 +269,8 @@ impl<'a> Chaos<'a> {
             Kind::Pause => self.pause()?,
             Kind::Cut => self.partition(),
             Kind::Region => self.isolate_region(),
+            Kind::RegionLink => self.cut_region_link(),
+            Kind::RegionRestart => self.restart_in_isolated_region().await?,
             Kind::Log => self.disrupt_log_reader(),
             Kind::Full => self.fill_disks()?,
             Kind::Flip => self.flip_bit().await?,
@@ -325,7 +337,7 @@ impl<'a> Chaos<'a> {
             self.cluster.nodes[*node].limit_files(Some(FULL_DISK_FILE_BYTES))?;
         }
         let time = self.random_duration(200, 3_000);
-        (self.log_event)(&format!("fill the disk of {} for {} ms", names(&full), time.as_millis()));
+        (self.log_event)(&format!("fill the disk of {} for {} ms", node_names(&full), time.as_millis()));
         self.undo_in(time, Undo::FreeDisk(full));
         Ok(())
     }
@@ -347,6 +359,7 @@ impl<'a> Chaos<'a> {
             let when = if is_running { "while it is running" } else { "while it is down" };
             (self.log_event)(&format!("flip a bit in n{}'s {file} at byte {}, {when}", victim + 1, flip.byte));
             self.flips.push(flip);
+            self.results.corrupted_node = Some(victim);
         }
         Ok(())
     }
@@ -446,8 +459,4 @@ impl<'a> Chaos<'a> {
 fn describe_unexpected_exit(node: usize, status: ExitStatus, log_tail: &str) -> String {
     let last = log_tail.lines().last().unwrap_or("no log output");
     format!("n{} exited unexpectedly ({status}): {last}", node + 1)
-}
-
-fn names(nodes: &[usize]) -> String {
-    nodes.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", ")
 }

@@ -1,9 +1,12 @@
 //! Network partition faults: chooses which links are blocked, how, and for how long.
 
+use std::time::Duration;
+
 use rand::RngExt;
 
 use super::super::proxy::Flow;
-use super::{Chaos, Kind, Undo, names};
+use super::super::regions::node_names;
+use super::{Chaos, Undo};
 
 impl Chaos<'_> {
     pub(super) fn partition(&mut self) {
@@ -18,7 +21,7 @@ impl Chaos<'_> {
                 let size = self.rng.random_range(2..=nodes - 2);
                 let (left, right): (Vec<_>, Vec<_>) = (0..nodes).partition(|node| (node + first) % nodes < size);
                 self.cluster.links.cut(&left, &right, flow);
-                format!("{} from {}", names(&left), names(&right))
+                format!("{} from {}", node_names(&left), node_names(&right))
             }
             0 => {
                 let other = others[self.rng.random_range(0..others.len())];
@@ -38,26 +41,15 @@ impl Chaos<'_> {
                 format!("n{} from all others", isolated + 1)
             }
         };
-        self.schedule_heal(&description, flow, 100);
+        let time = self.random_duration(100, 3_000);
+        self.schedule_heal(&description, flow, time);
     }
 
-    /// Isolates the regions in turn, each for long enough to observe its availability after it has detected the
-    /// partition.
-    pub(super) fn isolate_region(&mut self) {
-        let region = self.results.count(Kind::Region) as usize % self.cluster.regions.len();
-        let inside = self.cluster.regions[region].clone();
-        let outside: Vec<usize> = (0..self.cluster.nodes.len()).filter(|node| !inside.contains(node)).collect();
-        let flow = self.random_flow();
-        self.cluster.links.cut(&inside, &outside, flow);
-        self.schedule_heal(&format!("region{} ({}) from all others", region + 1, names(&inside)), flow, 2_000);
-    }
-
-    fn random_flow(&mut self) -> Flow {
+    pub(super) fn random_flow(&mut self) -> Flow {
         if self.rng.random_range(0..3) == 0 { Flow::Severed } else { Flow::Stalled }
     }
 
-    fn schedule_heal(&mut self, description: &str, flow: Flow, after_ms_min: u64) {
-        let time = self.random_duration(after_ms_min, 3_000);
+    pub(super) fn schedule_heal(&mut self, description: &str, flow: Flow, time: Duration) {
         (self.log_event)(&format!("partition: block {description} ({flow:?}) for {} ms", time.as_millis()));
         self.undo_in(time, Undo::Heal);
     }
