@@ -27,7 +27,12 @@ pub struct Node {
 }
 
 pub(crate) mod internal {
-    use super::Node;
+    use super::{Effects, Input, Node, Now};
+
+    /// Like [`Node::handle`], without the limit on the disk version: the recorded node may have had a later one.
+    pub fn replay_input(node: &mut Node, now: Now, input: Input, effects: &mut Effects) {
+        node.handle_internal(now, input.into(), effects);
+    }
 
     /// Wraps a node.
     pub const fn wrap_node(inner: quorate_node::Node) -> Node {
@@ -85,10 +90,15 @@ impl Node {
     /// If monotonic time goes backwards or an invariant of the node is violated, since continuing would be unsafe.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
         let mut input = quorate_node::Input::from(input);
-        match &mut input {
-            quorate_node::Input::Stored { token, .. } => *token = self.inner.token_of_released((*token).into()),
-            quorate_node::Input::DiskVersionRaised(version) => *version = VERSION_MAX.min(*version),
-            _ => {}
+        if let quorate_node::Input::DiskVersionRaised(version) = &mut input {
+            *version = VERSION_MAX.min(*version);
+        }
+        self.handle_internal(now, input, effects);
+    }
+
+    fn handle_internal(&mut self, now: Now, mut input: quorate_node::Input, effects: &mut Effects) {
+        if let quorate_node::Input::Stored { token, .. } = &mut input {
+            *token = self.inner.token_of_released((*token).into());
         }
         self.inner.handle(now, input, &mut effects.internal);
         effects.released.extend(effects.internal.drain().map(Into::into));
@@ -101,7 +111,8 @@ impl Node {
 
     /// Returns the version to which the host must raise the disk's format before this node can follow the cluster.
     pub fn wanted_disk_version(&self) -> Option<ClusterVersion> {
-        self.inner.wanted_disk_version()
+        let wanted = self.inner.wanted_disk_version()?.min(VERSION_MAX);
+        (wanted > self.disk_version()).then_some(wanted)
     }
 
     /// Returns when the host should next deliver [`Input::Tick`]. Early or extra ticks are harmless.

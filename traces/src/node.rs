@@ -14,6 +14,7 @@
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
+use quorate_core::internal::replay_input;
 use quorate_core::io::effect::Notice;
 use quorate_core::types::time::Now;
 use quorate_core::{Effect, Effects, Input, Node};
@@ -94,7 +95,7 @@ impl NodeTrace {
         let mut node = self.start.clone();
         let mut effects = Effects::default();
         for (step, recorded) in self.steps.iter().enumerate() {
-            node.handle(recorded.now, recorded.input.clone(), &mut effects);
+            replay_input(&mut node, recorded.now, recorded.input.clone(), &mut effects);
             let replayed: Vec<Effect> = effects.drain().collect();
             if !without_coverage_points(&replayed).eq(without_coverage_points(&recorded.effects)) {
                 return Err(Box::new(Divergence { step, recorded: recorded.effects.clone(), replayed }));

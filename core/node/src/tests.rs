@@ -1,7 +1,7 @@
-//! Example values for the golden bytes of the messages and rows of cluster version 2, as release 8616ce8 encodes them.
+//! Example values for the golden bytes of the messages and rows of cluster versions 2 and 3.
 //!
-//! `tests/golden/8616ce8.txt` has a name and its bytes on each line. The word before the first dot is the section. Each
-//! section has one test, next to its types if they are private. If a test fails, restore the encoding: never edit the file.
+//! The files in `tests/golden` have a name and its bytes on each line. The word before the first dot is the section. Each
+//! section has one test, next to its types if they are private. If a test fails, restore the encoding: never edit a line.
 
 extern crate std;
 
@@ -28,7 +28,9 @@ pub(crate) const VALUE: Bytes = Bytes::from_static(b"red");
 /// Asserts that a section of the file has exactly these lines.
 #[track_caller]
 pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item = (&'a str, Bytes)>) {
-    let file = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/8616ce8.txt")).unwrap();
+    let read =
+        |name| std::fs::read_to_string(format!("{}/../tests/golden/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let file = ["8616ce8.txt", "version-3.txt"].map(read).concat();
     let is_in_section = |line: &&str| line.split('.').next() == Some(section);
     let golden: String = file.split_inclusive('\n').filter(is_in_section).collect();
     let encoded: String = examples.into_iter().map(|(name, bytes)| format!("{section}.{name} {bytes:x}\n")).collect();

@@ -32,4 +32,5 @@ mod siblings;
 mod streams;
 mod swim;
 mod ttl;
+mod versions;
 mod wan_transfers;

@@ -66,7 +66,7 @@ fn text(log: &NodeLog) -> String {
     text
 }
 
-/// Returns an input of cluster version 2 under its own name. A recording holds it in the released form.
+/// Returns an input of cluster version 2 or 3 under its own name. A recording holds it in the released form.
 fn opened_input(recorded: &Value) -> Option<Value> {
     let input = Input::from(serde_json::from_value::<quorate_core::Input>(recorded.clone()).ok()?);
     match &input {
@@ -88,6 +88,7 @@ fn opened_effect(recorded: &Value) -> Option<Value> {
         Effect::Send { message, .. } => is_carried(&message.body),
         Effect::Store { op: StoreOp::Apply { steps }, .. } => {
             matches!(steps.first, Step::Purge { .. } | Step::Backfill(_))
+                || steps.iter().any(|step| step.min_version() > ClusterVersion(2))
         }
         Effect::Store { .. } | Effect::Reply { .. } | Effect::Notice(_) => false,
     };
@@ -95,7 +96,7 @@ fn opened_effect(recorded: &Value) -> Option<Value> {
 }
 
 fn is_carried(body: &Body) -> bool {
-    body.kind().in_frames() != body.kind()
+    body.kind().in_frames() != body.kind() || body.min_version() > ClusterVersion(2)
 }
 
 /// Returns the fingerprint of the build that wrote the recording, or `unknown`: `quorate serve` does not record one.

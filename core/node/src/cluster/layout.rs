@@ -95,6 +95,14 @@ impl LayoutRow {
     pub(crate) fn min_version(&self) -> ClusterVersion {
         self.layout.version.max(ClusterVersion(2))
     }
+
+    /// Returns the part of this row that a reader of cluster version 2 understands.
+    #[must_use]
+    pub fn as_version_2(&self) -> Self {
+        let version = self.layout.version.min(ClusterVersion(2));
+        let layout = Layout { version, region_synced: BTreeMap::new(), ..(*self.layout).clone() };
+        Self { epoch: self.epoch, layout: Box::new(layout) }
+    }
 }
 
 /// The replicas that each partition of a group should have.

@@ -281,7 +281,7 @@ impl ChainMessage {
         Self::answer_in_slot(STREAM_SLOT, message)
     }
 
-    fn answer_in_slot(slot: u32, payload: &impl Serialize) -> Self {
+    pub(super) fn answer_in_slot(slot: u32, payload: &impl Serialize) -> Self {
         let request = RequestId { incarnation: Incarnation(0), boot: Boot(0), counter: 0, slot };
         Self::Answer { request, answer: answer(Version::ABSENT, payload) }
     }

@@ -7,6 +7,7 @@
 //! | GC floor | a last slot of the old replica set, for node 0, with the floor as its generation | an invalid row |
 //! | recovery epoch | the same, in a `counted` slot before it | an invalid row |
 
+use super::carrier;
 use super::mirror::{each, mirror, serde_as};
 use crate::cluster::{
     self as new, AdmittedIncarnation, Amendment, ChangeError, ClusterRows, ClusterState, ClusterVersion, Fence,
@@ -74,16 +75,15 @@ mirror! {
         Alone(inner),
     }
     from_released {
-        Old::Partitions(steps) => Extension::open(&steps)
-            .and_then(Extension::into_change)
-            .unwrap_or_else(|| New::Partitions(each(steps))),
+        Old::Partitions(steps) => carrier::open_change(&steps).unwrap_or_else(|| open_steps(steps)),
     }
     to_released {
+        change if carrier::is_later_change(&change) => carrier::seal_change(&change),
         New::Partitions(steps) => Old::Partitions(each(steps)),
         New::Amend { planned_at, amendment } => Extension::Amend { planned_at, amendment }.seal(),
         New::ConfirmPrefix { node, round, is_empty } => Extension::Confirm { node, round, is_empty }.seal(),
         New::RaiseFloors(fences) => Extension::Fence(fences).seal(),
-        New::CountInRegion { .. } => unreachable!("a released host stays at cluster version 2"),
+        New::CountInRegion { .. } => unreachable!("the carrier takes the changes of later versions"),
     }
 }
 
@@ -172,14 +172,11 @@ pub(super) enum Extension {
 
 impl Extension {
     pub(super) fn seal(self) -> Change {
-        let homes = codec::encode(&self).iter().map(|byte| NodeId(u32::from(*byte))).collect();
-        let step = Step::WriteBoth { homes };
-        Change::Partitions([PartitionChange { group: GroupId(0), partition: CARRIER_PARTITION, step }].into())
+        change_of_bytes(&codec::encode(&self))
     }
 
     pub(super) fn open(steps: &[PartitionChange]) -> Option<Self> {
-        let bytes: Option<Vec<u8>> = payload(steps)?.iter().map(|byte| u8::try_from(byte.0).ok()).collect();
-        postcard::from_bytes(&bytes?).ok()
+        postcard::from_bytes(&bytes_of_change(steps)?).ok()
     }
 
     fn into_change(self) -> Option<new::Change> {
@@ -192,6 +189,20 @@ impl Extension {
     }
 }
 
+/// Returns the change of version 1 or 2 that has these steps.
+pub(super) fn open_steps(steps: Vec<PartitionChange>) -> new::Change {
+    Extension::open(&steps).and_then(Extension::into_change).unwrap_or_else(|| new::Change::Partitions(each(steps)))
+}
+
+pub(super) fn change_of_bytes(bytes: &[u8]) -> Change {
+    let step = Step::WriteBoth { homes: bytes.iter().map(|byte| NodeId(u32::from(*byte))).collect() };
+    Change::Partitions([PartitionChange { group: GroupId(0), partition: CARRIER_PARTITION, step }].into())
+}
+
+pub(super) fn bytes_of_change(steps: &[PartitionChange]) -> Option<Vec<u8>> {
+    payload(steps)?.iter().map(|byte| u8::try_from(byte.0).ok()).collect()
+}
+
 fn payload(steps: &[PartitionChange]) -> Option<&[NodeId]> {
     match steps {
         [PartitionChange { partition: CARRIER_PARTITION, step: Step::WriteBoth { homes }, .. }] => Some(homes),
@@ -202,7 +213,8 @@ fn payload(steps: &[PartitionChange]) -> Option<&[NodeId]> {
 impl Change {
     /// Returns the lowest cluster version that understands this change.
     pub fn version(&self) -> ClusterVersion {
-        ClusterVersion::needed_if(matches!(self, Self::Partitions(steps) if payload(steps).is_some()))
+        let is_envelope = matches!(self, Self::Partitions(steps) if payload(steps).is_some());
+        ClusterVersion::needed_if(is_envelope).max(new::Change::from(self.clone()).min_version())
     }
 }
 
@@ -326,7 +338,10 @@ serde_as!(new::ClusterRow, ClusterRow);
 impl ClusterRow {
     /// Returns the lowest cluster version that understands this row.
     pub fn version(&self) -> ClusterVersion {
-        ClusterVersion::needed_if(matches!(self, Self::Member(row) if is_layout(row)))
+        match self {
+            Self::Member(row) if is_layout(row) => open_layout(row).map_or(ClusterVersion(2), |row| row.min_version()),
+            _ => ClusterVersion::INITIAL,
+        }
     }
 }
 

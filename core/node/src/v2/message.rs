@@ -1,5 +1,6 @@
 //! The released peer messages, except those of chains.
 
+use super::carrier;
 use super::chain::{ChainKind, ChainMessage};
 use super::cluster::{Change, ClusterRow, Entry, PartitionConfig};
 use super::mirror::{each, mirror};
@@ -75,14 +76,15 @@ mirror! {
         Membership(inner),
     }
     from_released {
-        Old::Chain(message) => message.into_body(),
+        Old::Chain(message) => carrier::open_body(&message).unwrap_or_else(|| message.into_body()),
     }
     to_released {
+        body if carrier::is_later_body(&body) => Old::Chain(carrier::seal_body(&body)),
         New::Chain(message) => Old::Chain(message.into()),
         New::Scan(message) => Old::Chain(ChainMessage::of_scan(&message)),
         New::Gc(message) => Old::Chain(ChainMessage::of_gc(&message)),
         New::Stream(message) => Old::Chain(ChainMessage::of_stream(&message)),
-        New::Region(_) => unreachable!("a released host stays at cluster version 2"),
+        New::Region(_) => unreachable!("the carrier takes the messages of later versions"),
     }
 }
 

@@ -20,8 +20,13 @@
 //! A malformed envelope converts to the plain value that it looks like, which is invalid and has no effect. The internal
 //! types that are stored (`Change`, `ClusterRow`, `ClusterRows`, `PartitionConfig`, `Update`) get their serde
 //! implementations here, so they cannot be written in another form. Never add an envelope.
+//!
+//! A value of a later version has its own encoding, and reaches a released reader in the opaque form of `carrier`.
 
 mod attempt;
+mod carrier;
+#[cfg(test)]
+mod carrier_tests;
 pub mod chain;
 pub mod client;
 pub mod cluster;

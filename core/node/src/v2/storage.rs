@@ -1,5 +1,6 @@
 //! The released storage operations and durable state.
 
+use super::carrier;
 use super::cluster::{ClusterRow, Entry};
 use super::mirror::mirror;
 use super::row::{Row, RowKind, RowRange};
@@ -220,11 +221,14 @@ mirror! {
         WriteOff(inner),
     }
     from_released {
-        Old::Put { row, value } => New::Put { row: row.into(), value }.opened(),
+        Old::Put { row, value } => {
+            carrier::open_step(&row, &value).unwrap_or_else(|| New::Put { row: row.into(), value }.opened())
+        },
         Old::DeleteRange { range, after, bytes_max } => New::DeleteRange { range: range.into(), after, bytes_max }.opened(),
         Old::Fact(fact) => New::Fact(Box::new((*fact).into())),
     }
     to_released {
+        step if carrier::is_later_step(&step) => carrier::seal_step(&step),
         New::Put { row, value } => Old::Put { row: row.into(), value },
         New::DeleteRange { range, after, bytes_max } => Old::DeleteRange { range: range.into(), after, bytes_max },
         New::Fact(fact) => Old::Fact(Box::new((*fact).into())),
@@ -357,7 +361,7 @@ mirror! {
         HintBytes { of, bytes },
     }
     to_released {
-        New::UnconfirmedLineage(_) | New::PeerPositions(_) => unreachable!("a released host stays at cluster version 2"),
+        New::UnconfirmedLineage(_) | New::PeerPositions(_) => unreachable!("views omit it, and its step has a carrier"),
     }
 }
 
@@ -374,12 +378,16 @@ impl Fact {
 
     /// Encodes the fact as a row value.
     pub fn encode(&self) -> Bytes {
-        codec::encode(self)
+        codec::encode(&new::Fact::from(self.clone()))
     }
 
     /// Decodes a row value. Returns `None` if the bytes are not a valid fact.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes).ok()
+        match new::Fact::decode(bytes)? {
+            // These have no released form.
+            new::Fact::UnconfirmedLineage(_) | new::Fact::PeerPositions(_) => None,
+            fact => Some(fact.into()),
+        }
     }
 }
 

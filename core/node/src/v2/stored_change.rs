@@ -1,6 +1,7 @@
 //! The serialized form of a configuration change: the released variants, followed by those of later cluster versions.
 
-use super::cluster::{Change, PartitionChange};
+use super::carrier;
+use super::cluster::{Change, PartitionChange, open_steps};
 use super::mirror::{mirror, serde_as};
 use crate::cluster::{self as new, Voter};
 use crate::types::config::Member;
@@ -41,7 +42,10 @@ impl From<new::Change> for StoredChange {
     fn from(change: new::Change) -> Self {
         match change {
             new::Change::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
-            released => Change::from(released).into(),
+            released => {
+                assert!(!carrier::is_later_change(&released), "a change of a later version needs its own stored form");
+                Change::from(released).into()
+            }
         }
     }
 }
@@ -50,6 +54,8 @@ impl From<StoredChange> for new::Change {
     fn from(change: StoredChange) -> Self {
         match change {
             StoredChange::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
+            // Stored bytes never hold a carrier, so none is opened.
+            StoredChange::Partitions(steps) => open_steps(steps),
             released => Change::from(released).into(),
         }
     }

@@ -38,6 +38,7 @@ fn layout() -> Layout {
         reservation: Some(Reservation { keyspace: keyspace(), round: Epoch(7), is_fenced: true, confirmed }),
         occupied_prefix: Some((VALUE, Epoch(6))),
         initial_floors: [(GroupId(1), version().hlc)].into(),
+        region_synced: BTreeMap::new(),
     }
 }
 
@@ -132,4 +133,14 @@ fn forwarded_write(need: ForwardedLevel) -> Bytes {
         need,
         is_sloppy: false,
     }))
+}
+
+#[test]
+fn layout_of_version_3_has_golden_bytes() {
+    let region_synced = [((PARTITION, NodeId(2)), Epoch(7))].into();
+    let row = Layout { version: ClusterVersion(3), region_synced, ..layout() }.into_row(Epoch(300));
+    assert_eq!(crate::v2::cluster::ClusterRow::from(row.clone()).version(), ClusterVersion(3));
+    let read = crate::types::id::EntryId { term: Term(4), epoch: Epoch(300) };
+    let state = ConfigLogMessage::State { read, rows: vec![row] };
+    assert_golden("row3", [("layout", frame(Body::ConfigLog(state)))]);
 }

@@ -1,0 +1,78 @@
+//! The carrier: passes a value of cluster version 3 or later through a released type, in memory and in node recordings.
+//!
+//! The released types cannot name such a value, but a program that forwards messages or replays a recording must not lose
+//! it. It therefore sees opaque bytes, in a value that has no other use. The conversion back restores the original, so a
+//! carrier is never sent or stored, and the decoders of frames and rows never open one.
+//!
+//! | value | carrier |
+//! |---|---|
+//! | message | a chain `Answer` with a reserved slot |
+//! | change | a move of partition 65,535 |
+//! | storage step | a put on a reserved fact row |
+
+use super::chain::{ChainAnswer, ChainMessage};
+use super::cluster::{self, Change, PartitionChange};
+use super::storage::Step;
+use crate::cluster::{self as new, ClusterVersion};
+use crate::io::message::Body;
+use crate::io::storage_op;
+use crate::types::codec;
+use crate::types::row::{RowKind, RowRange};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Starts the bytes of every carrier. No envelope of version 2 starts with it.
+const MAGIC: [u8; 4] = *b"\x7fQv3";
+const SLOT: u32 = u32::MAX - 3;
+
+fn seal(value: &impl Serialize) -> Bytes {
+    codec::encode(&(MAGIC, value))
+}
+
+fn open<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    postcard::from_bytes(bytes.strip_prefix(&MAGIC)?).ok()
+}
+
+/// Returns whether a message needs a carrier. A Raft message does not, because each of its changes has its own.
+pub(super) fn is_later_body(body: &Body) -> bool {
+    !matches!(body, Body::ConfigLog(_)) && body.min_version() > ClusterVersion::LATEST
+}
+
+pub(super) fn seal_body(body: &Body) -> ChainMessage {
+    ChainMessage::answer_in_slot(SLOT, &(MAGIC, body))
+}
+
+pub(super) fn open_body(message: &ChainMessage) -> Option<Body> {
+    match message {
+        ChainMessage::Answer { request, answer: ChainAnswer::Found { value, .. } } if request.slot == SLOT => {
+            open(value.as_ref()?)
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether a change needs a carrier. An amendment has its form of version 2, whichever version it finalizes.
+pub(super) fn is_later_change(change: &new::Change) -> bool {
+    !matches!(change, new::Change::Amend { .. }) && change.min_version() > ClusterVersion::LATEST
+}
+
+pub(super) fn seal_change(change: &new::Change) -> Change {
+    cluster::change_of_bytes(&seal(change))
+}
+
+pub(super) fn open_change(steps: &[PartitionChange]) -> Option<new::Change> {
+    open(&cluster::bytes_of_change(steps)?)
+}
+
+pub(super) fn is_later_step(step: &storage_op::Step) -> bool {
+    step.min_version() > ClusterVersion::LATEST
+}
+
+pub(super) fn seal_step(step: &storage_op::Step) -> Step {
+    Step::Put { row: RowRange::own(RowKind::Fact).row(Bytes::from_static(&MAGIC)).into(), value: seal(step) }
+}
+
+pub(super) fn open_step(row: &super::row::Row, value: &[u8]) -> Option<storage_op::Step> {
+    (row.range.kind == super::row::RowKind::Fact && row.key == MAGIC[..]).then(|| open(value)).flatten()
+}

@@ -1,0 +1,75 @@
+//! Golden bytes of the messages and rows of cluster version 3. Each also passes through the released types unchanged.
+
+use super::{cluster as old, storage};
+use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
+use crate::io::message::{Body, ConfigLogMessage, Found, RegionalReply, Round};
+use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
+use crate::tests::*;
+use crate::types::codec;
+use crate::types::id::{Epoch, Incarnation, LogPosition, NodeId, Term};
+use crate::wire;
+use alloc::boxed::Box;
+use alloc::vec;
+
+const ROUND: Round = Round { request: REQUEST, phase: 1, epoch: Epoch(9) };
+
+fn entry(change: Change) -> Entry {
+    Entry { term: Term(4), known: Epoch(299), change }
+}
+
+fn count_in_region() -> Change {
+    Change::CountInRegion { node: NodeId(2), generations: vec![(PARTITION, Epoch(7))] }
+}
+
+#[test]
+fn regional_replies_have_golden_bytes() {
+    let replies = [
+        ("found", RegionalReply::Found { round: ROUND, found: Found::Record(record()) }),
+        ("stored", RegionalReply::Stored { round: ROUND, held: record().summary() }),
+    ];
+    assert_golden("region", replies.map(|(name, reply)| (name, frame(Body::Region(reply)))));
+}
+
+#[test]
+fn changes_of_version_3_have_golden_bytes() {
+    let finalize = Change::amend(Amendment::Finalize { version: ClusterVersion(3) }, Epoch(300));
+    let encode = |change: Change| {
+        assert_eq!(old::Change::from(change.clone()).version(), ClusterVersion(3));
+        frame(Body::ConfigLog(ConfigLogMessage::Entries { after: Epoch(300), entries: vec![entry(change)] }))
+    };
+    assert_golden("change3", [("finalize", encode(finalize)), ("count_in_region", encode(count_in_region()))]);
+}
+
+#[test]
+fn facts_of_version_3_have_golden_bytes_and_released_views_omit_them() {
+    let lineage = Lineage { since: LogPosition(300), ..Lineage::default() };
+    let position = PeerPosition { peer: NodeId(2), incarnation: Incarnation(0x2222), position: LogPosition(301) };
+    let encode = |fact: Fact| {
+        let (step, bytes) = (Step::Fact(Box::new(fact.clone())), codec::encode(&fact));
+        assert_eq!(Step::from(storage::Step::from(step.clone())), step);
+        assert_eq!(storage::Fact::decode(&bytes), None);
+        stored(&fact.row(), &bytes)
+    };
+    let facts =
+        [("unconfirmed", Fact::UnconfirmedLineage(Some(lineage))), ("positions", Fact::PeerPositions(vec![position]))];
+    assert_golden("fact3", facts.map(|(name, fact)| (name, encode(fact))));
+}
+
+#[test]
+fn released_view_keeps_a_log_entry_of_version_3_and_stores_no_carrier() {
+    let fact = Fact::Entry { epoch: Epoch(300), entry: entry(count_in_region()) };
+    let bytes = codec::encode(&fact);
+    assert_eq!(storage::Fact::decode(&bytes).unwrap().encode(), bytes);
+    let mut state = DurableState::default();
+    state.learn(fact);
+    assert_eq!(DurableState::from(storage::DurableState::from(state.clone())), state);
+}
+
+#[test]
+fn carrier_in_a_frame_or_a_row_is_not_opened() {
+    let body = Body::Region(RegionalReply::Stored { round: ROUND, held: record().summary() });
+    let carrier = message(Body::Chain(super::carrier::seal_body(&body).into()));
+    assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &carrier).into_bytes()), Ok(carrier));
+    let stored = codec::encode(&old::Change::from(count_in_region()));
+    assert!(matches!(postcard::from_bytes(&stored), Ok(Change::Partitions(_))));
+}
