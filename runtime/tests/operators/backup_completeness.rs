@@ -65,7 +65,7 @@ impl Balancer {
         cluster.clients.swap(0, at);
         cluster.admins.swap(0, at);
         wait_until("the node listens", || TcpStream::connect(&cluster.admins[0]).is_ok());
-        wait_until("the node can scan", || cluster.http_get(0, "/metrics").contains("quorate_cluster_version 2"));
+        wait_until("the node can scan", || cluster.http_get(0, "/metrics").contains("quorate_cluster_version 3"));
         self.route_to(&cluster);
         cluster
     }

@@ -95,7 +95,7 @@ fn commands_do_not_follow_an_advertised_address_into_another_cluster() {
     let blue = green.start_on_free_ports("blue", &settings.map(|setting| ["--set", setting]).concat());
     wait_until("the node listens", || TcpStream::connect(&green.clients[blue]).is_ok());
     wait_until("the node serves", || green.send_command(blue, "SET k v") == "+OK");
-    wait_until("its version is final", || green.metric(blue, "quorate_cluster_version") == 2.0);
+    wait_until("its version is final", || green.metric(blue, "quorate_cluster_version") == 3.0);
     let (code, output) = green.run_cluster_command(blue, "rebalance pause --within 1s");
     assert!(matches!(code, 69 | 75), "{code} {output}");
     assert!(green.http_get(0, "/v1/status").contains("\"rebalancing_paused\":false"));

@@ -8,7 +8,7 @@ const PREFIXES: [&str; 4] = ["", "lin:", "sib:", "cas:"];
 
 fn start(names: &[&str]) -> ProcessCluster {
     let machines = ProcessCluster::start_small(names);
-    expect(&machines, "upgrade", 0, "DONE  raise the cluster version to 2");
+    expect(&machines, "upgrade", 0, "DONE  raise the cluster version to 3");
     write_keys(&machines, &PREFIXES);
     machines
 }
@@ -77,7 +77,7 @@ fn keyspaces_and_levels_are_changed_twice_and_survive_a_restart() {
     write_keys(&machines, &added);
     let status = restart(&mut machines, 3);
     assert!(status.contains(r#""two/" chain n=2"#) && status.contains(r#""sib:" siblings n=3 r=3 w=2"#), "{status}");
-    assert!(status.contains("cluster version 2") && !status.contains("dry:"), "{status}");
+    assert!(status.contains("cluster version 3") && !status.contains("dry:"), "{status}");
     assert_keys(&machines, 1, &[&added[..], &PREFIXES].concat());
 
     machines.kill(2);
@@ -184,7 +184,7 @@ fn invalid_changes_are_refused_and_change_nothing() {
         expect(&machines, line, 2, part);
     }
     for (line, part) in [
-        ("Q.UPGRADE 3", "from 1 to 2"),
+        ("Q.UPGRADE 4", "from 1 to 3"),
         ("Q.ADMIT n2 OLD", "syntax error"),
         ("Q.AMEND x {}", "syntax error"),
         (r#"Q.AMEND 9 '"a\r\n+OK"'"#, "invalid amendment"),

@@ -13,8 +13,8 @@ use super::harness::{ProcessCluster, TIMEOUT, wait_until};
 
 pub(crate) fn wait_until_finalized(machines: &ProcessCluster, nodes: Range<usize>) {
     for at in nodes {
-        wait_until("the cluster version is 2", || machines.metric(at, "quorate_cluster_version") == 2.0);
-        assert_eq!(machines.metric(at, "quorate_disk_version"), 2.0);
+        wait_until("the cluster version is 3", || machines.metric(at, "quorate_cluster_version") == 3.0);
+        assert_eq!(machines.metric(at, "quorate_disk_version"), 3.0);
     }
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn wait_until_finalized(machines: &ProcessCluster, nodes: Range<usize
 fn new_cluster_finalizes_by_itself_and_gives_an_older_release_no_invitation() {
     let machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     wait_until_finalized(&machines, 0..3);
-    assert!(machines.http_get(0, "/v1/epochs").contains("the cluster version is 2"));
+    assert!(machines.http_get(0, "/v1/epochs").contains("the cluster version is 3"));
 
     let names = Names { cluster: "quorate".to_owned(), node: "n4".to_owned(), applicant: String::new() };
     let (mut stream, mut answer) = (TcpStream::connect(machines.peer_address(0)).unwrap(), Vec::new());
@@ -45,5 +45,16 @@ fn joining_node_raises_its_disk_version_in_a_cluster_with_the_memory_engine() {
     let (code, output) = machines.run_cluster_command(0, "add n2 --within 60s");
     assert_eq!(code, 0, "{output}");
     wait_until_finalized(&machines, 1..2);
-    assert_eq!(fs::read_to_string(machines.folder.path().join("n2.1/FORMAT")).unwrap(), "log 2, tree 3, cluster 2\n");
+    assert_eq!(fs::read_to_string(machines.folder.path().join("n2.1/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
+}
+
+#[test]
+fn version_max_holds_a_new_cluster_back() {
+    let machines = ProcessCluster::start_with(&["n1"], |file| {
+        file.replace("partitions = 256", "partitions = 16\nversion_max = 2")
+    });
+    wait_until("the cluster version is 2", || machines.metric(0, "quorate_cluster_version") == 2.0);
+    let (code, output) = machines.run_cluster_command(0, "upgrade");
+    assert!(code == 75 && output.contains("n1"), "{output}");
+    assert_eq!(machines.metric(0, "quorate_disk_version"), 2.0);
 }

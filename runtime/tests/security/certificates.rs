@@ -26,8 +26,8 @@ fn greet(client: &Client, node: &Node, hello: Hello) -> (Hello, bool) {
     let names = Names { cluster: CLUSTER.to_owned(), node: "n1".to_owned(), applicant: String::new() };
     let exchange = async {
         let (mut socket, mut buffer) = (client.connect(&node.addresses.peer).await?, BytesMut::new());
-        // Field 5 of the offer announces cluster version 2. An empty handshake step has no proof and no refusal.
-        socket.write_all(&[&hello.encode_with_extension(&names, vec![5 << 3, 2])[..], &[0, 0]].concat()).await?;
+        // Field 5 of the offer announces cluster version 3. An empty handshake step has no proof and no refusal.
+        socket.write_all(&[&hello.encode_with_extension(&names, vec![5 << 3, 3])[..], &[0, 0]].concat()).await?;
         socket.flush().await?;
         loop {
             assert_ne!(socket.read_buf(&mut buffer).await?, 0, "the node sent no hello");

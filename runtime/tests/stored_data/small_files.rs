@@ -44,7 +44,7 @@ fn single_node_repairs_each_damaged_file_and_keeps_every_key() {
 fn marker_with_a_flipped_digit_is_refused_with_a_step_that_works() {
     let fixture = Fixture::unpack("8616ce8", "single");
     run_until_intact(&fixture, "n1", &[]);
-    fs::write(fixture.path("n1.data/FORMAT"), "log 2, tree 3, cluster 3\n").unwrap();
+    fs::write(fixture.path("n1.data/FORMAT"), "log 2, tree 3, cluster 6\n").unwrap();
     let refused = fixture.run("serve --config n1.toml");
     refused.expect(74, "its file FORMAT is damaged");
     refused.expect(74, "delete FORMAT");

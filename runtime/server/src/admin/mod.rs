@@ -177,7 +177,7 @@ impl Status {
             ("storage-open", self.storage_open.load(Ordering::Relaxed)),
             ("wal-replayed", self.log_replayed.load(Ordering::Relaxed)),
             ("ring-epoch-known", self.metrics.epoch.get() > 0),
-            ("joined", matches!(state, NodeState::Ready | NodeState::Draining)),
+            ("joined", state == NodeState::Draining || self.metrics.is_ready_for_clients()),
             ("event-loop-running", self.is_alive(Instant::now())),
             ("not-draining", !self.draining.load(Ordering::Relaxed) && !self.cluster().has_handed_over()),
         ]
@@ -295,6 +295,9 @@ async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<
         (true, Some(problem)) if is_ok => format!("degraded: {problem}"),
         (true, Some(problem)) => format!("no quorum: {problem}"),
     };
+    if let Some(restart) = status.metrics.unconfirmed_restart() {
+        writeln!(text, "this node {restart}").expect(STRING_WRITE_IS_INFALLIBLE);
+    }
     if let Some(condition) = status.metrics.not_serving() {
         writeln!(text, "this node is {condition}").expect(STRING_WRITE_IS_INFALLIBLE);
     }

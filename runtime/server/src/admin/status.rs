@@ -18,8 +18,7 @@ use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::NEWEST_VERSION;
+use quorate_node::cluster::{ClusterRow, ClusterVersion, Metadata};
 use quorate_node::types::keyspace::Keyspace;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -111,10 +110,25 @@ pub(super) fn ring(status: &Status) -> Value {
 }
 
 /// `/v1/metadata`: everything needed to rebuild this node's `ClusterState`. It changes only with the epoch.
+///
+/// Tools of release 0.2.0 read `rows` and cannot decode a layout of version 3, so that is in `later_rows`.
 pub(super) fn metadata(status: &Status) -> Value {
     let cluster = status.cluster();
-    let rows: Vec<_> = cluster.state().snapshot().collect();
-    json!({ "schema": "quorate.metadata/1", "epoch": cluster.epoch(), "bootstrap": cluster.bootstrap(), "rows": rows })
+    let (mut rows, mut later_rows) = (Vec::new(), Vec::new());
+    for row in cluster.state().snapshot() {
+        if row.min_version() <= ClusterVersion::LATEST {
+            rows.push(row);
+            continue;
+        }
+        if let ClusterRow::Layout(layout) = &row {
+            rows.push(ClusterRow::Layout(layout.as_version_2()));
+        }
+        later_rows.push(row);
+    }
+    json!({
+        "schema": "quorate.metadata/1", "epoch": cluster.epoch(), "bootstrap": cluster.bootstrap(),
+        "rows": rows, "later_rows": later_rows,
+    })
 }
 
 fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<MemberStatus> {
@@ -165,10 +179,12 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
     problems
         .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
     problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
+    problems.extend(metrics.unconfirmed_restart().map(|restart| format!("it {restart}")));
     let (peer_problems, mut notes) = metrics.peer_auth();
     problems.extend(peer_problems.into_iter().chain(status.security.reload_problems()));
     notes.extend(status.security.expiry_notes());
     notes.extend(metrics.admission_notes());
+    notes.extend(region_sync_note(&status.cluster()));
     let maintenance = metrics.maintenance();
     notes.extend(maintenance.notes());
     let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
@@ -183,7 +199,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         state: metrics.node_state().label().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
-        supported_version: Some(NEWEST_VERSION),
+        supported_version: Some(metrics.supported_version()),
         disk_version: Some(metrics.disk_version()),
         pending_voters: metrics.pending_voters(),
         serving_peers: serving_peers(status),
@@ -220,6 +236,14 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         load: load(&seconds[seconds.len().saturating_sub(LOAD_SECONDS)..]),
         minute: load_history(&seconds),
     }
+}
+
+fn region_sync_note(cluster: &ClusterView) -> Option<String> {
+    let (state, me) = (cluster.state(), cluster.members()[cluster.me()].id);
+    let count = state.each_changed_partition().filter(|partition| state.is_in_sync_for_region(*partition, me)).count();
+    (count > 0).then(|| {
+        format!("{count} replicas are restored for its region and count toward local levels; they wait only for another region")
+    })
 }
 
 fn load(window: &[LoadSample]) -> LoadStatus {

@@ -85,7 +85,7 @@ impl Config {
         let mut problems = Vec::new();
         let settings = self.settings(&mut problems);
         match settings {
-            Some(settings) if problems.is_empty() => Ok(settings),
+            Some(settings) if problems.is_empty() => Ok(settings.with_regional_defaults()),
             Some(_) | None => Err(Problems(problems)),
         }
     }

@@ -3,8 +3,10 @@
 //! Parsing, printing, validation and environment variables are all generated from this table. To add a key, add a row
 //! here and read it from [`Sections`].
 
-use super::value::{Allowed, NonEmptyString, Setting, Share, Size, Span};
-use quorate_node::types::config::Config as NodeConfig;
+use super::regional::ExplicitKeys;
+use super::value::{Allowed, NonEmptyString, OffOr, Setting, Share, Size, Span};
+use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_node::types::config::{Config as NodeConfig, server_defaults};
 use std::collections::BTreeMap;
 
 /// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.
@@ -38,10 +40,11 @@ macro_rules! section {
 }
 
 /// Defines the sections and their keys. `holds` stores one section inside another; `compat.rs` gives the reason.
+/// `with` adds a field that is not a key.
 macro_rules! sections {
     ($(
         $(#[$section_doc:meta])*
-        $section:ident: $Section:ident $(holds $held:ident: $Held:ident)? {
+        $section:ident: $Section:ident $(holds $held:ident: $Held:ident)? $(with $extra:ident: $Extra:ident)? {
             $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:expr $(, $allowed:expr)?; )+
         }
     )+) => {
@@ -51,10 +54,11 @@ macro_rules! sections {
             pub struct $Section {
                 $( $(#[doc = $doc])+ pub $key: $type, )+
                 $( #[doc = concat!("`[", stringify!($held), "]`.")] pub $held: $Held, )?
+                $( pub(super) $extra: $Extra, )?
             }
             impl Default for $Section {
                 fn default() -> Self {
-                    Self { $($key: $default,)+ $($held: $Held::default())? }
+                    Self { $($key: $default,)+ $($held: $Held::default(),)? $($extra: $Extra::default(),)? }
                 }
             }
         )+
@@ -200,9 +204,15 @@ sections! {
         /// incarnation has been unreachable for this long. Set the same value on all members. 0s disables this, so that
         /// an operator must run `quorate cluster replace`. At most 30 days.
         replace_after: Span = Span::millis(0), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
+        /// The Raft leader restores on other members the replicas of a member that has been down for this long. Set the
+        /// same value on all members. 0s disables this; otherwise 5 s to 30 days.
+        down_after: Span = Span::millis(0), OffOr(Span::millis(5_000)..=Span::millis(30 * 24 * 3_600_000));
+        /// Highest cluster version that this node supports: 2, 3, or 0 for the newest. With 2, the cluster stays open to
+        /// release 0.2.0 and to hosts built on `quorate-core`. It cannot lower the version of a data directory.
+        version_max: u8 = 0, [0, 2, 3];
     }
     /// `[timeouts]`: timeouts and intervals.
-    timeouts: TimeoutsSection {
+    timeouts: TimeoutsSection with explicit: ExplicitKeys {
         /// Timeout of a request that does not set its own; 1 ms to 60 s. It should be longer than a stall of a busy
         /// machine or disk, and shorter than most client timeouts.
         request: Span = Span::millis(2_000), TIMEOUT_RANGE;
@@ -216,13 +226,14 @@ sections! {
         /// keys that are never read. 0s disables it; at most 1h.
         repair: Span = Span::millis(10_000), Span::millis(0)..=Span::millis(3_600_000);
         /// Minimum Raft election timeout: how long a voter waits for the leader before starting an election; 50 ms to
-        /// 60 s. It should be at least ten times the latency of a message plus a disk write.
-        election: Span = Span::millis(300), Span::millis(50)..=Span::millis(60_000);
+        /// 60 s. It should be at least ten times the latency of a message plus a disk write. The default is 1.5 s if
+        /// the cluster was bootstrapped in several regions.
+        election: Span = Span(server_defaults(false).election_timeout), Span::millis(50)..=Span::millis(60_000);
         /// Read lease duration: how long a chain member may serve reads locally after requesting a lease, and how long
         /// the others wait before continuing without that member; 0 to 60 s. With 0, every read consults all other
         /// chain members and does not depend on clocks. Leases are used only between members with equal values of this
-        /// key and of timeouts.election.
-        lease: Span = Span::millis(250), Span::millis(0)..=Span::millis(60_000);
+        /// key and of timeouts.election. The default is 1 s if the cluster was bootstrapped in several regions.
+        lease: Span = Span(server_defaults(false).lease), Span::millis(0)..=Span::millis(60_000);
         /// Failure detector interval: how often this node probes another member. 0s disables probing; at most 60s.
         probe: Span = Span::millis(1_000), Span::millis(0)..=Span::millis(60_000);
         /// How long a client connection may be idle; 0s means no limit.
@@ -351,10 +362,16 @@ sections! {
 }
 
 impl Sections {
+    /// Returns the highest cluster version that this node may raise its disk to.
+    pub(crate) fn version_max(&self) -> ClusterVersion {
+        if self.cluster.version_max == 0 { NEWEST_VERSION } else { ClusterVersion(self.cluster.version_max.into()) }
+    }
+
     /// Returns the settings that should be equal on all members, with their values. Members that differ in them still
     /// work together; `quorate cluster status` reports the difference.
     pub(crate) fn cluster_wide_settings(&self) -> BTreeMap<String, String> {
         let keys = [
+            ("cluster", "down_after"),
             ("cluster", "replace_after"),
             ("cluster", "voters"),
             ("storage", "max_value"),

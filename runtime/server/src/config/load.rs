@@ -273,6 +273,7 @@ impl Config {
     fn assign(&mut self, section: &str, key: &str, raw: &RawValue<'_>, origin: Origin) -> Option<String> {
         match self.sections.set(section, key, raw) {
             Some(Ok(())) => {
+                self.sections.mark_explicit(section, key);
                 self.origins.insert((section.to_owned(), key.to_owned()), origin);
                 None
             }

@@ -18,6 +18,7 @@ mod load;
 mod metadata_size;
 mod new;
 mod print;
+mod regional;
 mod security;
 mod value;
 

@@ -2,6 +2,7 @@
 
 use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry, Origin};
+use super::regional;
 use super::value::Setting;
 use quorate_node::types::config::Member;
 use std::fmt::Write;
@@ -13,6 +14,9 @@ impl Config {
         // The default is capped at the number of members, but the same value in a file would be refused.
         let is_rf_capped = *self.origin("cluster", "rf") == Origin::Default
             && usize::from(self.sections.cluster.rf) > self.members.len();
+        let has_regions = regional::are_several(self.members.iter().map(|member| member.region.as_str()));
+        let mut effective = self.sections.clone();
+        effective.apply_regional_defaults(has_regions);
         let mut text = String::new();
         let mut last = "";
         for (section, key, _) in Sections::KEYS {
@@ -21,8 +25,11 @@ impl Config {
                 line(&mut text, &format!("{gap}[{section}]"), "");
                 last = section;
             }
-            let value = self.sections.show(section, key).unwrap_or_default();
-            let comment = if is_rf_capped && (*section, *key) == ("cluster", "rf") { "# " } else { "" };
+            let value = effective.show(section, key).unwrap_or_default();
+            // A joining node learns the regions from a seed, so a value in its file could differ from the members'.
+            let is_derived =
+                self.sections.follows_regions(section, key) == Some(true) && (has_regions || !self.seeds().is_empty());
+            let comment = if is_derived || is_rf_capped && (*section, *key) == ("cluster", "rf") { "# " } else { "" };
             line(&mut text, &format!("{comment}{key} = {value}"), &self.origin(section, key).to_string());
         }
         self.members.iter().for_each(|member| print_member(&mut text, member));
@@ -77,7 +84,7 @@ impl Sections {
         let (defaults, mut text, mut last) = (Sections::default(), String::new(), "");
         for (section, key, _) in Sections::KEYS {
             let value = self.show(section, key);
-            if value == defaults.show(section, key) {
+            if self.follows_regions(section, key).unwrap_or(value == defaults.show(section, key)) {
                 continue;
             }
             if std::mem::replace(&mut last, section) != *section {

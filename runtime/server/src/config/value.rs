@@ -223,6 +223,15 @@ impl<const N: usize> Allowed<u8> for [u8; N] {
     }
 }
 
+/// Allows zero, which turns a feature off, and the durations in a range.
+pub(super) struct OffOr(pub(super) RangeInclusive<Span>);
+
+impl Allowed<Span> for OffOr {
+    fn problem(&self, value: &Span) -> Option<String> {
+        self.0.problem(value).filter(|_| *value != Span::millis(0)).map(|problem| format!("{problem}, or 0s"))
+    }
+}
+
 /// Allows any non-empty string. The field is the advice shown for an empty one.
 pub(super) struct NonEmptyString(pub(super) &'static str);
 

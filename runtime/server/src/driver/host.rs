@@ -204,6 +204,11 @@ impl Host {
         self.driver.borrow_mut().replace_after = after;
     }
 
+    /// Sets `cluster.down_after`. A node recording that has already begun would no longer replay.
+    pub(crate) fn set_down_after(&self, after: Duration) {
+        self.driver.borrow_mut().node.set_down_after(after);
+    }
+
     /// Sets the age from which tombstones are collected, and the limit on incoming rebuilds in bytes per second. Zero
     /// turns off either. A node recording that has already begun would no longer replay.
     pub fn configure_maintenance(&self, gc_delay: Duration, rebuild_rate: u64) {

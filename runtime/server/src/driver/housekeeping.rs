@@ -2,16 +2,16 @@
 //! address changes and metrics.
 
 use quorate_console::{info, warn};
-use quorate_node::IdentityStatus;
 use quorate_node::io::input::Input;
 use quorate_node::operator::Instruction;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Hlc;
+use quorate_node::{IdentityStatus, Service};
 
 use super::Driver;
 use super::rebuild_progress::replicas_to_come;
 use crate::observe::health::{MemberHealth, ReplicationStatus};
-use crate::observe::metrics::{Direction, MaintenanceStatus};
+use crate::observe::metrics::{Direction, MaintenanceStatus, UnconfirmedRestart};
 use crate::observe::process::ProcessUsage;
 use crate::peer::{PeerCounters, PeerState, SILENT_AFTER};
 use crate::view::NodeStats;
@@ -37,11 +37,29 @@ impl Driver {
         self.cluster.metrics.set_serving_peers(self.peers.serving_peers());
         self.cluster.set_awaited(self.node.awaited_members());
         self.cluster.set_standing(self.node.standing());
+        self.publish_restart();
         let health = self.cluster.metrics.health();
         // Skip the first second, while connections to peers are still being established. A refused node has
         // disconnected and knows nothing about its peers.
         if self.now.monotonic >= Instant::ZERO + INTERVAL && !health.is_refused {
             self.notice_logger.log_health(&health);
+        }
+    }
+
+    /// Reports what this node serves while its restart is unconfirmed, and which members are missing.
+    fn publish_restart(&self) {
+        let (service, view) = (self.node.service(), self.cluster.view());
+        let missing: Vec<String> = self.node.unconfirmed_members().into_iter().map(|node| view.name_of(node)).collect();
+        // No member can have answered before the connections are established.
+        let is_waiting = !missing.is_empty() && self.now.monotonic >= Instant::ZERO + INTERVAL;
+        let restart = is_waiting.then_some(UnconfirmedRestart { service, missing });
+        if self.cluster.metrics.set_unconfirmed_restart(restart.clone())
+            && let Some(restart) = restart
+        {
+            match service {
+                Service::None | Service::Full => info!(ev = "node.limited", "this node {restart}"),
+                Service::LocalReads | Service::Region => warn!(ev = "node.limited", "this node {restart}"),
+            }
         }
     }
 

@@ -48,7 +48,7 @@ impl Driver {
     pub(super) fn publish_versions(&mut self) {
         let version = self.node.cluster().map_or(ClusterVersion::INITIAL, ClusterState::version);
         self.cluster.metrics.set_versions(version, self.node.disk_version());
-        self.peers.set_disk_version(self.node.disk_version());
+        self.peers.set_own_versions(self.cluster.metrics.supported_version(), self.node.disk_version());
         for disconnected in self.peers.set_cluster_version(version) {
             self.cluster.on_disconnected(disconnected);
         }
@@ -57,7 +57,7 @@ impl Driver {
     fn raise_disk_version(&mut self) {
         let Some(state) = self.node.cluster() else { return };
         let wanted = self.node.wanted_disk_version().unwrap_or(state.version());
-        let wanted = wanted.max(self.cluster.requested_disk_version()).min(NEWEST_VERSION);
+        let wanted = wanted.max(self.cluster.requested_disk_version()).min(self.cluster.metrics.supported_version());
         if wanted <= self.node.disk_version() {
             return;
         }

@@ -24,7 +24,6 @@ use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::observe::metrics::NodeState;
 use crate::observe::progress::ProgressWatch;
 use crate::service::Service;
 use proto::kv_server::KvServer;
@@ -89,7 +88,7 @@ async fn report_health(reporter: &HealthReporter, service: &Service) {
     let watch = ProgressWatch::new(service.loop_progress.iterations());
     loop {
         let is_alive = watch.is_alive(service.loop_progress.iterations(), std::time::Instant::now());
-        let is_ready = is_alive && service.metrics.node_state() == NodeState::Ready && !service.slots.is_draining();
+        let is_ready = is_alive && service.metrics.is_ready_for_clients() && !service.slots.is_draining();
         if reported.replace(is_ready) != Some(is_ready) {
             let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
             for name in ["", KvServer::<kv::KvAdapter>::NAME] {

@@ -184,5 +184,5 @@ fn with_invitation(settings: Settings, invitation: Invitation) -> Settings {
         .expect("the address was validated with the configuration");
     members.retain(|member| member.id != me);
     members.push(view);
-    Settings { me, founding: invitation.founding, names_keyspaces: false, members, ..settings }
+    Settings { me, founding: invitation.founding, names_keyspaces: false, members, ..settings }.with_regional_defaults()
 }

@@ -266,7 +266,7 @@ async fn serve_local<T>(
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
     let started_at = Instant::now();
-    metrics.shared_settings.get_or_init(|| settings.sections.cluster_wide_settings());
+    metrics.version_max.get_or_init(|| settings.sections.version_max());
     default_user::check(settings.data_dir(), &security)?;
     let listen = &settings.sections.listen;
     let (client_listener, client) = bind("clients", &listen.client).await?;
@@ -284,6 +284,7 @@ async fn serve_local<T>(
     let start = async {
         let settings =
             if settings.seeds.is_empty() { settings } else { join::join(settings, &security, &client_listener).await };
+        metrics.shared_settings.get_or_init(|| settings.sections.cluster_wide_settings());
         let recovered = recover_when_space_allows(&settings, &wakeup, &metrics.troubles).await?;
         if matches!(recovered.engine, Engine::Disk(_)) {
             lease_settings::adopt(settings.data_dir(), &settings.node).await;
@@ -370,6 +371,10 @@ fn create_host(
     let listed = settings.members.iter().map(|member| (member.id, member.peer.clone()));
     peers.set_configured_addresses(listed.collect(), settings.seeds.clone());
     cluster.set_standing(node.standing());
+    if node.disk_version() > settings.sections.version_max() {
+        let version = node.disk_version();
+        warn!(ev = "config", "cluster.version_max has no effect, because the disk version is already {version}");
+    }
     if let Some(row) = node.cluster().and_then(|state| state.member_row(settings.me)) {
         let notes =
             cluster.metrics.admission_notes.get_or_init(|| admission_record::differences(&settings.applicant, row));
@@ -379,6 +384,7 @@ fn create_host(
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
     host.configure_maintenance(settings.sections.gc().delay.0, settings.sections.limits.rebuild_rate.0);
+    host.set_down_after(settings.sections.cluster.down_after.0);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     if is_durable {

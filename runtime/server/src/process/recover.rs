@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use quorate_console::warn;
 use quorate_node::Node;
-use quorate_node::cluster::NEWEST_VERSION;
 use quorate_node::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_node::storage::store::Opened;
 use quorate_node::storage::wal::Lost;
@@ -74,8 +73,10 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let seed = entropy()?;
     let Settings { me, founding: configured, node: config, .. } = settings;
     let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_incarnation(settings.data_dir());
-    let bootstrap_node =
-        || Node::bootstrap(*me, configured.clone(), config.clone(), seed).with_disk_version(NEWEST_VERSION);
+    let bootstrap_node = || {
+        Node::bootstrap(*me, configured.clone(), config.clone(), seed)
+            .with_disk_version(settings.sections.version_max())
+    };
     let empty_node = || Node::join(*me, configured.clone(), config.clone(), seed);
     let options = match &settings.engine {
         EngineSettings::Memory => {

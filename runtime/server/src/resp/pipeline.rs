@@ -162,7 +162,7 @@ impl Slot {
                     RequestContext::new(keyspace, self.request_context.consistency, op == Op::Get)
                 };
                 let is_failure = outcome::is_failure(&response.outcome);
-                let message = || outcome::error(&response, &request_context(), || cluster.metrics.health());
+                let message = || outcome::error(&response, &request_context(), &cluster.metrics);
                 let failure = is_failure.then(message).flatten().map(String::from);
                 join.on_response(part, response, failure)
             }

@@ -19,8 +19,8 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
         State::Waiting => panic!("only finished slots are written"),
         State::Encoded(bytes) => output.append(bytes),
         State::Answered(response, _) if outcome::is_failure(&response.outcome) => {
-            let mut error = outcome::error(&response, &request_context, || endpoint.cluster.metrics.health())
-                .expect("a failure has an error");
+            let mut error =
+                outcome::error(&response, &request_context, &endpoint.cluster.metrics).expect("a failure has an error");
             if let (Some(key), Op::Put | Op::Del) = (&key, op) {
                 error.retry_token = outcome::retry_token(&endpoint.tokens, &response, key.bytes(), value.as_deref());
             }

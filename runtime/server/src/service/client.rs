@@ -236,7 +236,7 @@ impl Client {
         let (started_at, bytes) = (Instant::now(), key.bytes().len() + value.as_ref().map_or(0, Bytes::len));
         let response = self.service.call(request.into(), bytes, self.deadline).await?;
         context.record(metrics, (self.api, op), &response, started_at.elapsed().as_micros() as u64);
-        let Some(mut error) = outcome::error(&response, &context, || metrics.health()) else { return Ok(response) };
+        let Some(mut error) = outcome::error(&response, &context, metrics) else { return Ok(response) };
         if is_retriable {
             error.retry_token = outcome::retry_token(tokens, &response, key.bytes(), value.as_deref());
         }

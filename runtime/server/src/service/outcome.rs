@@ -165,18 +165,14 @@ pub(crate) fn retry_token(
     is_retriable.then(|| tokens.retry_token(key, response.version, value))
 }
 
-/// Returns the error for a response, or `None` if the request succeeded. `health` is called only if the message
+/// Returns the error for a response, or `None` if the request succeeded. `metrics` is read only if the message
 /// depends on the state of the cluster.
-pub(crate) fn error(
-    response: &ClientResponse,
-    context: &RequestContext,
-    health: impl FnOnce() -> Health,
-) -> Option<ServiceError> {
+pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics: &Metrics) -> Option<ServiceError> {
     let write_note = if context.is_read { "" } else { "; nothing was written" };
     Some(match &response.outcome {
         Outcome::Values(_) | Outcome::Missing | Outcome::Stored => return None,
         Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. } | Outcome::Page(_) => return None,
-        Outcome::Unavailable(cause) => unavailable(cause, write_note, health),
+        Outcome::Unavailable(cause) => unavailable(cause, write_note, metrics),
         Outcome::Overloaded { retry_after } => {
             let millis = retry_after.as_micros().div_ceil(1_000);
             let message = format!("overloaded, nothing was done; retry after {millis} ms");
@@ -211,13 +207,19 @@ pub(crate) fn error(
     })
 }
 
-fn unavailable(cause: &Unavailable, write_note: &str, health: impl FnOnce() -> Health) -> ServiceError {
+fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> ServiceError {
     let (prefix, message) = match cause {
         Unavailable::Starting => {
-            let Health { awaited, disk, .. } = health();
-            let why = match (&awaited[..], disk.first()) {
+            let Health { awaited, disk, .. } = metrics.health();
+            let restart = metrics.unconfirmed_restart();
+            // A disk alarm is not the cause once the node serves some requests.
+            let is_limited = restart.as_ref().is_some_and(|restart| restart.service != quorate_node::Service::None);
+            let why = match (&awaited[..], disk.first().filter(|_| !is_limited)) {
                 (_, Some(alarm)) => format!("this node cannot start: {alarm}"),
-                ([], None) => "this node has just started".to_owned(),
+                ([], None) => match restart {
+                    Some(restart) => format!("this node {restart}"),
+                    None => "this node has just started".to_owned(),
+                },
                 (awaited, None) => format!(
                     "bootstrapping the cluster requires every member to connect once, waiting for {}",
                     awaited.join(", ")
@@ -243,9 +245,10 @@ fn unavailable(cause: &Unavailable, write_note: &str, health: impl FnOnce() -> H
         Unavailable::TooManyRefusals { have, need } => {
             ("QUORUM", format!("have {have} need {need} (the others refused{write_note})"))
         }
-        Unavailable::Silent { have, need } => {
-            ("QUORUM", format!("have {have} need {need} (cannot reach {}; nothing was done)", health().unreachable()))
-        }
+        Unavailable::Silent { have, need } => (
+            "QUORUM",
+            format!("have {have} need {need} (cannot reach {}; nothing was done)", metrics.health().unreachable()),
+        ),
     };
     ServiceError::new(ErrorKind::Unavailable, prefix, message)
 }
@@ -353,7 +356,7 @@ mod tests {
             ttl: None,
         };
         let context = RequestContext::new(Some((0, &keyspace)), Consistency::Keyspace, is_read);
-        let Some(error) = error(&response, &context, Health::default) else { return String::new() };
+        let Some(error) = error(&response, &context, &Metrics::new("", "", "")) else { return String::new() };
         assert_eq!(error.kind == ErrorKind::Indeterminate, error.to_string().contains("(indeterminate)"), "{error}");
         error.to_string()
     }

@@ -87,7 +87,7 @@ impl Client {
         let response = self.service.call(Request::scan(query, consistency, None), 0, self.deadline).await?;
         response.outcome.page().cloned().map_err(|error| {
             let context = RequestContext::new(None, consistency, true);
-            let failure = || outcome::error(&response, &context, || self.service.metrics.health());
+            let failure = || outcome::error(&response, &context, &self.service.metrics);
             (error == ScanError::Failed).then(failure).flatten().unwrap_or_else(|| error.into())
         })
     }

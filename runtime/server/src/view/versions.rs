@@ -1,12 +1,12 @@
 //! The cluster versions that the connected nodes support, and the operator's request to raise the disk version.
 
-use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_node::cluster::ClusterVersion;
 use quorate_node::types::id::NodeId;
 
 use super::Cluster;
 
 impl Cluster {
-    /// Asks the host to raise this node's disk version, at most to [`NEWEST_VERSION`]. The host tries until it
+    /// Asks the host to raise this node's disk version, at most to the one that it supports. The host tries until it
     /// succeeds or stops, and `Metrics::disk_version` shows the result.
     pub fn request_disk_version(&self, version: ClusterVersion) {
         self.requested_disk_version.set(version.max(self.requested_disk_version.get()));
@@ -20,7 +20,7 @@ impl Cluster {
     pub fn supported_version_of(&self, node: NodeId) -> Option<ClusterVersion> {
         let view = self.view();
         if node == view.members[view.me].id {
-            return Some(NEWEST_VERSION);
+            return Some(self.metrics.supported_version());
         }
         self.supported_versions.borrow().get(&node).copied()
     }

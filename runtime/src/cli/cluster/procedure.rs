@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_node::cluster::{AmendmentError, ClusterVersion};
-use quorate_node::operator::{Command, Instruction, Order, Outcome, Procedure, Refusal, Reply, Survey, Timeouts};
+use quorate_node::cluster::{AmendmentError, ClusterVersion, Metadata};
+use quorate_node::operator::{
+    Command, Instruction, Obstacle, Order, Outcome, Procedure, Refusal, Reply, Survey, Timeouts,
+};
 use quorate_node::types::time;
 
 use super::query::ControlArgs;
@@ -62,7 +64,7 @@ pub(super) async fn run_measured(
             other => unreachable!("the core of this build has no outcome {other:?}"),
         };
         let remaining = progress.remaining.map(|remaining| measure(&report.survey, remaining));
-        waiting.update(remaining, progress.obstacle.map(|obstacle| printable(&obstacle.to_string())));
+        waiting.update(remaining, progress.obstacle.map(|obstacle| describe(&obstacle, &report.survey)));
         if started.elapsed() >= within {
             break (false, remaining);
         }
@@ -84,6 +86,22 @@ pub(super) async fn run_measured(
     };
     let obstacle = waiting.end().filter(|_| !is_done);
     Ok(Ending { is_done, remaining, obstacle, accepted, report, took: started.elapsed() })
+}
+
+/// Describes an obstacle, and names the members whose new replicas already serve their region despite it.
+fn describe(obstacle: &Obstacle, survey: &Survey) -> String {
+    let mut text = obstacle.to_string();
+    if let Some(state) = &survey.state {
+        for member in &survey.members {
+            if state.each_changed_partition().any(|partition| state.is_in_sync_for_region(partition, member.id)) {
+                text += &format!(
+                    "; {} has replicas that are restored for its region and wait only for another region",
+                    member.name
+                );
+            }
+        }
+    }
+    printable(&text)
 }
 
 /// Returns the failure for a refusal. It is temporary if the same command line may succeed later.

@@ -27,7 +27,15 @@ pub(super) fn read_status(status: &StatusDocument) -> Survey {
 pub(super) fn read_metadata(body: &[u8]) -> Option<ClusterState> {
     let mut document: Value = serde_json::from_slice(body).ok()?;
     let raw: BootstrapConfig = serde_json::from_value(document.get_mut("bootstrap")?.take()).ok()?;
-    let rows: Vec<ClusterRow> = serde_json::from_value(document.get_mut("rows")?.take()).ok()?;
+    let mut rows: Vec<ClusterRow> = serde_json::from_value(document.get_mut("rows")?.take()).ok()?;
+    if let Some(later) = document.get_mut("later_rows") {
+        let later: Vec<ClusterRow> = serde_json::from_value(later.take()).ok()?;
+        // The layout in `rows` is then only the part that version 2 has.
+        if later.iter().any(|row| matches!(row, ClusterRow::Layout(_))) {
+            rows.retain(|row| !matches!(row, ClusterRow::Layout(_)));
+        }
+        rows.splice(0..0, later);
+    }
     // Deserialization bypasses validation.
     let (members, keyspaces) = (raw.members().to_vec(), raw.keyspaces().to_vec());
     let bootstrap = BootstrapConfig::checked(raw.cluster(), members, raw.partitions(), raw.rf(), keyspaces).ok()?;

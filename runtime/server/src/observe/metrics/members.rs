@@ -70,7 +70,10 @@ impl Metrics {
                 let awaited = health.awaited.join(", ");
                 (Verdict::Fail, format!("bootstrap requires every member to connect once; waiting for {awaited}"))
             }
-            NodeState::Starting => (Verdict::Fail, format!("{name} is starting")),
+            NodeState::Starting => match self.unconfirmed_restart() {
+                Some(restart) => (Verdict::Fail, format!("{name} {restart}")),
+                None => (Verdict::Fail, format!("{name} is starting")),
+            },
             NodeState::Blank => match self.not_serving() {
                 Some(condition) => (Verdict::Fail, format!("{name} is {condition}")),
                 None => (Verdict::Fail, format!("{name} is not serving")),

@@ -18,9 +18,12 @@ mod maintenance;
 mod members;
 mod replicas;
 mod requests;
+mod restart;
 mod text_format;
 
 pub(crate) use maintenance::{MaintenanceStatus, RebuildStatus};
+
+pub(crate) use restart::UnconfirmedRestart;
 
 pub(crate) use labels::Api;
 pub use labels::{
@@ -87,6 +90,9 @@ macro_rules! metrics {
             cells: RequestSeries,
             state_now: AtomicU8,
             not_serving: Mutex<Option<NotServing>>,
+            unconfirmed_restart: Mutex<Option<UnconfirmedRestart>>,
+            /// The value of `cluster.version_max`. It is unset in a host that a program has assembled.
+            pub(crate) version_max: OnceLock<ClusterVersion>,
             /// The settings that should be equal on all members, for `/v1/status`. They change only with a restart.
             pub(crate) shared_settings: OnceLock<BTreeMap<String, String>>,
             /// The ways in which the configuration differs from the values that this node was admitted with.
@@ -127,6 +133,8 @@ macro_rules! metrics {
                     cells: RequestSeries::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
                     not_serving: Mutex::new(None),
+                    unconfirmed_restart: Mutex::new(None),
+                    version_max: OnceLock::new(),
                     shared_settings: OnceLock::new(),
                     admission_notes: OnceLock::new(),
                     address_note: Mutex::new(None),
@@ -318,6 +326,12 @@ impl Metrics {
     /// Returns this node's durable disk version, or the initial one until its storage is open.
     pub fn disk_version(&self) -> ClusterVersion {
         ClusterVersion(self.disk_version.get() as u32).max(ClusterVersion::INITIAL)
+    }
+
+    /// Returns the highest cluster version that this node supports. A program's own host stays at the released one,
+    /// because it recovers the node from the released view of the disk, which omits later rows.
+    pub(crate) fn supported_version(&self) -> ClusterVersion {
+        self.version_max.get().copied().unwrap_or(ClusterVersion::LATEST).max(self.disk_version())
     }
 
     /// Sets the free and total disk space.

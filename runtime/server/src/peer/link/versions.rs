@@ -19,6 +19,7 @@ const REFUSALS_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) struct Versions {
     cluster: ClusterVersion,
+    supported: ClusterVersion,
     disk: ClusterVersion,
     /// The reasons for which nodes that are not members were refused, each with its latest time.
     refusals: BTreeMap<String, Instant>,
@@ -26,7 +27,12 @@ pub(super) struct Versions {
 
 impl Default for Versions {
     fn default() -> Self {
-        Self { cluster: ClusterVersion::INITIAL, disk: ClusterVersion::INITIAL, refusals: BTreeMap::new() }
+        Self {
+            cluster: ClusterVersion::INITIAL,
+            supported: ClusterVersion::LATEST,
+            disk: ClusterVersion::INITIAL,
+            refusals: BTreeMap::new(),
+        }
     }
 }
 
@@ -40,7 +46,7 @@ impl Versions {
         (announcement.supported_version < self.cluster).then(|| {
             format!(
                 "{} runs a release that supports only cluster version {}, but this cluster has version {}; start it \
-                 with a newer release",
+                 with a newer release, and without a lower cluster.version_max",
                 name.escape_debug(),
                 announcement.supported_version,
                 self.cluster
@@ -50,8 +56,8 @@ impl Versions {
 }
 
 impl Peers {
-    pub(crate) fn set_disk_version(&mut self, version: ClusterVersion) {
-        self.versions.disk = version;
+    pub(crate) fn set_own_versions(&mut self, supported: ClusterVersion, disk: ClusterVersion) {
+        (self.versions.supported, self.versions.disk) = (supported, disk);
     }
 
     /// Sets the version that peers must support. Disconnects those that do not, and returns them.
@@ -88,11 +94,11 @@ impl Peers {
 
     pub(in crate::peer) fn announcement(&self) -> Announcement {
         Announcement {
+            supported_version: self.versions.supported,
             disk_version: self.versions.disk,
             moved_to: self.own_moved_to().cloned(),
             cluster_port: self.cluster_port,
             cluster_identity: self.cluster_identity.clone(),
-            ..Announcement::EMPTY_NODE
         }
     }
 

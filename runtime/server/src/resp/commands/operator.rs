@@ -3,7 +3,7 @@
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::number;
-use quorate_node::cluster::{Amendment, ClusterVersion, NEWEST_VERSION};
+use quorate_node::cluster::{Amendment, ClusterVersion};
 use quorate_node::operator::Instruction;
 use quorate_node::types::id::Epoch;
 
@@ -44,7 +44,7 @@ pub(super) fn recover(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
 
 /// Handles `Q.UPGRADE`.
 pub(super) fn upgrade(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let (first, last) = (ClusterVersion::INITIAL, NEWEST_VERSION);
+    let (first, last) = (ClusterVersion::INITIAL, exchange.endpoint.cluster.metrics.supported_version());
     let version = number(request.arg(1)).and_then(|version| u32::try_from(version).ok()).map(ClusterVersion);
     match version.filter(|version| (first..=last).contains(version)) {
         Some(version) => carry_out(exchange, &Instruction::RaiseDiskVersion(version)),

@@ -62,7 +62,7 @@ impl Answer {
     /// Returns the node's response, or its error.
     pub(super) fn into_success(self, exchange: &Exchange, context: RequestContext) -> Result<ClientResponse, String> {
         let Self::Node(response) = self else { panic!("the node answers the calls that it was given") };
-        match outcome::error(&response, &context, || exchange.endpoint.cluster.metrics.health()) {
+        match outcome::error(&response, &context, &exchange.endpoint.cluster.metrics) {
             Some(error) => Err(error.into()),
             None => Ok(response),
         }

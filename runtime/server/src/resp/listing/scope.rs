@@ -56,7 +56,7 @@ pub(crate) fn require_serving(cluster: &Cluster) -> Result<(), String> {
     let Some(cause) = cluster.unavailability() else { return Ok(()) };
     let response = ClientResponse::of(Outcome::Unavailable(cause), Version::ABSENT);
     let context = RequestContext::new(None, Consistency::Keyspace, true);
-    outcome::error(&response, &context, || cluster.metrics.health()).map_or(Ok(()), |error| Err(error.into()))
+    outcome::error(&response, &context, &cluster.metrics).map_or(Ok(()), |error| Err(error.into()))
 }
 
 fn replicates_everything(cluster: &Cluster) -> bool {
