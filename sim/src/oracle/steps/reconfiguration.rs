@@ -108,7 +108,20 @@ fn broken_rule(before: &PartitionConfig, after: &PartitionConfig, is_chain: bool
         |slots: &[ReplicaSlot]| slots.iter().filter(|slot| slot.counted).map(|slot| slot.node).collect::<Vec<_>>();
     let earlier = |slot: &ReplicaSlot| before.replicas().replica_on(slot.node);
     let (served, serves) = (serving(&before.old), serving(&after.old));
-    let is_move_complete = nodes(&after.old) == nodes(&before.new) && after.new.is_empty();
+    let has_same_slots =
+        |slots: &[ReplicaSlot]| slots.len() == before.old.len() && before.old.iter().all(|slot| slots.contains(slot));
+    // A chain takes the order that an earlier step has announced, and keeps its head.
+    let announced = served
+        .first()
+        .copied()
+        .into_iter()
+        .chain(serving(&before.new).into_iter().filter(|node| Some(node) != served.first()));
+    let is_reordered = is_chain
+        && has_same_slots(&before.new)
+        && has_same_slots(&after.old)
+        && after.new.is_empty()
+        && announced.eq(serves.iter().copied());
+    let is_move_complete = nodes(&after.old) == nodes(&before.new) && after.new.is_empty() || is_reordered;
     // All members of a chain hold the same data, so it shrinks without a move.
     let drops_one = (is_chain || served.is_empty())
         && after.old.len() + 1 == before.old.len()
@@ -134,7 +147,7 @@ fn broken_rule(before: &PartitionConfig, after: &PartitionConfig, is_chain: bool
         ),
         (after.new.iter().all(is_carried_over), "counts a replica in only one of its two sets"),
         (
-            !is_chain || serves.starts_with(&stayed) && has_joined,
+            !is_chain || is_reordered || serves.starts_with(&stayed) && has_joined,
             "reorders a chain, or lets a member serve without a join",
         ),
     ];
