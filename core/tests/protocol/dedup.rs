@@ -6,14 +6,16 @@ use super::online_changes::{finalized, restart_all};
 use bytes::Bytes;
 use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::io::message::{Body, ChainMessage};
 use quorate_node::io::storage_op::{Step, StoreOp};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::config::Config;
 use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
-use quorate_node::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_node::types::id::{Boot, ClientId, ClusterId, Incarnation, OperationId};
 use quorate_node::types::keyspace::{Consistency, Mode};
 use quorate_node::types::row::{RowKind, RowValue};
 use quorate_node::types::time::Duration;
+use quorate_node::wire;
 
 const KEY: &str = "cas/k";
 /// Two keys of one partition.
@@ -182,6 +184,20 @@ fn reused_id_is_an_error_through_a_node_outside_the_chain() {
     assert_eq!(ask(&mut cluster, outsider, named(1, put(B, "v"))), Outcome::Unknown);
     assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
     assert_eq!(value(&cluster.get(outsider, B)), "(missing)");
+}
+
+#[test]
+fn reused_id_is_named_to_a_node_outside_the_chain_from_version_3_on() {
+    let mut cluster = super::region_faults::finalized(TestCluster::with_raft(4));
+    let outsider = (1..=4).find(|id| !cluster.replicas(A).contains(id)).unwrap();
+    assert_eq!(ask(&mut cluster, outsider, named(1, put(A, "v"))), Outcome::Stored);
+    cluster.hold(|_, body| matches!(body, Body::Chain(ChainMessage::Answer { .. })));
+    let call = cluster.submit(outsider, named(1, put(B, "v")));
+    cluster.deliver();
+    let (from, _, answer) = cluster.hold(|_, _| false).remove(0);
+    let frame = wire::encode(ClusterId(7), 0, &answer).into_bytes();
+    cluster.receive(outsider, from, wire::decode_whole(ClusterId(7), frame).unwrap());
+    assert_eq!(cluster.responses[&call].outcome, REUSED);
 }
 
 #[test]

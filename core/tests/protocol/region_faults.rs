@@ -25,7 +25,7 @@ fn service(cluster: &TestCluster, on: u32) -> Service {
     cluster.hosts[&on].node.service()
 }
 
-fn finalized(mut cluster: TestCluster) -> TestCluster {
+pub(crate) fn finalized(mut cluster: TestCluster) -> TestCluster {
     cluster.settle();
     wait(&mut cluster, 3);
     cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(NEWEST_VERSION)));

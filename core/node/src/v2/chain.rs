@@ -244,6 +244,8 @@ mirror! {
     }
     to_released {
         New::Found { version, value } => Old::Found { version, value },
+        // The answer of earlier versions in this case. Its frame has a field that tells the two apart.
+        New::IdReused => Old::Unknown,
         New::Expiring(observation) => answer(Envelope::Transaction.marker(), &observation),
     }
 }

@@ -22,10 +22,10 @@ pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message)
         Body::Repair(message) => repair::encode(&outgoing, message),
         Body::ConfigLog(message) => config_log::encode(&outgoing, message),
         Body::Membership(message) => membership::encode(&outgoing, message),
-        Body::Chain(message) => chain::encode(&outgoing, message.clone().into()),
-        Body::Scan(message) => chain::encode(&outgoing, ChainMessage::of_scan(message)),
-        Body::Gc(message) => chain::encode(&outgoing, ChainMessage::of_gc(message)),
-        Body::Stream(message) => chain::encode(&outgoing, ChainMessage::of_stream(message)),
+        Body::Chain(message) => chain::encode_chain(&outgoing, message),
+        Body::Scan(message) => chain::encode(&outgoing, &ChainMessage::of_scan(message)),
+        Body::Gc(message) => chain::encode(&outgoing, &ChainMessage::of_gc(message)),
+        Body::Stream(message) => chain::encode(&outgoing, &ChainMessage::of_stream(message)),
     }
 }
 

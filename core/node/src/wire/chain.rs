@@ -25,9 +25,16 @@ const _: () = assert!(
     "the fingerprints of a full table must fit in the meta, beside its head"
 );
 
-pub(super) fn encode(outgoing: &Outgoing, mut message: ChainMessage) -> Encoded {
+pub(super) fn encode_chain(outgoing: &Outgoing, message: &message::ChainMessage) -> Encoded {
+    let is_id_reused = matches!(message, message::ChainMessage::Answer { answer: message::ChainAnswer::IdReused, .. });
+    let mut message = ChainMessage::from(message.clone());
     let fingerprints = take_fingerprints(&mut message);
-    outgoing.to_frames(&meta::Chain { head: outgoing.head, fingerprints }, encode_tail(&message))
+    outgoing.to_frames(&meta::Chain { head: outgoing.head, fingerprints, is_id_reused }, encode_tail(&message))
+}
+
+/// Encodes a message of another protocol, in its released form.
+pub(super) fn encode(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
+    outgoing.to_frames(&meta::Chain { head: outgoing.head, ..meta::Chain::default() }, encode_tail(message))
 }
 
 /// Removes the fingerprints from a message and returns their encoding, which is empty if there are none.
@@ -38,7 +45,7 @@ fn take_fingerprints(message: &mut ChainMessage) -> Bytes {
 }
 
 pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
-    let (meta::Chain { head, fingerprints }, tail) = payload.read()?;
+    let (meta::Chain { head, fingerprints, is_id_reused }, tail) = payload.read()?;
     let mut message: ChainMessage = decode_tail(&tail, "chain")?;
     if message.kind().number() != kind.number() {
         return Err(malformed("chain", Fault::Unexpected));
@@ -47,7 +54,10 @@ pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, Frame
         let all: Fingerprints = decode_tail(&fingerprints, "fingerprints")?;
         base.clients.iter_mut().zip(all).for_each(|((_, results), of_client)| results.set_fingerprints(of_client));
     }
-    let body = message.into_body();
+    let mut body = message.into_body();
+    if is_id_reused && let Body::Chain(message::ChainMessage::Answer { answer, .. }) = &mut body {
+        *answer = message::ChainAnswer::IdReused;
+    }
     if let Body::Chain(message::ChainMessage::Append { update, .. }) = &body {
         validate_update(update)?;
     }
@@ -77,5 +87,8 @@ mod meta {
         pub(super) head: Option<Head>,
         #[prost(bytes = "bytes", tag = "2")]
         pub(super) fingerprints: Bytes,
+        /// Set on an answer of `ChainAnswer::IdReused`.
+        #[prost(bool, tag = "3")]
+        pub(super) is_id_reused: bool,
     }
 }

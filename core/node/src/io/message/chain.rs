@@ -166,6 +166,9 @@ pub struct ChainId {
 impl ChainMessage {
     /// Returns the lowest cluster version that understands this message.
     pub fn min_version(&self) -> ClusterVersion {
+        if matches!(self, Self::Answer { answer: ChainAnswer::IdReused, .. }) {
+            return ClusterVersion(3);
+        }
         ClusterVersion::needed_if(match self {
             Self::Order { write, .. } => !matches!(write, ChainWrite::Attempt(_)),
             Self::Answer { answer, .. } => matches!(answer, ChainAnswer::Expiring(_)),
@@ -264,6 +267,8 @@ pub enum ChainAnswer {
     Unknown,
     /// The result of a read that found a value with a TTL. The coordinator decides whether to ask the head.
     Expiring(Observation),
+    /// The request's id belongs to another write that has committed, so nothing was changed.
+    IdReused,
 }
 
 /// The contents of a key when the head read it.

@@ -11,6 +11,7 @@ use super::expiry::observe;
 use super::link::{Link, LinkState, PendingUpdate, WriteRequest};
 use super::read::stored_state;
 use super::retries::RequestStatus;
+use super::timing::has_version_3;
 use super::watch::version_without_record;
 use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
@@ -77,6 +78,9 @@ impl Chain {
                 Self::send_keepalive(cx, PartitionRef::new(link.chain.group, link.chain.partition), order.from);
             }
             RequestStatus::Sequenced(verdict) => Self::on_retry(cx, link, order, verdict),
+            RequestStatus::Reused { is_committed: true } if has_version_3(cx) => {
+                Self::answer(cx, order.from, order.request_id, ChainAnswer::IdReused);
+            }
             RequestStatus::Reused { is_committed: true } | RequestStatus::Unknown => {
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::Unknown);
             }

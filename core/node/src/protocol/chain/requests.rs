@@ -355,6 +355,7 @@ impl Chain {
         let Some(request) = self.requests.get_mut(&request_id.counter) else { return };
         let returns_previous = request.write.as_ref().is_some_and(|write| write.returns_previous());
         let (outcome, version) = match answer {
+            ChainAnswer::IdReused => return self.refuse_reused_id(cx, request_id.counter),
             ChainAnswer::Expiring(observation) => {
                 return self.on_expiring_value(cx, request_id.counter, observation, false);
             }

@@ -4,8 +4,8 @@
 //! the fingerprint of the recorded update. A result that release 0.2.0 recorded has no fingerprint, so the head compares
 //! the request with the key's current record instead. If the key has been written since, the outcome is unknown.
 //!
-//! No `ChainAnswer` reports a reused id. The head answers `Unknown`, and a coordinator that is a member of the chain
-//! finds the cause in its own table.
+//! Before cluster version 3, the head answers `Unknown` to a reused id, and only a coordinator that is a member of the
+//! chain finds the cause, in its own table.
 
 use super::link::{Link, WriteRequest};
 use crate::types::dedup::{RecordedResult, Remembered, Verdict};
