@@ -5,16 +5,15 @@
 mod region_sync;
 mod restart;
 
-use std::collections::{HashSet, VecDeque};
-use std::hash::Hash;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Visits every reachable state breadth-first. Returns their number, or the first violation.
-fn search<S: Copy + Eq + Hash>(
+fn search<S: Copy + Ord>(
     initial: S,
     successors: impl Fn(S) -> Vec<S>,
     violation: impl Fn(S) -> Option<&'static str>,
 ) -> Result<usize, &'static str> {
-    let (mut seen, mut queue) = (HashSet::from([initial]), VecDeque::from([initial]));
+    let (mut seen, mut queue) = (BTreeSet::from([initial]), VecDeque::from([initial]));
     while let Some(state) = queue.pop_front() {
         violation(state).map_or(Ok(()), Err)?;
         queue.extend(successors(state).into_iter().filter(|next| seen.insert(*next)));

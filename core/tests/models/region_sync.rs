@@ -14,7 +14,7 @@ enum Rule {
     SkipsRegionalSources,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     #[default]
     InSync,
@@ -22,7 +22,7 @@ enum Stage {
     OutOfSync,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Replica {
     stage: Stage,
     has_write: bool,
@@ -30,7 +30,7 @@ struct Replica {
     has_read: u8,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct State<const N: usize> {
     replicas: [Replica; N],
     is_acknowledged: bool,

@@ -19,7 +19,7 @@ enum Rule {
     ShowsNewPositionsToOtherRegions,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Disk {
     position: u8,
     has_write: bool,
@@ -29,13 +29,13 @@ struct Disk {
     unconfirmed_since: Option<u8>,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Knowledge {
     position: u8,
     has_evidence: bool,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Peer {
     memory: Knowledge,
     saved: Knowledge,
@@ -43,7 +43,7 @@ struct Peer {
     has_confirmed: bool,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
     #[default]
     Member,
@@ -52,7 +52,7 @@ enum Status {
     Fenced,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     status: Status,
     disk: Disk,
