@@ -72,7 +72,9 @@ pub use world::machine::disk;
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::oracle::Guarantee;
+    pub use crate::sweep::runner::sweep_with;
 }
 
 /// A source of real time for budgets, supplied by the caller. A run itself never reads a real clock.

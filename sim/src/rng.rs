@@ -71,6 +71,8 @@ pub(crate) enum Purpose {
     Triggers = 27,
     /// Plan generation: runs with a single repair mechanism.
     SingleMechanism = 28,
+    /// Plan generation: runs on realistic hardware.
+    Realistic = 29,
 }
 
 /// An independent stream of random numbers.

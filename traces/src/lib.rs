@@ -60,6 +60,7 @@ pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadSte
 #[doc(hidden)]
 pub mod internal {
     pub use crate::step_encoding::PlanSteps;
+    pub use crate::workload::RealisticPlan;
 
     /// Starts a trace with a snapshot of `node`.
     pub fn start_node_trace(node: &quorate_node::Node) -> crate::NodeTrace {

@@ -8,7 +8,7 @@ use crate::directive::{Act, Directive, MessageName};
 use crate::operator::OperatorStep;
 use crate::plan::{Latency, Plan};
 use crate::trigger::TriggerPlan;
-use crate::workload::{ScanPlan, TransactionPlan, WorkloadStep};
+use crate::workload::{RealisticPlan, ScanPlan, TransactionPlan, WorkloadStep};
 use quorate_node::types::id::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,6 +43,8 @@ pub struct PlanSteps {
     pub wrong_ids_every: Option<u32>,
     /// See [`WorkloadStep::ReadErrors`].
     pub read_errors_per_million: Option<u32>,
+    /// See [`WorkloadStep::Realistic`].
+    pub realistic: Option<RealisticPlan>,
 }
 
 impl PlanSteps {
@@ -75,6 +77,7 @@ impl PlanSteps {
             WorkloadStep::Finalize { at } => self.finalize_at = self.finalize_at.or(Some(at)),
             WorkloadStep::Version3 { at } => self.version3_at = self.version3_at.or(Some(at)),
             WorkloadStep::SlowReads(latency) => self.slow_reads = self.slow_reads.or(Some(latency)),
+            WorkloadStep::Realistic(plan) => self.realistic = self.realistic.or(Some(plan)),
             WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
             WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),
             WorkloadStep::ReadErrors { per_million } => {

@@ -47,6 +47,20 @@ pub enum WorkloadStep {
         /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
         at: u64,
     },
+    /// The machines are connected like real ones, and must be as available as the manual says.
+    #[doc(hidden)]
+    Realistic(RealisticPlan),
+}
+
+/// The settings of a run on realistic hardware that its shape has no field for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RealisticPlan {
+    /// The bandwidth of each link between two regions in bytes per second, or 0 for unlimited.
+    pub region_bandwidth: u64,
+    /// The time after which the replicas of a dead member are moved, or 0 for never.
+    #[serde(default)]
+    pub down_after: u64,
 }
 
 /// A scan, with a client of its own.
@@ -163,8 +177,8 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 9] =
-        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids", "read-errors", "version3"];
+    pub(crate) const FIELDS: [&str; 10] =
+        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids", "read-errors", "version3", "realistic"];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
@@ -174,6 +188,7 @@ impl WorkloadStep {
             Self::SlowReads(_)
             | Self::Gc { .. }
             | Self::Trigger(_)
+            | Self::Realistic(_)
             | Self::WrongIds { .. }
             | Self::ReadErrors { .. } => Some(0),
         }
@@ -198,6 +213,12 @@ impl std::fmt::Display for WorkloadStep {
                 write!(f, "op {of} is the transaction {steps}{}", if *watch { " on a watched version" } else { "" })
             }
             Self::Trigger(trigger) => trigger.fmt(f),
+            Self::Realistic(RealisticPlan { region_bandwidth, down_after }) => {
+                write!(
+                    f,
+                    "realistic connections, {region_bandwidth} bytes/s between regions, down_after {down_after} µs"
+                )
+            }
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
             Self::ReadErrors { per_million } => write!(f, "{per_million} of a million reads and scans fail"),

@@ -115,7 +115,11 @@ impl Shrinker<'_> {
         }
         let mut plan = self.best.clone();
         change(&mut plan);
-        if plan == self.best || !keeps_operator(&self.best, &plan) || !has_valid_scans(&plan) {
+        if plan == self.best
+            || !keeps_operator(&self.best, &plan)
+            || !has_valid_scans(&plan)
+            || !keeps_hardware(&self.best, &plan)
+        {
             return false;
         }
         self.runs += 1;
@@ -309,6 +313,11 @@ fn keeps_operator(before: &Plan, after: &Plan) -> bool {
     let steps = after.operator_steps();
     let mut nodes = steps.iter().flat_map(|step| step.action.nodes());
     nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator_steps().is_empty()
+}
+
+/// Returns whether a realistic plan stays one. Its timeouts are not meant for the other model of the network.
+fn keeps_hardware(before: &Plan, after: &Plan) -> bool {
+    PlanSteps::decode(&before.directives).realistic == PlanSteps::decode(&after.directives).realistic
 }
 
 fn has_valid_scans(plan: &Plan) -> bool {

@@ -28,6 +28,7 @@ mod load;
 mod operations;
 mod pacing;
 mod read_errors;
+pub(crate) mod realistic;
 mod regions;
 mod scans;
 mod service;
@@ -265,8 +266,15 @@ const MIXED_SCENARIO_PERCENT: [(Scenario, u64); 5] = [
 /// One in this many of the remaining default seeds has operator steps.
 const OPERATIONS_ONE_IN: u64 = 12;
 
+/// One in this many default seeds runs the server's default settings on realistic hardware.
+const REALISTIC_ONE_IN: u64 = 12;
+
 /// Generates the plan for `seed`.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
+    let is_realistic = Stream::new(seed, Purpose::Realistic, 0).one_in(REALISTIC_ONE_IN);
+    if is_realistic && options.scenario == Scenario::Default && options.is_unrestricted() {
+        return Plan { scenario: options.scenario.name().to_owned(), ..realistic::generate_realistic(seed, options) };
+    }
     let scenario =
         if options.scenario == Scenario::Default { choose_mixed_scenario(seed, options) } else { options.scenario };
     let has_operator = Stream::new(seed, Purpose::Operations, 0).one_in(OPERATIONS_ONE_IN);

@@ -19,6 +19,7 @@
 //! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
 //! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
 //! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
+//! | service_level/ | with the default settings, requests succeed and repairs finish in time once conditions are stable |
 //! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
 //! | request_ids.rs | a write never gets the result of another with the same ID, and an unissued ID is refused |
 //! | epochs.rs | no client sees a stale epoch |
@@ -74,6 +75,7 @@ mod request_ids;
 mod rollbacks;
 mod routing;
 mod scans;
+mod service_level;
 mod siblings;
 mod steps;
 mod traffic;
@@ -93,6 +95,7 @@ pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordC
 pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use property::{Invariant, PendingViolation, node_id_at};
 pub(crate) use scans::AnsweredPage;
+pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, Role, ServiceEvent};
 pub(crate) use traffic::MessageCounts;
 
 use crate::history::{Ending, OpRecord};
@@ -126,6 +129,7 @@ use replies::ResponseOracle;
 use rollbacks::Rollbacks;
 use scans::ScanOracle;
 use serde::{Deserialize, Serialize};
+use service_level::ServiceLevelOracle;
 use siblings::SiblingOracle;
 use std::collections::BTreeMap;
 use steps::StepOracles;
@@ -153,6 +157,7 @@ pub(crate) struct Oracles {
     monotonic: MonotonicReadOracle,
     regions: RegionOracle,
     available: AvailabilityOracle,
+    service_level: Option<ServiceLevelOracle>,
     load: LoadOracle,
     pace: FlowControlOracle,
     traffic: TrafficOracle,
@@ -265,6 +270,7 @@ impl Oracles {
             monotonic: MonotonicReadOracle::new(keys),
             regions: RegionOracle::new(cluster.regions),
             available: AvailabilityOracle::new(plan, steps),
+            service_level: ServiceLevelOracle::new(plan, steps),
             load: LoadOracle::new(timeout.waiting_bytes_max),
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
@@ -303,6 +309,11 @@ impl Oracles {
             }
         }
         violations.found
+    }
+
+    /// Returns whether the run needs [`Observation::Service`].
+    pub(crate) fn has_service_level(&self) -> bool {
+        self.service_level.is_some()
     }
 
     /// Returns whether a disk has lost durable data without being detected.

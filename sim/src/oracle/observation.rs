@@ -5,6 +5,7 @@ use super::garbage::Leftover;
 use super::hints::HintBytes;
 use super::property::{Guarantee, Invariant, Property};
 use super::scans::AnsweredPage;
+use super::service_level::ServiceEvent;
 use super::traffic::MessageCounts;
 use crate::history::OpRecord;
 use bytes::Bytes;
@@ -220,6 +221,8 @@ pub(crate) enum Observation<'a> {
     MemberStateChanged { at: u64, by: usize, node: usize, is_dead: bool },
     /// A member gossips membership updates.
     Gossiped { by: usize, updates: &'a [Rumour] },
+    /// An event for the service level oracle, at real time `at`.
+    Service { at: u64, event: ServiceEvent<'a> },
     /// Real time has advanced to `at`.
     Time { at: u64 },
     /// The run was made to deviate from its plan.

@@ -69,6 +69,7 @@ impl Oracles {
         match seen {
             Observation::Node { view, event } => self.on_node_event(keys, view, event, violations),
             Observation::Checked(_) => {}
+            Observation::Service { at, event } => self.on_service_event(keys, at, event, violations),
             Observation::Chain(event) => self.on_chain_event(keys, event, violations),
             Observation::OpStarted { .. }
             | Observation::WrongId { .. }
@@ -432,6 +433,7 @@ impl Oracles {
                 self.election = ElectionOracle::default();
                 self.detection.on_plan_abandoned();
                 self.available = AvailabilityOracle::default();
+                self.service_level = None;
                 self.ops.iter_mut().for_each(|op_state| op_state.must_serve = false);
             }
             Observation::OperationFailed { guarantee, reason } => {

@@ -150,6 +150,17 @@ pub fn sweep(
     is_cancelled: &(dyn Fn() -> bool + Sync),
     on_event: &(dyn Fn(SweepEvent<'_>) + Sync),
 ) -> Summary {
+    sweep_with(generate, sweep, is_cancelled, on_event)
+}
+
+/// Like [`sweep`], with another generator of plans.
+#[doc(hidden)]
+pub fn sweep_with(
+    generate: fn(u64, &GenerateOptions) -> Plan,
+    sweep: &Sweep,
+    is_cancelled: &(dyn Fn() -> bool + Sync),
+    on_event: &(dyn Fn(SweepEvent<'_>) + Sync),
+) -> Summary {
     let next = AtomicU64::new(sweep.seeds.start.saturating_add(sweep.shard.0));
     let failures = AtomicU64::new(0);
     let total = Mutex::new(Summary::default());

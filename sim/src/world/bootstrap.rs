@@ -7,6 +7,7 @@ use quorate_node::types::id::{ClusterId, NodeId};
 use quorate_node::types::keyspace::Keyspace;
 use quorate_node::types::time::Duration;
 use quorate_traces::KeyspacePlan;
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Cluster, Plan, Shape};
 use std::collections::BTreeMap;
 
@@ -42,7 +43,7 @@ pub(super) fn replicas_by_region(replicas: &[u8]) -> BTreeMap<String, u8> {
 pub(super) const MOVES_MAX: u16 = 4;
 
 /// Returns the node configuration for a plan's shape.
-pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
+pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, String> {
     let Shape { patience: timeout, disk, counters_from, epochs_from, .. } = shape;
     let micros = Duration::from_micros;
     let config = Config {
@@ -64,7 +65,7 @@ pub(crate) fn config_of(shape: &Shape) -> Result<Config, String> {
         election_timeout: micros(timeout.election),
         lease: micros(node_settings::shortest_lease(timeout)),
         voters_max: timeout.voters_max,
-        moves_max: MOVES_MAX,
+        moves_max: if steps.realistic.is_some() { Config::default().moves_max } else { MOVES_MAX },
         probe_interval: micros(timeout.probe),
         local_health_max: Config::default().local_health_max,
         // Half of the WAL's record limit. The rest is left for the causal context, which lists the writers.

@@ -6,7 +6,7 @@ use super::machine::hosts::Hosts;
 use super::network::{DeliveryOutcome, MessageId, kind_of};
 use crate::action::{Action, describe_fields, request_of};
 use crate::message_text;
-use crate::oracle::Observation;
+use crate::oracle::{LARGE_BYTES_MIN, Observation, ServiceEvent};
 use bytes::{Bytes, BytesMut};
 use quorate_node::Input;
 use quorate_node::cluster::ClusterState;
@@ -24,7 +24,9 @@ impl Hosts {
     pub(super) fn send(&mut self, cx: &mut Context, node: usize, to: NodeId, message: &Message) {
         let (sender, generation) = (&message.sender, self.all[node].generation);
         cx.observe(Observation::SentAs { node, generation, incarnation: sender.incarnation, boot: sender.boot });
-        let bytes = wire::encode(self.bootstrap.cluster(), 0, message).into_bytes();
+        let encoded = wire::encode(self.bootstrap.cluster(), 0, message);
+        let priority = encoded.priority();
+        let bytes = encoded.into_bytes();
         if self.deliveries.is_multiple_of(ROUND_TRIP_ONE_IN) {
             check_round_trip(cx, self.bootstrap.cluster(), message, &bytes);
         }
@@ -51,7 +53,11 @@ impl Hosts {
             }
             _ => {}
         }
-        let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, bytes.len());
+        if bytes.len() as u64 >= LARGE_BYTES_MIN {
+            let event = ServiceEvent::LargeMessage { from: node, to: to as usize };
+            cx.observe(Observation::Service { at: cx.now, event });
+        }
+        let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, (bytes.len(), priority));
         let latency = fate.first.map_or(0, |at| at - cx.now);
         self.sent.add(message.body.kind(), bytes.len(), latency, &cx.plan.shape.patience);
         if let (Some(dropped_queries), Body::Replica(ReplicaRequest::Query { round, .. })) =

@@ -4,6 +4,7 @@
 //! A real host learns this from heartbeats. The simulator sends none, and inspects the other machine and the links to
 //! it directly. It does so when a process is first heard from, like a connection handshake, and then periodically.
 //! Periodic checks run only if the plan has faults or inexact clocks, so they cost nothing in other runs.
+//! A realistic run has the server's intervals, and each reading carries the true round trip.
 
 use super::context::Context;
 use super::event::Event;
@@ -12,7 +13,7 @@ use super::machine::hosts::Hosts;
 use crate::oracle::Observation;
 use quorate_node::Input;
 use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Duration;
+use quorate_node::types::time::{Duration, WallTime};
 use quorate_traces::Plan;
 use quorate_traces::internal::PlanSteps;
 
@@ -25,10 +26,13 @@ const WALL_CLOCK_REPORT_INTERVAL: u64 = 1_000_000;
 const OFFSET_CHANGE_MIN: u64 = 1_000;
 /// The number of consecutive failed checks after which two processes consider each other unreachable.
 const UNREACHABLE_AFTER_CHECKS: u8 = 2;
+/// The same interval and number in the server.
+const SERVER_CHECKS: (u64, u8) = (1_000_000, 3);
 
 /// Returns whether heartbeats could reveal anything in this plan.
 pub(crate) fn needs_heartbeats(plan: &Plan, steps: &PlanSteps) -> bool {
     !plan.faults.is_empty()
+        || steps.realistic.is_some()
         || !steps.operator.is_empty()
         || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
@@ -48,7 +52,10 @@ impl Hosts {
     /// Makes every process check all other machines. `count` is the number of checks so far.
     pub(crate) fn check_reachability(&mut self, cx: &mut Context, count: u32) {
         cx.observe(Observation::Time { at: cx.now });
+        self.report_backlog(cx);
         let nodes = self.len();
+        let (interval, unreachable_after) =
+            if self.network.has_connections() { SERVER_CHECKS } else { (CHECK_INTERVAL, UNREACHABLE_AFTER_CHECKS) };
         for (node, peer) in (0..nodes).flat_map(|node| (0..nodes).map(move |peer| (node, peer))) {
             let is_reachable = self.are_connected(node, peer);
             // A paused process makes no checks.
@@ -58,21 +65,23 @@ impl Hosts {
             link.missed_checks = if is_reachable { 0 } else { before.saturating_add(1) };
             let id = NodeId(peer as u32 + 1);
             if is_reachable {
-                if before >= UNREACHABLE_AFTER_CHECKS {
+                if before >= unreachable_after {
                     self.feed_input(cx, node, Input::PeerBack { peer: id });
                 }
                 self.report_wall_clock(cx, node, peer, count);
-            } else if before.saturating_add(1) == UNREACHABLE_AFTER_CHECKS {
+            } else if before.saturating_add(1) == unreachable_after {
                 cx.count_event("transport: a peer became unreachable");
                 self.feed_input(cx, node, Input::PeerLost { peer: id });
             }
         }
-        cx.schedule_at(cx.now + CHECK_INTERVAL, 0, Event::CheckReachability { count: count + 1 });
+        cx.schedule_at(cx.now + interval, 0, Event::CheckReachability { count: count + 1 });
     }
 
-    /// Reports the peer's wall clock to `node`, with an uncertainty that cycles from short to long.
+    /// Reports the peer's wall clock to `node`. Without a true round trip, its uncertainty cycles from short to long.
     fn report_wall_clock(&mut self, cx: &mut Context, node: usize, peer: usize, count: u32) {
-        let within = Duration::from_micros(cx.plan.shape.patience.resend * u64::from(count % 4) / 4);
+        let round_trip = self.network.round_trip(node as u32, peer as u32);
+        let within = round_trip.unwrap_or(cx.plan.shape.patience.resend * u64::from(count % 4) / 4);
+        let within = Duration::from_micros(within);
         let read = self.all[peer].clock.read(cx.now);
         let ahead = read.wall.as_micros() as i64 - self.all[node].clock.read(cx.now).wall.as_micros() as i64;
         let Some(link) = self.peer_link(node, peer) else { return };
@@ -82,7 +91,9 @@ impl Hosts {
         if link.last_wall_clock_report.is_none_or(is_report_due) {
             link.last_wall_clock_report = Some((cx.now, ahead));
             cx.observe(Observation::ClockRead { node: peer, at: cx.now, read });
-            self.feed_input(cx, node, Input::PeerWallClock { peer: NodeId(peer as u32 + 1), within, wall: read.wall });
+            // The reading has travelled for half of the round trip.
+            let wall = WallTime::from_micros(read.wall.as_micros() - round_trip.unwrap_or(0) / 2);
+            self.feed_input(cx, node, Input::PeerWallClock { peer: NodeId(peer as u32 + 1), within, wall });
         }
     }
 

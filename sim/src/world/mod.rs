@@ -109,8 +109,8 @@ impl World {
     /// Builds the cluster of `plan` and queues everything that the plan schedules.
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
         let bootstrap = bootstrap_config_of(plan)?;
-        let config = config_of(&plan.shape)?;
         let steps = PlanSteps::decode(&plan.directives);
+        let config = config_of(&plan.shape, &steps)?;
         let keys = Keys::from_plan(plan, &steps, &bootstrap)?;
         let cx = Context::new(&Arc::new(plan.clone()), &steps, keys);
         let mut world = Self {
@@ -131,6 +131,7 @@ impl World {
         finalization::prepare(&mut world.cx, &mut world.hosts, &steps);
         world.schedule_plan(&steps);
         world.hosts.start_all(&mut world.cx);
+        world.hosts.report_conditions(&mut world.cx);
         world.route_outputs();
         Ok(world)
     }
@@ -173,7 +174,12 @@ impl World {
             self.digest.fold(self.events, event.content());
         }
         if let Some(event) = self.hosts.admit(&mut self.cx, event) {
+            let is_fault = matches!(event, Event::FaultBegins { .. } | Event::FaultEnds { .. });
             self.dispatch(event);
+            let is_start_or_stop = |output: &_| matches!(output, NodeOutput::Reset { .. } | NodeOutput::Started { .. });
+            if is_fault || self.cx.outputs.iter().any(is_start_or_stop) {
+                self.hosts.report_conditions(&mut self.cx);
+            }
             self.route_outputs();
         }
         let scan_interval = scan_interval(self.events);

@@ -12,7 +12,7 @@ use super::probes::merkle::hashes_in_request;
 use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
-use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, is_epoch_mismatch};
+use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, ServiceEvent, is_epoch_mismatch};
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::io::effect::{
@@ -385,6 +385,7 @@ impl Hosts {
                 let cluster = self.all[node].cluster();
                 let cluster = cluster.expect("a node that applied a change has a cluster state").without_learned();
                 cx.observe(Observation::ConfigApplied { node, cluster: &cluster });
+                cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Configured(&cluster) });
                 if let Some(last) = self.all[node].running().and_then(|running| running.node.last_entry()) {
                     cx.observe(Observation::RaftLogEnd { node, read: cluster.last_applied(), last });
                 }
@@ -607,6 +608,10 @@ fn on_reply(cx: &mut Context, node: usize, cluster: Option<&ClusterState>, call:
         Action { op, ..Action::by_node(node, format!("answers {}", parts.join(", "))) }
     });
     cx.observe(Observation::Answered { node, call: number, response: &response, cluster });
+    if let Some(cluster) = cluster {
+        let event = ServiceEvent::Answered { call: number, outcome: &response.outcome, cluster };
+        cx.observe(Observation::Service { at: cx.now, event });
+    }
     let version = version_of(cluster);
     cx.observe(Observation::Chain(ChainEvent::Answered { node, call: number, response: &response, version }));
     if op.is_some() {

@@ -10,7 +10,6 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_node::types::id::NodeId;
-use quorate_sim::generate::Scenario;
 use quorate_sim::{Change, ChangeOutcome, EVENTS_MAX, Report, Session, TimeTravel, VerdictWord};
 use serde_json::{Value, json};
 
@@ -41,7 +40,7 @@ pub(crate) struct Branch {
     point: BranchPoint,
     /// Scenario to generate from a seed; see `quorate sim list`
     #[arg(long, default_value = "default", value_parser = select::scenario, value_name = "NAME")]
-    scenario: Scenario,
+    scenario: select::NamedScenario,
     /// Kinds of faults that may be generated from a seed
     #[arg(long, default_value = "all", value_parser = Faults::from_str, value_name = "LIST")]
     faults: Faults,

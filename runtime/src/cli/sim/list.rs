@@ -4,11 +4,10 @@ use std::fmt::Write;
 
 use clap::Args;
 use quorate_sim::Property;
-use quorate_sim::generate::Scenario;
 use quorate_traces::{FaultKind, Level};
 use serde_json::json;
 
-use super::select::GROUPS;
+use super::select::{GROUPS, NamedScenario};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::exit::{CommandResult, Exit};
 
@@ -31,7 +30,7 @@ fn text() -> String {
     let mut text = String::new();
     let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
     line("scenarios".to_string());
-    for scenario in Scenario::ALL {
+    for scenario in NamedScenario::all() {
         line(format!("  {:<14} {}", scenario.name(), scenario.about()));
     }
     line("\nproperties checked in every run".to_string());
@@ -52,7 +51,7 @@ fn text() -> String {
 
 fn object() -> String {
     let scenarios: Vec<_> =
-        Scenario::ALL.iter().map(|scenario| json!({"name": scenario.name(), "about": scenario.about()})).collect();
+        NamedScenario::all().map(|scenario| json!({"name": scenario.name(), "about": scenario.about()})).collect();
     let properties: Vec<_> = Property::ALL.iter().map(|property| property.name()).collect();
     let faults: Vec<_> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
     let object = json!({

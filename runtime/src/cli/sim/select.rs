@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::generate::Scenario;
+use quorate_sim::internal::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
 use quorate_sim::{GenerateOptions, Plan, Session, generate};
 use quorate_traces::{FaultKind, PlanTrace};
 
@@ -19,13 +20,47 @@ use crate::cli::units;
 pub(crate) struct Selection {
     /// Scenario to run; see `quorate sim list`
     #[arg(long, default_value = "default", value_parser = scenario, value_name = "NAME")]
-    pub(crate) scenario: Scenario,
+    pub(crate) scenario: NamedScenario,
     /// Comma-separated kinds of faults: all, none, or names and groups from `quorate sim list`
     #[arg(long, default_value = "all", value_parser = Faults::from_str, value_name = "LIST")]
     pub(crate) faults: Faults,
     /// Override a setting that the seed would otherwise choose: nodes=5, ops=200
     #[arg(long, value_parser = Setting::from_str, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<Setting>,
+}
+
+/// A value of `--scenario`. [`Scenario`] is a released enum and cannot gain variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NamedScenario {
+    Released(Scenario),
+    Realistic,
+}
+
+impl NamedScenario {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        Scenario::ALL.into_iter().map(Self::Released).chain([Self::Realistic])
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Released(scenario) => scenario.name(),
+            Self::Realistic => REALISTIC,
+        }
+    }
+
+    pub(super) fn about(self) -> &'static str {
+        match self {
+            Self::Released(scenario) => scenario.about(),
+            Self::Realistic => REALISTIC_ABOUT,
+        }
+    }
+
+    pub(super) fn generator(self) -> fn(u64, &GenerateOptions) -> Plan {
+        match self {
+            Self::Released(_) => generate,
+            Self::Realistic => generate_realistic,
+        }
+    }
 }
 
 /// The enabled kinds of faults, and the `--faults` argument that selected them.
@@ -131,14 +166,19 @@ impl std::fmt::Display for Setting {
 }
 
 /// Parses a scenario name.
-pub(super) fn scenario(name: &str) -> Result<Scenario, String> {
-    let known = || Scenario::ALL.map(Scenario::name).join(", ");
-    Scenario::from_name(name).ok_or_else(|| format!("unknown scenario '{name}'; the scenarios are {}", known()))
+pub(super) fn scenario(name: &str) -> Result<NamedScenario, String> {
+    let known = || NamedScenario::all().map(NamedScenario::name).collect::<Vec<_>>().join(", ");
+    NamedScenario::all()
+        .find(|scenario| scenario.name() == name)
+        .ok_or_else(|| format!("unknown scenario '{name}'; the scenarios are {}", known()))
 }
 
 impl Selection {
     pub(crate) fn options(&self) -> GenerateOptions {
-        let mut options = GenerateOptions { faults: self.faults.kinds.clone(), ..GenerateOptions::of(self.scenario) };
+        let mut options = GenerateOptions { faults: self.faults.kinds.clone(), ..GenerateOptions::default() };
+        if let NamedScenario::Released(scenario) = self.scenario {
+            options.scenario = scenario;
+        }
         for setting in &self.set {
             match setting {
                 Setting::Nodes(nodes) => options.nodes = Some(*nodes),
@@ -149,10 +189,14 @@ impl Selection {
         options
     }
 
+    pub(super) fn generate(&self, seed: u64) -> Plan {
+        self.scenario.generator()(seed, &self.options())
+    }
+
     /// Returns the command-line flags that reproduce this selection.
     pub(crate) fn flags(&self) -> String {
         let mut flags = String::new();
-        if self.scenario != Scenario::default() {
+        if self.scenario != NamedScenario::Released(Scenario::default()) {
             flags += &format!(" --scenario {}", self.scenario.name());
         }
         if self.faults.argument != "all" {
@@ -179,7 +223,7 @@ impl Selection {
     pub(crate) fn plan(&self, subject: &Subject, console: &Console) -> Result<(Plan, Option<PlanTrace>), Failure> {
         self.warn_if_unused(&[subject], console);
         match subject {
-            Subject::Seed(seed) => Ok((generate(*seed, &self.options()), None)),
+            Subject::Seed(seed) => Ok((self.generate(*seed), None)),
             Subject::File(file) => {
                 let trace = RunFile::open(file, console)?.into_trace(file)?;
                 Ok((trace.plan.clone(), Some(trace)))
@@ -195,7 +239,7 @@ impl Selection {
         console: &Console,
     ) -> Result<(Session, Option<PlanTrace>), Failure> {
         match subject {
-            Subject::Seed(seed) => Ok((Session::new(&generate(*seed, &self.options())).map_err(Failure::usage)?, None)),
+            Subject::Seed(seed) => Ok((Session::new(&self.generate(*seed)).map_err(Failure::usage)?, None)),
             Subject::File(file) => RunFile::open(file, console)?.into_session(file),
         }
     }
@@ -291,7 +335,7 @@ mod tests {
     #[test]
     fn selection_formats_flags_that_reproduce_it() {
         let selection = Selection {
-            scenario: Scenario::Disk,
+            scenario: NamedScenario::Released(Scenario::Disk),
             faults: "crash,network".parse().unwrap(),
             set: vec![Setting::Nodes(5), Setting::Ops(7)],
         };

@@ -7,7 +7,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Instant;
 
 use quorate_sim::failure::SeedLine;
-use quorate_sim::runner::{Summary, Sweep, SweepEvent, sweep};
+use quorate_sim::internal::sweep_with;
+use quorate_sim::runner::{Summary, Sweep, SweepEvent};
 use quorate_sim::summary::{SweepSpec, Tally};
 
 use super::artefacts::{PAGE, ReportFormat, report_files, write_reports};
@@ -73,7 +74,8 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
         micros,
     };
     let is_out_of_time = || run.time.is_some_and(|time| started.elapsed() >= time);
-    let summary = sweep(&sweep_options, &|| is_out_of_time() || interrupted.load(Ordering::Relaxed), &|outcome| {
+    let is_cancelled = || is_out_of_time() || interrupted.load(Ordering::Relaxed);
+    let summary = sweep_with(run.selection.scenario.generator(), &sweep_options, &is_cancelled, &|outcome| {
         state
             .lock()
             .expect("no thread panics while holding the sweep state")
@@ -196,6 +198,7 @@ impl SweepState<'_> {
 mod tests {
     use super::*;
     use quorate_sim::generate::Scenario;
+    use quorate_sim::runner::sweep;
     use quorate_sim::{GenerateOptions, VerdictWord};
     use std::collections::BTreeSet;
     use std::time::Duration;

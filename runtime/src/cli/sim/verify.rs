@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::Args;
-use quorate_sim::{Difference, differences, generate, run};
+use quorate_sim::{Difference, differences, run};
 
 use super::select::{self, Selection};
 use crate::cli::current_exe;
@@ -39,11 +39,10 @@ impl Digests {
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&signalled)).or_exit(Exit::Io)?;
         }
-        let options = self.selection.options();
         for line in io::stdin().lock().lines() {
             let line = line.or_exit(Exit::Io)?;
             let seed = select::seed(line.trim()).map_err(Failure::usage)?;
-            let report = run(&generate(seed, &options));
+            let report = run(&self.selection.generate(seed));
             writeln!(io::stdout().lock(), "{seed:#x} {:016x} {}", report.digest, report.events).or_exit(Exit::Io)?;
         }
         Ok(Exit::Ok)

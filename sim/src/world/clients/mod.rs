@@ -18,7 +18,7 @@ use super::event::{Call, CallResult, Event, OpId};
 use super::machine::clock::correct_time;
 use super::machine::hosts::Hosts;
 use crate::history::{Ending, OpRecord};
-use crate::oracle::{ChainEvent, Observation};
+use crate::oracle::{ChainEvent, Observation, ServiceEvent};
 use crate::rng::{Purpose, SplitMix, Stream};
 use crate::table::Table;
 use bytes::Bytes;
@@ -300,6 +300,13 @@ impl Clients {
         let request = self.request(cx, op, call);
         self.calls[call as usize].open = true;
         cx.observe(Observation::CallArrived { call: call as usize });
+        if let Some(cluster) = hosts.all[node as usize].cluster().filter(|_| cx.oracles.has_service_level()) {
+            hosts.report_conditions(cx);
+            let bytes = self.ops[op as usize].value.as_ref().map_or(0, |value| value.0.len() as u64);
+            let need = self.required_replicas(cx, op);
+            let event = ServiceEvent::Arrived { call: call as usize, node: node as usize, need, bytes, cluster };
+            cx.observe(Observation::Service { at: cx.now, event });
+        }
         Some(Input::Client { call: self.id_of(call), request: request.into() })
     }
 

@@ -46,6 +46,11 @@ impl HostClock {
         }
     }
 
+    /// Returns how far the wall clock is ahead of the correct time at real time `at`.
+    pub(crate) fn lead(&self, at: u64) -> i64 {
+        self.read(at).wall.as_micros() as i64 - (WALL_CLOCK_START + at) as i64
+    }
+
     fn local_elapsed(&self, at: u64) -> u64 {
         let elapsed = at.saturating_sub(self.since);
         if self.drift_ppm == 0 {

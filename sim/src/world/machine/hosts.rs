@@ -104,7 +104,8 @@ impl Hosts {
                 &shape.net,
                 &shape.scheduler,
                 &steps.message_directives,
-            ),
+            )
+            .with_connections(steps.realistic.map(|it| it.region_bandwidth)),
             bootstrap,
             config,
             in_flight: InFlightCounts::default(),

@@ -10,6 +10,7 @@
 //!
 //! Per-link state is allocated on first use, so large clusters pay only for the links they use.
 
+mod connections;
 mod fate;
 mod impairments;
 
@@ -17,6 +18,8 @@ pub(crate) use fate::{DeliveryOutcome, KINDS, MessageId, kind_of};
 pub(crate) use impairments::Impairments;
 
 use crate::rng::{Purpose, SplitMix, Stream};
+use connections::SendQueue;
+use quorate_node::wire::Priority;
 use quorate_traces::{Act, Directive, FaultKind, MessageName, NetworkPlan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +34,7 @@ struct Link {
     counts: Box<[u32]>,
     last_arrival: u64,
     busy_until: u64,
+    queue: SendQueue,
     /// The value of `counts` at the last connection reset.
     counts_at_reset: Box<[u32]>,
 }
@@ -44,6 +48,8 @@ pub(crate) struct Network {
     plan: Arc<NetworkPlan>,
     racks: u32,
     regions: u32,
+    /// The bandwidth between regions, if the links are modelled as the server's connections.
+    region_bandwidth: Option<u64>,
     scheduler_delay: Option<(u32, u64)>,
     links: Vec<Option<Box<Link>>>,
     directives_by_message: BTreeMap<MessageId, (Act, u64)>,
@@ -75,6 +81,7 @@ impl Network {
             plan: Arc::new(plan.clone()),
             racks: racks.max(1),
             regions: regions.max(1),
+            region_bandwidth: None,
             scheduler_delay,
             links: vec![None; (nodes * nodes) as usize],
             directives_by_message: BTreeMap::new(),
@@ -84,6 +91,29 @@ impl Network {
         };
         directives.iter().for_each(|directive| network.add_directive(directive));
         network
+    }
+
+    /// Models the links as the server's connections, if the bandwidth between regions is given.
+    pub(crate) fn with_connections(self, region_bandwidth: Option<u64>) -> Self {
+        Self { region_bandwidth, ..self }
+    }
+
+    pub(crate) fn has_connections(&self) -> bool {
+        self.region_bandwidth.is_some()
+    }
+
+    /// Returns the round trip of a heartbeat between two nodes, if the links are modelled as connections.
+    pub(crate) fn round_trip(&self, a: u32, b: u32) -> Option<u64> {
+        self.region_bandwidth?;
+        let latency = SplitMix(self.seed ^ u64::from(self.link(a, b))).latency(&self.plan.latency);
+        let extra = self.impairments.extra_latency(self.link(a, b)) + self.impairments.extra_latency(self.link(b, a));
+        Some(2 * (latency + self.penalty(a, b)) + extra)
+    }
+
+    /// Returns the extra latency between the racks and regions of two nodes.
+    fn penalty(&self, from: u32, to: u32) -> u64 {
+        let between = |domains: u32, penalty: u64| if from % domains == to % domains { 0 } else { penalty };
+        between(self.racks, self.plan.rack_penalty) + between(self.regions, self.plan.region_penalty)
     }
 
     /// Adds a directive for a message that has not been sent yet. A kind unknown to this build matches nothing.
@@ -131,10 +161,10 @@ impl Network {
         from: u32,
         to: u32,
         kind: u8,
-        bytes: usize,
+        (bytes, priority): (usize, Priority),
     ) -> (MessageId, DeliveryOutcome) {
         let index = from * self.nodes + to;
-        let seed = self.seed;
+        let (seed, penalty) = (self.seed, self.penalty(from, to));
         let link = self.links[index as usize].get_or_insert_with(|| {
             let stream = Stream::new(seed, Purpose::Link, u64::from(from) << 32 | u64::from(to));
             Box::new(Link {
@@ -142,6 +172,7 @@ impl Network {
                 counts: [0; KINDS.len()].into(),
                 last_arrival: 0,
                 busy_until: 0,
+                queue: SendQueue::default(),
                 counts_at_reset: [0; KINDS.len()].into(),
             })
         });
@@ -150,13 +181,7 @@ impl Network {
         // Consume exactly one word per message, regardless of the active faults.
         let mut rng = SplitMix(link.stream.next_u64());
         let mut at = now + rng.latency(&self.plan.latency).max(1);
-        let rack = |node: u32| node % self.racks;
-        if rack(from) != rack(to) {
-            at += self.plan.rack_penalty;
-        }
-        if from % self.regions != to % self.regions {
-            at += self.plan.region_penalty;
-        }
+        at += penalty;
         let impairments = &self.impairments;
         at += impairments.extra_latency(index);
         if let Some((per_million, by)) = self.scheduler_delay
@@ -168,7 +193,13 @@ impl Network {
         // A bandwidth of 0 means unlimited.
         let limit = throttle.into_iter().chain(Some(self.plan.bandwidth).filter(|&limit| limit > 0)).min();
         let mut is_full = false;
-        if let Some(limit) = limit {
+        if let Some(between_regions) = self.region_bandwidth {
+            let is_remote = from % self.regions != to % self.regions;
+            let limit = limit.into_iter().chain(Some(between_regions).filter(|&limit| is_remote && limit > 0)).min();
+            if impairments.blocking_fault(index).is_none() {
+                at = link.queue.push(now, (bytes, priority), limit.unwrap_or(0), at - now);
+            }
+        } else if let Some(limit) = limit {
             let sending = bytes as u64 * 1_000_000 / limit.max(1);
             let sent = link.busy_until.max(now) + sending;
             is_full = sent - now > QUEUE_DELAY_MAX_MICROS;
@@ -202,6 +233,7 @@ impl Network {
             delivery = DeliveryOutcome { cause: Some(kind), ..DeliveryOutcome::default() };
         }
         if self.plan.fifo
+            && self.region_bandwidth.is_none()
             && let Some(first) = &mut delivery.first
         {
             *first = (*first).max(link.last_arrival + 1);
@@ -288,7 +320,8 @@ mod tests {
     fn only_fifo_links_preserve_order() {
         for fifo in [true, false] {
             let mut network = network(fifo);
-            let arrivals: Vec<u64> = (0..50).filter_map(|at| network.send(at, 0, 1, 5, 100).1.first).collect();
+            let arrivals: Vec<u64> =
+                (0..50).filter_map(|at| network.send(at, 0, 1, 5, (100, Priority::Small)).1.first).collect();
             assert_eq!(arrivals.windows(2).all(|pair| pair[0] < pair[1]), fifo);
         }
     }
@@ -297,7 +330,8 @@ mod tests {
     fn directive_affects_only_its_message() {
         let mut network = network(false);
         let query = KINDS.iter().position(|kind| *kind == "Query").unwrap() as u8;
-        let delivered: Vec<bool> = (0..5).map(|at| network.send(at, 0, 1, query, 9).1.first.is_some()).collect();
+        let delivered: Vec<bool> =
+            (0..5).map(|at| network.send(at, 0, 1, query, (9, Priority::Small)).1.first.is_some()).collect();
         assert_eq!(delivered, [true, true, false, true, true]);
         assert_eq!(network.matched, 1);
     }
@@ -308,7 +342,8 @@ mod tests {
         lossy.impairments.loss = 500_000;
         let mut lost = 0;
         for at in 0..200 {
-            let (without_loss, with_loss) = (healthy.send(at, 0, 2, 5, 10).1, lossy.send(at, 0, 2, 5, 10).1);
+            let (without_loss, with_loss) =
+                (healthy.send(at, 0, 2, 5, (10, Priority::Small)).1, lossy.send(at, 0, 2, 5, (10, Priority::Small)).1);
             match with_loss.first {
                 Some(first) => assert_eq!(without_loss.first, Some(first)),
                 None => lost += 1,

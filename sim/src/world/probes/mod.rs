@@ -2,6 +2,7 @@
 
 pub(crate) mod chain;
 pub(super) mod chain_log;
+mod conditions;
 pub(crate) mod garbage;
 mod gc;
 mod index;

@@ -1,0 +1,147 @@
+//! Generates one long fault, and the shorter ones that happen inside it.
+
+use super::{MS, SECOND, Theme};
+use crate::rng::Stream;
+use quorate_node::types::id::NodeId;
+use quorate_traces::internal::RealisticPlan;
+use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, Plan};
+
+/// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.
+pub(super) const START: u64 = 8 * SECOND;
+
+/// A fault inside the long one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Incident {
+    Restart,
+    RegionPowerLoss,
+    /// The time service of a region steps all its clocks.
+    RegionClockStep,
+    LostDisk,
+    OldDisk,
+    SlowDisk,
+}
+
+const INCIDENTS: [Incident; 8] = [
+    Incident::Restart,
+    Incident::Restart,
+    Incident::RegionPowerLoss,
+    Incident::RegionClockStep,
+    Incident::LostDisk,
+    Incident::LostDisk,
+    Incident::OldDisk,
+    Incident::SlowDisk,
+];
+
+/// Adds the faults and sets the time at which they heal. Returns the nodes that most clients should use.
+pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
+    let cluster = plan.shape.cluster.clone();
+    let all: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
+    let region_of = |node: NodeId| (node.0 - 1) % cluster.regions;
+    let (one, other) = (rng.pick(&all), rng.pick(&all));
+    let select = |keep: &dyn Fn(NodeId) -> bool| all.iter().copied().filter(|&node| keep(node)).collect::<Vec<_>>();
+    let down = match theme {
+        Theme::RegionDown => select(&|node| region_of(node) == region_of(one)),
+        Theme::DeadNode => vec![one],
+        Theme::LoneSurvivor => select(&|node| node != one),
+        _ => Vec::new(),
+    };
+    let target = if down.contains(&other) { NodeId(one.0 % cluster.nodes + 1) } else { other };
+    let target = if theme == Theme::LoneSurvivor { one } else { target };
+    let neighbours = select(&|node| region_of(node) == region_of(target) && !down.contains(&node));
+
+    let mut incidents = choose_incidents(theme, rng);
+    // Only a minority of each replica set may lose its disk.
+    incidents.retain(|it| cluster.nodes >= 3 || !matches!(it, Incident::LostDisk | Incident::OldDisk));
+    let mut at = START + if incidents.is_empty() { 0 } else { rng.between(SECOND, 9 * SECOND) };
+    for &incident in &incidents {
+        let pause =
+            SECOND * if incident == Incident::LostDisk { rng.pick(&[10, 30]) } else { rng.pick(&[2, 10, 14, 20]) };
+        let node = if incident == Incident::Restart && !neighbours.is_empty() { rng.pick(&neighbours) } else { target };
+        let faults = incident_faults(incident, (node, &neighbours), (at, at + pause), rng);
+        plan.faults.extend(faults.into_iter().map(|fault| FaultRecord { at, fault }));
+        at += pause;
+    }
+    let length = match theme {
+        Theme::DeadNode if settings.down_after > 0 => 70,
+        Theme::DeadNode if incidents.is_empty() => 50,
+        Theme::RegionCut | Theme::RegionDown if incidents.is_empty() => 36,
+        Theme::Quiet => 16,
+        Theme::Growth | Theme::CutLink => 22,
+        _ => 12,
+    };
+    let until = (at + 3 * SECOND).max(START + length * SECOND);
+    let long_faults = match theme {
+        Theme::Quiet | Theme::Growth => Vec::new(),
+        Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region: region_of(one), until }],
+        Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor => {
+            down.iter().map(|&n| crash(n, until - START, rng)).collect()
+        }
+        Theme::CutLink if one == target => Vec::new(),
+        Theme::CutLink => vec![Fault::Partition { a: vec![one], b: vec![target], until }],
+        Theme::SlowDisks => {
+            let (by, slow) = (slow_sync(rng), if rng.one_in(2) { &neighbours[..] } else { &[target][..] });
+            slow.iter().map(|&n| Fault::SlowDisk { n, by, until }).collect()
+        }
+    };
+    // In some runs the faults end long before the run heals, so that the recovery has deadlines too.
+    let has_recovery = !long_faults.is_empty() && (theme == Theme::Backlog || rng.one_in(3));
+    plan.shape.phases.heal_at = until + if has_recovery { rng.pick(&[12, 18]) * SECOND } else { 0 };
+    plan.faults.extend(long_faults.into_iter().map(|fault| FaultRecord { at: START, fault }));
+    plan.faults.sort_by_key(|record| record.at);
+    match theme {
+        Theme::CutLink => vec![one, target],
+        Theme::Backlog => vec![one],
+        _ if neighbours.is_empty() => all,
+        _ => neighbours,
+    }
+}
+
+fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
+    let count = match theme {
+        Theme::Quiet | Theme::Growth | Theme::Backlog => 0,
+        Theme::LoneSurvivor => return vec![Incident::Restart],
+        Theme::RegionCut => rng.pick(&[0, 1, 1, 1, 2, 2, 3]),
+        Theme::RegionDown | Theme::DeadNode => rng.pick(&[0, 0, 1, 2]),
+        Theme::CutLink | Theme::SlowDisks => rng.pick(&[0, 0, 1]),
+    };
+    let mut incidents = INCIDENTS.to_vec();
+    rng.shuffle(&mut incidents);
+    incidents.truncate(count);
+    incidents
+}
+
+fn incident_faults(
+    incident: Incident,
+    (n, region): (NodeId, &[NodeId]),
+    (at, until): (u64, u64),
+    rng: &mut Stream,
+) -> Vec<Fault> {
+    let down = rng.log_uniform(100 * MS, 2 * SECOND);
+    match incident {
+        Incident::Restart => vec![crash(n, down, rng)],
+        Incident::RegionPowerLoss => region.iter().map(|&n| crash(n, down + rng.below(SECOND), rng)).collect(),
+        Incident::RegionClockStep => {
+            let size = rng.pick(&[200 * MS, 200 * MS, 200 * MS, 5 * SECOND]) as i64;
+            let by = if rng.one_in(2) { size } else { -size };
+            region.iter().map(|&n| Fault::ClockStep { n, by }).collect()
+        }
+        Incident::LostDisk => vec![Fault::Wipe { n, down }],
+        Incident::OldDisk => {
+            // After a power loss, the peers know only what they have on their disks.
+            let peers = region.iter().filter(|&&peer| peer != n).take(if rng.one_in(3) { usize::MAX } else { 0 });
+            let mut faults: Vec<Fault> = peers.map(|&peer| crash(peer, down, rng)).collect();
+            faults.push(Fault::Restore { n, taken: rng.between(START / 2, at), marked: false, down });
+            faults
+        }
+        Incident::SlowDisk => vec![Fault::SlowDisk { n, by: slow_sync(rng), until }],
+    }
+}
+
+fn crash(n: NodeId, down: u64, rng: &mut Stream) -> Fault {
+    Fault::Crash { n, point: CrashPoint::Now, disk: rng.pick(&[DiskFate::AnySubset, DiskFate::KeepUnsynced]), down }
+}
+
+/// Returns the delay of each write and each sync, so that a batch takes from 100 ms to 2 s.
+fn slow_sync(rng: &mut Stream) -> u64 {
+    rng.pick(&[50, 150, 350, 1_000]) * MS
+}

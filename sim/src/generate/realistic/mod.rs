@@ -1,0 +1,211 @@
+//! Generates runs of the server's default settings on realistic hardware.
+//!
+//! The other runs scale their timeouts to their network, so that a fixed timer that is too short for a WAN never shows.
+//! These have up to three regions, round trips of up to 300 ms, links of limited bandwidth, and often more members than
+//! voters. One long fault holds a few others (faults.rs), and the pauses between them are long enough for the service
+//! level oracle to require answers. A run lasts up to a minute, so it has few partitions and few requests (workload.rs).
+
+mod faults;
+mod workload;
+
+use super::GenerateOptions;
+use crate::rng::{Purpose, Stream};
+use quorate_node::types::config::{Config, server_defaults};
+use quorate_node::types::keyspace::Mode;
+use quorate_traces::internal::RealisticPlan;
+use quorate_traces::{
+    ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
+    Shape, Timeouts, WorkloadStep,
+};
+
+/// The name that selects only these runs on the command line.
+pub const REALISTIC: &str = "realistic";
+/// The description of that scenario.
+pub const REALISTIC_ABOUT: &str = "the server's default settings across regions; long faults with others inside them";
+
+const MS: u64 = 1_000;
+const SECOND: u64 = 1_000_000;
+/// 1 Gbit/s, in bytes per second.
+const LAN_BANDWIDTH: u64 = 125_000_000;
+
+/// The subject of a run: its long fault, if it has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Theme {
+    /// No fault, but large values and a steady load of chain reads.
+    Quiet,
+    /// No fault. The members of one region join before those of the others.
+    Growth,
+    RegionCut,
+    /// A region is cut off while many partitions are written.
+    Backlog,
+    RegionDown,
+    DeadNode,
+    CutLink,
+    LoneSurvivor,
+    SlowDisks,
+}
+
+/// Each theme, with its share of the runs and the numbers of regions that it can have.
+const THEMES: [(Theme, usize, &[u32]); 9] = [
+    (Theme::Quiet, 5, &[1, 2, 2, 3, 3]),
+    (Theme::Growth, 1, &[3]),
+    (Theme::RegionCut, 10, &[2, 2, 3]),
+    (Theme::Backlog, 1, &[2]),
+    (Theme::RegionDown, 2, &[2, 3]),
+    (Theme::DeadNode, 4, &[1, 2, 2, 3]),
+    (Theme::CutLink, 3, &[1, 2, 3]),
+    (Theme::LoneSurvivor, 2, &[1, 1, 2]),
+    (Theme::SlowDisks, 2, &[1, 2]),
+];
+
+/// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
+pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
+    let rng = &mut Stream::new(seed, Purpose::Realistic, 1);
+    let shares: Vec<_> = THEMES.iter().flat_map(|theme| std::iter::repeat_n(theme, theme.1)).collect();
+    let &(theme, _, regions) = rng.pick(&shares);
+    let cluster = cluster(theme, rng.pick(regions), options, rng);
+    let region_bandwidth = rng.pick(&[250_000, 1_250_000, 12_500_000]);
+    let down_after = if theme == Theme::DeadNode && rng.one_in(2) { 10 * SECOND } else { 0 };
+    let settings = RealisticPlan { region_bandwidth, down_after };
+    let mut plan = Plan {
+        scenario: REALISTIC.to_owned(),
+        shape: shape(seed, theme, cluster, options, rng),
+        ops: Vec::new(),
+        faults: Vec::new(),
+        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Finalize { at: 0 }.into()],
+    };
+    let focus = faults::generate(theme, settings, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 2));
+    plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
+    workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
+    plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
+    plan
+}
+
+fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stream) -> Cluster {
+    let usual = match (theme, regions) {
+        (Theme::Growth, _) => 3,
+        (Theme::Backlog, _) => 4,
+        (Theme::LoneSurvivor, _) => 2 + regions,
+        (_, 1) => rng.pick(&[3, 4, 6]),
+        (_, 2) => rng.pick(&[4, 6, 6, 6, 7, 8]),
+        _ => rng.pick(&[6, 6, 7, 9]),
+    };
+    let nodes = options.nodes.unwrap_or(usual).max(1);
+    let regions = regions.min(nodes);
+    // Node `i` is in region `i % regions`, so the first and the last of these join the same region.
+    let joins = if theme == Theme::Growth { [3, 9, 9, 3].map(|at| at * SECOND).into() } else { Vec::new() };
+    let keyspace = |prefix: &str, mode: Mode, per_region: Option<u32>| {
+        let members = |region: u32| (nodes - region).div_ceil(regions);
+        let counts = per_region.filter(|_| regions > 1).map(|most| (0..regions).map(move |it| members(it).min(most)));
+        let regions: Vec<u8> = counts.into_iter().flatten().map(|count| count as u8).collect();
+        let n = if regions.is_empty() { nodes.min(3) as u8 } else { regions.iter().sum() };
+        let (majority, linearizable) = (n / 2 + 1, matches!(mode, Mode::Register | Mode::Chain));
+        KeyspacePlan {
+            prefix: prefix.to_owned(),
+            mode,
+            n,
+            r: majority,
+            w: majority,
+            sloppy: false,
+            regions,
+            linearizable,
+        }
+    };
+    let per_region = rng.pick(&[Some(3), Some(3), Some(2), None]);
+    let mut keyspaces = vec![keyspace("lww/", Mode::Lww, per_region)];
+    if theme != Theme::Backlog {
+        let optional = [
+            (rng.one_in(2), keyspace("sib/", Mode::Siblings, per_region)),
+            (rng.one_in(3), keyspace("reg/", Mode::Register, None)),
+            (
+                matches!(theme, Theme::Quiet | Theme::CutLink) || rng.one_in(3),
+                keyspace("cas/", Mode::Chain, rng.pick(&[None, Some(2)])),
+            ),
+        ];
+        keyspaces.extend(optional.into_iter().filter(|(is_used, _)| *is_used).map(|(_, keyspace)| keyspace));
+    }
+    let rf = keyspaces.iter().map(|keyspace| keyspace.n).max().expect("there is an lww keyspace");
+    let partitions = if theme == Theme::Backlog { 64 } else { 4 };
+    Cluster { nodes, rf, partitions, racks: 1, regions, keyspaces, joins }
+}
+
+fn shape(seed: u64, theme: Theme, cluster: Cluster, options: &GenerateOptions, rng: &mut Stream) -> Shape {
+    let mut config = server_defaults(cluster.regions > 1);
+    let round_trip = rng.pick(&[20, 70, 120, 200, 300, 300]) * MS;
+    // The lease of a single region must also work up to the round trip that the manual gives for it.
+    if round_trip <= 120 * MS && rng.one_in(3) {
+        config.lease = server_defaults(false).lease;
+    }
+    let (lan, sync) = (rng.pick(&[100, 500]), rng.pick(&[200, MS, 5 * MS]));
+    let net = NetworkPlan {
+        latency: Latency::Uniform { min: lan / 2, max: lan },
+        rack_penalty: 0,
+        region_penalty: if cluster.regions > 1 { round_trip / 2 - lan } else { 0 },
+        client_latency: Latency::Uniform { min: lan / 2, max: lan },
+        fifo: true,
+        bandwidth: LAN_BANDWIDTH,
+    };
+    let disk = DiskPlan {
+        write: Latency::Uniform { min: 20, max: 100 },
+        sync: Latency::Uniform { min: sync / 2, max: sync },
+        segment_bytes: 4 << 20,
+        batch_bytes_max: 4 << 20,
+        block_bytes: 512,
+        flush_after_batches: 64,
+        flush: 20 * MS,
+    };
+    let skew = rng.pick(&[0, 5 * MS]);
+    let clock = |_| ClockPlan { skew: rng.between(0, 2 * skew) as i64 - skew as i64, drift_ppm: 0, tick: 1 };
+    let clocks = (0..cluster.machines()).map(clock).collect();
+    let told_after = vec![0; cluster.machines() as usize];
+    let live_within = Some(if theme == Theme::Backlog { 600 } else { 300 } * SECOND);
+    Shape {
+        seed,
+        cluster,
+        patience: timeouts(&config, options),
+        net,
+        disk,
+        clocks,
+        scheduler: Scheduler::Latency,
+        phases: Phases {
+            heal_at: 0,
+            live_within,
+            ask_twice: false,
+            last_reads: LastReads::default(),
+            durability_void: false,
+        },
+        service: Some(ServicePlan {
+            told_after,
+            proposes: true,
+            moves_nothing: true,
+            mends: true,
+            ..ServicePlan::default()
+        }),
+        counters_from: 0,
+        epochs_from: 0,
+    }
+}
+
+fn timeouts(config: &Config, options: &GenerateOptions) -> Timeouts {
+    Timeouts {
+        request: config.request_timeout.as_micros(),
+        resend: config.resend_interval.as_micros(),
+        introduce: config.introduce_interval.as_micros(),
+        drift_max: config.clock_drift_max.as_micros(),
+        sequence_lease: config.sequence_lease,
+        in_flight_max: config.in_flight_max as u32,
+        waiting_bytes_max: config.waiting_bytes_max as u64,
+        remembered_max: config.remembered_operations_max as u32,
+        value_bytes_max: config.value_bytes_max as u32,
+        siblings_max: config.siblings_max,
+        hint_bytes_max: config.hint_bytes_max as u32,
+        hint_age_max: config.hint_age_max.as_micros(),
+        hint_window_bytes: config.hint_window_bytes,
+        repair: config.repair_interval.as_micros(),
+        election: config.election_timeout.as_micros(),
+        voters_max: config.voters_max,
+        probe: config.probe_interval.as_micros(),
+        lease: if options.leases { config.lease.as_micros() } else { 0 },
+        client: 5 * config.request_timeout.as_micros(),
+    }
+}

@@ -1,0 +1,177 @@
+//! The true state of machines and links, and the service that each node owes under it.
+//!
+//! A node's own claim can only add to what it owes: one that says that it is a full member must behave like one, and
+//! one that says less is still held to what its reachable peers allow.
+
+use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::types::id::NodeId;
+use quorate_traces::{Latency, Shape, Timeouts};
+use serde::{Deserialize, Serialize};
+
+pub(super) const SECOND: u64 = 1_000_000;
+/// The time for the transport to report a silent peer, and for a restarted node to be confirmed.
+pub(super) const QUORUM_SETTLE_TIME: u64 = 6 * SECOND;
+/// The time for that, an election, and the changes that follow it.
+pub(super) const LOG_SETTLE_TIME: u64 = 15 * SECOND;
+/// The longest write and sync of a disk that is not slow.
+const FAST_SYNC_MAX: u64 = 30_000;
+/// The first cluster version in which a region serves on its own after a restart or a lost disk.
+pub(super) const REGIONAL_VERSION: ClusterVersion = ClusterVersion(2);
+
+/// The state of one machine. A change of any field starts a new stable period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Machine {
+    /// The generation of its process, if one is running.
+    pub(crate) process: Option<u32>,
+    /// Whether it is a bootstrap member whose disk was never lost or restored.
+    pub(crate) has_original_disk: bool,
+    /// The longest time that it takes to write and sync one batch.
+    pub(crate) sync: u64,
+    /// The sum of the steps of its wall clock.
+    pub(crate) clock_step: i64,
+    /// One bit for each running machine that it can exchange messages with.
+    pub(crate) links: u128,
+}
+
+/// The requests that a node serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Role {
+    #[default]
+    None,
+    /// Reads at `one` and `local_one`, from its own replica.
+    LocalReads,
+    /// `one` and the local levels, with the replicas of its region.
+    Region,
+    Full,
+}
+
+/// The hardware and settings of a run, and the current state of its machines.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Conditions {
+    pub(super) timeouts: Timeouts,
+    regions: usize,
+    /// The longest round trip within a region, and the longest one anywhere.
+    pub(super) local_round_trip: u64,
+    pub(super) round_trip: u64,
+    /// The bandwidth of the slowest link in bytes per second.
+    bandwidth: u64,
+    pub(super) machines: Vec<Machine>,
+    /// The role that each node claims.
+    pub(super) claims: Vec<Role>,
+    /// The time of the last change of `machines`.
+    pub(super) since: u64,
+}
+
+impl Conditions {
+    /// Returns `None` unless every delay of the hardware has a bound.
+    pub(super) fn new(shape: &Shape, region_bandwidth: u64) -> Option<Self> {
+        let (net, regions) = (&shape.net, shape.cluster.regions.max(1) as usize);
+        let Latency::Uniform { max, .. } = net.latency else { return None };
+        let local_round_trip = 2 * (max + net.rack_penalty);
+        let remote_bandwidth = if regions > 1 { region_bandwidth } else { 0 };
+        Some(Self {
+            timeouts: shape.patience.clone(),
+            regions,
+            local_round_trip,
+            round_trip: local_round_trip + if regions > 1 { 2 * net.region_penalty } else { 0 },
+            bandwidth: [remote_bandwidth, net.bandwidth].into_iter().filter(|&it| it > 0).min().unwrap_or(u64::MAX),
+            machines: Vec::new(),
+            claims: Vec::new(),
+            since: 0,
+        })
+    }
+
+    pub(super) fn region(&self, node: usize) -> usize {
+        node % self.regions
+    }
+
+    pub(super) fn is_up(&self, node: usize) -> bool {
+        self.machines[node].process.is_some()
+    }
+
+    pub(super) fn is_fast(&self, node: usize) -> bool {
+        self.machines[node].sync <= FAST_SYNC_MAX
+    }
+
+    /// Returns whether both nodes run, and are the same or have a working link.
+    pub(super) fn are_linked(&self, a: usize, b: usize) -> bool {
+        self.machines[a].links >> b & 1 == 1
+    }
+
+    pub(super) fn round_trip_between(&self, a: usize, b: usize) -> u64 {
+        if self.region(a) == self.region(b) { self.local_round_trip } else { self.round_trip }
+    }
+
+    pub(super) fn transfer_time(&self, bytes: u64) -> u64 {
+        bytes * SECOND / self.bandwidth
+    }
+
+    /// Returns the running nodes to which some path leads from `node`.
+    pub(super) fn component(&self, node: usize) -> Vec<usize> {
+        let all = 0..self.machines.len();
+        let mut reached = self.machines[node].links;
+        loop {
+            let nodes: Vec<usize> = all.clone().filter(|other| reached >> other & 1 == 1).collect();
+            let before = reached;
+            nodes.iter().for_each(|&other| reached |= self.machines[other].links);
+            if reached == before {
+                return nodes;
+            }
+        }
+    }
+
+    /// Returns the number of pairs among `nodes` that have no working link.
+    pub(super) fn cut_links(&self, nodes: &[usize]) -> usize {
+        nodes.iter().map(|&a| nodes.iter().filter(|&&b| a < b && !self.are_linked(a, b)).count()).sum()
+    }
+
+    /// Returns the role that `node` must have once the conditions have been stable for `stable_for`.
+    pub(super) fn role(&self, node: usize, cluster: &ClusterState, stable_for: u64) -> Role {
+        if !self.is_up(node) || !cluster.is_member(NodeId(node as u32 + 1)) {
+            return Role::None;
+        }
+        let claim = self.claims[node];
+        if claim == Role::Full || !self.machines[node].has_original_disk || !self.is_fast(node) {
+            return claim;
+        }
+        let confirms = |peer: usize| {
+            let is_known = self.machines[peer].has_original_disk || self.claims[peer] == Role::Full;
+            self.are_linked(node, peer) && self.is_fast(peer) && is_known
+        };
+        let region = || members(cluster).filter(|&peer| self.region(peer) == self.region(node));
+        claim.max(if 2 * members(cluster).filter(|&peer| confirms(peer)).count() > cluster.members_len() {
+            Role::Full
+        } else if cluster.version() >= REGIONAL_VERSION && region().count() > 1 && region().all(confirms) {
+            Role::Region
+        } else if stable_for >= 5 * self.timeouts.request + SECOND {
+            Role::LocalReads
+        } else {
+            Role::None
+        })
+    }
+
+    /// Returns the full members around `node`, if they can commit changes: they include a majority of the voters, no
+    /// disk among them is slow, and at most one of their links is cut.
+    pub(super) fn log_quorum(&self, node: usize, cluster: &ClusterState, stable_for: u64) -> Option<Vec<usize>> {
+        let mut nodes = self.component(node);
+        let is_healthy = self.cut_links(&nodes) <= 1 && nodes.iter().all(|&other| self.is_fast(other));
+        nodes.retain(|&other| self.role(other, cluster, stable_for) == Role::Full);
+        let voters = cluster.voters();
+        let present =
+            voters.iter().filter(|it| nodes.contains(&index(it.node)) && cluster.as_voter(it.node) == Some(**it));
+        (is_healthy && nodes.contains(&node) && 2 * present.count() > voters.len()).then_some(nodes)
+    }
+
+    /// Returns the time within which SWIM declares a silent member down.
+    pub(super) fn detection_time(&self) -> u64 {
+        (2 * self.machines.len() as u64 + 12) * self.timeouts.probe
+    }
+}
+
+pub(super) fn index(node: NodeId) -> usize {
+    node.0 as usize - 1
+}
+
+pub(super) fn members(cluster: &ClusterState) -> impl Iterator<Item = usize> + '_ {
+    cluster.members().map(|member| index(member.id))
+}

@@ -1,0 +1,253 @@
+//! Service level oracle: once the machines and links have been stable for a while, every request that they allow must
+//! succeed within the request timeout, and background work must finish in time.
+//!
+//! A node that refuses everything is safe, so the safety oracles cannot see this. The bounds are those of the manual's
+//! page on consistency. They hold for the server's default settings, and so apply to plans with
+//! [`quorate_traces::WorkloadStep::Realistic`] whose faults all have a known effect, until those faults heal.
+//!
+//! | file | contents |
+//! |---|---|
+//! | conditions.rs | the true state of machines and links, and each node's role under it |
+//! | requests.rs | which requests must succeed, and which must fail at once |
+//! | progress.rs | deadlines for hints, rebuilds and voter changes |
+//! | costs.rs | copies between regions and the latency of local requests, without faults |
+
+mod conditions;
+mod costs;
+mod progress;
+mod requests;
+
+pub(crate) use conditions::{Machine, Role};
+pub(crate) use costs::LARGE_BYTES_MIN;
+
+use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
+use super::{Oracles, ViolationSink};
+use crate::keys::Keys;
+use conditions::{Conditions, LOG_SETTLE_TIME, members};
+use costs::Costs;
+use progress::Progress;
+use quorate_node::cluster::{ClusterState, Metadata};
+use quorate_node::io::effect::Outcome;
+use quorate_node::types::keyspace::Need;
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler};
+use requests::{Assessment, ClockHistory, Duty, Request};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The events that only this oracle needs.
+pub(crate) enum ServiceEvent<'a> {
+    /// The state of every machine, and the role that its node claims.
+    Measured { machines: Vec<Machine>, claims: Vec<Role> },
+    /// A periodic report of each holder of hints, with their target.
+    Hints(&'a [(usize, usize)]),
+    /// A call arrives at a node with this configuration.
+    Arrived { call: usize, node: usize, need: Need, bytes: u64, cluster: &'a ClusterState },
+    /// A node with this configuration answers a call.
+    Answered { call: usize, outcome: &'a Outcome, cluster: &'a ClusterState },
+    /// A node has applied changes.
+    Configured(&'a ClusterState),
+    /// A message of at least [`LARGE_BYTES_MIN`] bytes is sent.
+    LargeMessage { from: usize, to: usize },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ServiceLevelOracle {
+    heal_at: u64,
+    is_fault_free: bool,
+    conditions: Conditions,
+    clocks: ClockHistory,
+    /// The latest configuration that any node has applied.
+    latest: Option<ClusterState>,
+    /// The open calls that have a duty.
+    open: BTreeMap<usize, (Request, Duty)>,
+    /// The size of the largest value of each key that has had a large one.
+    large_keys: BTreeMap<usize, u64>,
+    /// The time at which the slowest link would have sent every large value so far.
+    link_busy_until: u64,
+    progress: Progress,
+    costs: Costs,
+}
+
+impl Oracles {
+    pub(super) fn on_service_event(
+        &mut self,
+        keys: &Keys,
+        at: u64,
+        event: ServiceEvent<'_>,
+        found: &mut ViolationSink,
+    ) {
+        let Some(oracle) = self.service_level.as_mut().filter(|oracle| at < oracle.heal_at) else { return };
+        match event {
+            ServiceEvent::Measured { machines, claims } => oracle.on_measured(at, machines, claims),
+            ServiceEvent::Hints(hints) => oracle.check_deadlines(at, hints, found),
+            ServiceEvent::Arrived { call, node, need, bytes, cluster } => {
+                let op = self.answers.op_of_call(call).expect("a call that arrives was sent");
+                let state = &self.ops[op as usize];
+                let (key, is_read) = (state.key as usize, state.what == Some(OpKind::Get));
+                let request = Request { op, key, via: node, need, is_read, at, transfer_time: 0 };
+                oracle.on_arrived(keys, (call, request), bytes, cluster);
+            }
+            ServiceEvent::Answered { call, outcome, cluster } => {
+                let Some((request, duty)) = oracle.open.remove(&call) else { return };
+                // The conditions or the replicas may have changed since the request arrived.
+                if oracle.duty(keys, &request, cluster) == Some(duty) {
+                    found.checked.insert(Property::Available);
+                    found.record(request.key, request.op, check_outcome(at, &request, duty, outcome));
+                    if oracle.is_fault_free {
+                        let (subject, elapsed) = ((&request, &keys[request.key]), at - request.at);
+                        let result = oracle.costs.check_latency(&oracle.conditions, cluster, subject, elapsed);
+                        found.record(request.key, request.op, result);
+                    }
+                }
+            }
+            ServiceEvent::Configured(cluster) => found.record(None, None, oracle.on_configured(at, cluster)),
+            ServiceEvent::LargeMessage { from, to } => {
+                let region = oracle.conditions.region(to);
+                if oracle.is_fault_free && region != oracle.conditions.region(from) {
+                    found.record(None, None, oracle.costs.check_copy(region));
+                }
+            }
+        }
+    }
+}
+
+impl ServiceLevelOracle {
+    /// Returns `None` if the oracle does not apply to the plan.
+    pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Option<Self> {
+        let (shape, settings) = (&plan.shape, steps.realistic?);
+        let is_predictable = plan.faults.iter().all(|record| has_known_effect(&record.fault))
+            && steps.is_workload_only()
+            && (steps.slow_reads, steps.read_errors_per_million, steps.triggers.len()) == (None, None, 0)
+            && shape.scheduler == Scheduler::Latency
+            && shape.cluster.machines() <= u128::BITS;
+        let mut progress = Progress::default();
+        progress.down_after = settings.down_after;
+        Some(Self {
+            heal_at: shape.phases.heal_at,
+            is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
+            conditions: Conditions::new(shape, settings.region_bandwidth).filter(|_| is_predictable)?,
+            clocks: ClockHistory::default(),
+            latest: None,
+            open: BTreeMap::new(),
+            large_keys: BTreeMap::new(),
+            link_busy_until: 0,
+            progress,
+            costs: Costs::default(),
+        })
+    }
+
+    fn on_measured(&mut self, at: u64, machines: Vec<Machine>, claims: Vec<Role>) {
+        let conditions = &mut self.conditions;
+        conditions.claims = claims;
+        if machines == conditions.machines {
+            return;
+        }
+        for (node, machine) in machines.iter().enumerate().filter(|(_, machine)| machine.clock_step != 0) {
+            let processes = || machines.iter().map(|machine| machine.process).collect();
+            self.clocks.processes_at_first_step.get_or_insert_with(processes);
+            let is_far_off = machine.clock_step.unsigned_abs() > conditions.timeouts.drift_max / 2;
+            if is_far_off && !self.clocks.far_off.contains(&node) {
+                self.clocks.far_off.push(node);
+            }
+        }
+        (conditions.machines, conditions.since) = (machines, at);
+        self.open.clear();
+    }
+
+    fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), bytes: u64, cluster: &ClusterState) {
+        self.progress.bytes += bytes;
+        if bytes >= LARGE_BYTES_MIN {
+            let largest = self.large_keys.entry(request.key).or_default();
+            *largest = bytes.max(*largest);
+        }
+        let largest = self.large_keys.get(&request.key).copied();
+        self.costs.on_request(&self.conditions, &request, &keys[request.key], largest.is_some());
+        if let Some(bytes) = largest {
+            self.link_busy_until = self.link_busy_until.max(request.at) + self.conditions.transfer_time(bytes);
+            request.transfer_time = self.link_busy_until - request.at;
+            // After a fault, a large value shares its queue with hints and streams.
+            if !self.is_fault_free {
+                return;
+            }
+        }
+        // The updates of a chain are sent in order, so a small one waits for a large one too.
+        if keys[request.key].is_chained() {
+            request.transfer_time = self.link_busy_until.saturating_sub(request.at);
+        }
+        if let Some(duty) = self.duty(keys, &request, cluster) {
+            self.open.insert(call, (request, duty));
+        }
+    }
+
+    /// Returns the duty on which the coordinator's configuration and the latest one agree.
+    fn duty(&self, keys: &Keys, request: &Request, cluster: &ClusterState) -> Option<Duty> {
+        let (conditions, clocks, info) = (&self.conditions, &self.clocks, &keys[request.key]);
+        let under = |cluster| Assessment { conditions, clocks, cluster, request, info }.duty();
+        under(cluster).filter(|&duty| self.latest.as_ref().is_none_or(|latest| under(latest) == Some(duty)))
+    }
+
+    fn check_deadlines(&mut self, at: u64, hints: &[(usize, usize)], found: &mut ViolationSink) {
+        let timeout = self.conditions.timeouts.request;
+        if let Some((request, _)) = self.open.values().find(|(request, _)| at > request.at + 2 * timeout) {
+            let message = format!("{} has not answered a request after two timeouts", node_id_at(request.via));
+            found.record(request.key, request.op, fail_check(Guarantee::StableService, message));
+        }
+        if let Some(latest) = &self.latest {
+            found.record(None, None, self.progress.check(at, &self.conditions, latest, hints));
+        }
+    }
+
+    /// Checks that the layout stays as it is while every member is healthy and at most one link is cut.
+    fn on_configured(&mut self, at: u64, cluster: &ClusterState) -> CheckResult {
+        if self.latest.as_ref().is_some_and(|latest| latest.epoch() >= cluster.epoch()) {
+            return Ok(());
+        }
+        let Some(before) = self.latest.replace(cluster.clone()) else { return Ok(()) };
+        let (conditions, stable_for) = (&self.conditions, at - self.conditions.since);
+        let is_healthy = stable_for >= LOG_SETTLE_TIME
+            && members(cluster).all(|node| conditions.machines[node].has_original_disk)
+            && conditions.log_quorum(0, cluster, stable_for).is_some_and(|it| it.len() == cluster.members_len())
+            && conditions.machines.iter().all(|machine| machine.process == Some(0))
+            && self.progress.down_after == 0;
+        let mut partitions = cluster.each_partition();
+        let what = match partitions.find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch()) {
+            _ if !is_healthy => return Ok(()),
+            Some(partition) => format!("the replicas of {} {}", partition.group, partition.id),
+            None if before.voters() != cluster.voters() => "the voters".to_owned(),
+            None => return Ok(()),
+        };
+        fail_check(Guarantee::StableLayout, format!("{what} change, {stable_for} µs after the last fault or start"))
+    }
+}
+
+/// Returns whether [`Machine`] describes the whole effect of a fault.
+fn has_known_effect(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Partition { .. }
+            | Fault::RegionCut { .. }
+            | Fault::Crash { point: CrashPoint::Now, .. }
+            | Fault::SlowDisk { .. }
+            | Fault::ClockStep { .. }
+            | Fault::Wipe { .. }
+            | Fault::Restore { .. }
+    )
+}
+
+fn check_outcome(at: u64, request: &Request, duty: Duty, outcome: &Outcome) -> CheckResult {
+    let Request { via, need, is_read, .. } = *request;
+    let what = format!("{} answers a {} that needs {need:?}", node_id_at(via), if is_read { "read" } else { "write" });
+    let is_failure = matches!(outcome, Outcome::Unknown | Outcome::Unavailable(_) | Outcome::Overloaded { .. });
+    match duty {
+        Duty::Serve if is_failure => {
+            fail_check(Guarantee::StableService, format!("{what} with {outcome:?}, although all that it needs is up"))
+        }
+        Duty::RefuseAtOnce if at > request.at => {
+            let message =
+                format!("{what} only after {} µs, although its replicas have long been down", at - request.at);
+            fail_check(Guarantee::FailFast, message)
+        }
+        Duty::Serve | Duty::RefuseAtOnce => Ok(()),
+    }
+}

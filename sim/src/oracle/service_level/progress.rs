@@ -1,0 +1,162 @@
+//! Bounded liveness: under stable conditions, hints are replayed, replicas are rebuilt and voters are replaced in time.
+//!
+//! Each check finds the work that is outstanding although nothing prevents it. Work that stays outstanding for longer
+//! than its bound is a violation. The bounds grow with the round trip and with the bytes written so far.
+
+use super::conditions::{
+    Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONAL_VERSION, Role, SECOND, index, members,
+};
+use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
+use quorate_node::types::id::PartitionRef;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const HINT_ROUND_TRIPS: u64 = 12;
+const REBUILD_ROUND_TRIPS: u64 = 30;
+/// The share of a link's bandwidth that a transfer must reach, as a divisor. A receiver gives it a quarter of its time.
+const BANDWIDTH_DIVISOR: u64 = 8;
+/// The time for which the leader waits before it replaces a silent voter.
+const VOTER_SILENCE: u64 = 30 * SECOND;
+
+/// Work that the cluster must complete on its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Work {
+    Hints { holder: usize, target: usize },
+    Rebuild { node: usize, partition: PartitionRef },
+    DeadReplica { node: usize, partition: PartitionRef },
+    DeadVoter { node: usize },
+    CrowdedVoters { region: usize },
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The time since which each piece of work has been outstanding and possible.
+    outstanding: BTreeMap<Work, u64>,
+    /// The bytes of all writes so far.
+    pub(super) bytes: u64,
+    /// See `Node::set_down_after`; 0 if it is off.
+    pub(super) down_after: u64,
+}
+
+impl Progress {
+    /// Checks the outstanding work at time `at`. `hints` lists each holder of hints with their target.
+    pub(super) fn check(
+        &mut self,
+        at: u64,
+        conditions: &Conditions,
+        cluster: &ClusterState,
+        hints: &[(usize, usize)],
+    ) -> CheckResult {
+        let stable_for = at - conditions.since;
+        let is_ready = |node| conditions.role(node, cluster, stable_for) == Role::Full && conditions.is_fast(node);
+        let possible = hints.iter().filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b));
+        let mut work: Vec<Work> = possible.map(|&(holder, target)| Work::Hints { holder, target }).collect();
+        let quorum = members(cluster).find_map(|node| conditions.log_quorum(node, cluster, stable_for));
+        if let Some(nodes) = quorum.filter(|nodes| conditions.cut_links(nodes) == 0) {
+            work.extend(voter_work(conditions, cluster, &nodes));
+            for partition in cluster.each_partition() {
+                work.extend(rebuild_work(conditions, cluster, &nodes, partition));
+                work.extend(self.dead_replica(conditions, cluster, &nodes, partition));
+            }
+        }
+        let since = |work: &Work| self.outstanding.get(work).map_or(at, |&since| since.max(conditions.since));
+        self.outstanding = work.iter().map(|work| (*work, since(work))).collect();
+        let overdue = self.outstanding.iter().find(|&(work, since)| at - since > self.bound(conditions, *work));
+        overdue.map_or(Ok(()), |(work, since)| report(*work, at - since))
+    }
+
+    fn bound(&self, conditions: &Conditions, work: Work) -> u64 {
+        let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
+        let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
+        match work {
+            Work::Hints { .. } => QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer,
+            Work::Rebuild { .. } => rebuild,
+            Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
+            Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
+            Work::CrowdedVoters { .. } => LOG_SETTLE_TIME,
+        }
+    }
+
+    /// Returns the replica of the only member that is down, if another member of its region can take it.
+    fn dead_replica(
+        &self,
+        conditions: &Conditions,
+        cluster: &ClusterState,
+        nodes: &[usize],
+        partition: PartitionRef,
+    ) -> Option<Work> {
+        let is_enabled = self.down_after > 0 && cluster.version() >= REGIONAL_VERSION;
+        let is_alone = nodes.len() + 1 == cluster.members_len();
+        let node = members(cluster).find(|&node| !conditions.is_up(node)).filter(|_| is_enabled && is_alone)?;
+        let replicas = cluster.replicas(partition.group, partition.id);
+        let peers = || nodes.iter().filter(|&&peer| conditions.region(peer) == conditions.region(node));
+        let has_spare = peers().any(|&peer| replicas.old_replicas().all(|slot| index(slot.node) != peer));
+        let has_sources = replicas.old_replicas().all(|slot| slot.counted || index(slot.node) == node);
+        let is_due = replicas.replica_on(node_id_at(node)).is_some() && peers().count() > 1;
+        (is_due && has_spare && has_sources).then_some(Work::DeadReplica { node, partition })
+    }
+}
+
+/// Returns the replica that is out of sync, if it is the only one and can reach its sources among `nodes`.
+fn rebuild_work(
+    conditions: &Conditions,
+    cluster: &ClusterState,
+    nodes: &[usize],
+    partition: PartitionRef,
+) -> Option<Work> {
+    let replicas = cluster.replicas(partition.group, partition.id);
+    let node = index(replicas.old_replicas().find(|slot| !slot.counted)?.node);
+    if replicas.stage() != Stage::Settled || !nodes.contains(&node) {
+        return None;
+    }
+    let sources = || replicas.old_replicas().filter(|slot| index(slot.node) != node);
+    let is_available = |slot: ReplicaSlot| slot.counted && nodes.contains(&index(slot.node));
+    let local = || sources().filter(|slot| conditions.region(index(slot.node)) == conditions.region(node));
+    let has_local_levels = cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.rules().expires);
+    let is_regional =
+        cluster.version() >= REGIONAL_VERSION && has_local_levels && local().count() > 0 && local().all(is_available);
+    (sources().count() > 1 && sources().all(is_available) || is_regional).then_some(Work::Rebuild { node, partition })
+}
+
+/// Returns the changes of the voters that are due, while `nodes` can commit them.
+fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) -> Option<Work> {
+    let voters: Vec<usize> = cluster.voters().iter().map(|voter| index(voter.node)).collect();
+    let mut spare_regions = nodes.iter().filter(|node| !voters.contains(node)).map(|&node| conditions.region(node));
+    let voters_in = |region: usize| voters.iter().filter(|&&voter| conditions.region(voter) == region).count();
+    let absent: Vec<usize> = voters.iter().copied().filter(|voter| !nodes.contains(voter)).collect();
+    match absent[..] {
+        [] => {
+            let region = voters.iter().map(|&voter| conditions.region(voter)).max_by_key(|&it| voters_in(it))?;
+            spare_regions
+                .any(|spare| voters_in(spare) + 2 <= voters_in(region))
+                .then_some(Work::CrowdedVoters { region })
+        }
+        [node] if !conditions.is_up(node) => {
+            spare_regions.any(|spare| spare == conditions.region(node)).then_some(Work::DeadVoter { node })
+        }
+        _ => None,
+    }
+}
+
+fn report(work: Work, waited: u64) -> CheckResult {
+    let name = |PartitionRef { group, id }: PartitionRef| format!("{group} {id}");
+    let (guarantee, problem) = match work {
+        Work::Hints { holder, target } => {
+            (Guarantee::HintDeadline, format!("{} still holds hints for {}", node_id_at(holder), node_id_at(target)))
+        }
+        Work::Rebuild { node, partition } => {
+            (Guarantee::RebuildDeadline, format!("{} has not rebuilt {}", node_id_at(node), name(partition)))
+        }
+        Work::DeadReplica { node, partition } => {
+            (Guarantee::RebuildDeadline, format!("{} has not moved off the dead {}", name(partition), node_id_at(node)))
+        }
+        Work::DeadVoter { node } => {
+            (Guarantee::VoterPlacement, format!("the dead {} is still a voter", node_id_at(node)))
+        }
+        Work::CrowdedVoters { region } => {
+            (Guarantee::VoterPlacement, format!("region {region} still has two voters more than another"))
+        }
+    };
+    fail_check(guarantee, format!("{problem}, although nothing has stood in the way for {waited} µs"))
+}

@@ -1,0 +1,199 @@
+//! Decides whether a request must succeed, must fail at once, or may do either.
+
+use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, Role, index, members};
+use crate::keys::KeyInfo;
+use quorate_node::cluster::{ClusterState, ReplicaSlot, Replicas};
+use quorate_node::types::keyspace::{Need, Regional, Versions};
+use serde::{Deserialize, Serialize};
+
+/// A request that has reached its coordinator.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) op: u32,
+    pub(super) key: usize,
+    pub(super) via: usize,
+    pub(super) need: Need,
+    pub(super) is_read: bool,
+    pub(super) at: u64,
+    /// The time that its value, and those queued before it, take to cross the slowest link.
+    pub(super) transfer_time: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Duty {
+    Serve,
+    RefuseAtOnce,
+}
+
+/// What is known about the steps of wall clocks since the start of the run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ClockHistory {
+    /// The nodes whose clock was ever further off than a region can vouch for.
+    pub(super) far_off: Vec<usize>,
+    /// The process of each machine when the first clock stepped.
+    pub(super) processes_at_first_step: Option<Vec<Option<u32>>>,
+}
+
+/// One request, under one configuration.
+pub(super) struct Assessment<'a> {
+    pub(super) conditions: &'a Conditions,
+    pub(super) clocks: &'a ClockHistory,
+    pub(super) cluster: &'a ClusterState,
+    pub(super) request: &'a Request,
+    pub(super) info: &'a KeyInfo,
+}
+
+impl Assessment<'_> {
+    pub(super) fn duty(&self) -> Option<Duty> {
+        let Self { conditions, request, info, .. } = *self;
+        if info.is_chained() {
+            return (self.stable_for() >= LOG_SETTLE_TIME && self.is_chain_available()).then_some(Duty::Serve);
+        }
+        if self.stable_for() >= QUORUM_SETTLE_TIME && self.is_quorum_available() {
+            return Some(Duty::Serve);
+        }
+        let component = conditions.component(request.via);
+        let is_known = self.stable_for() >= conditions.detection_time()
+            && conditions.claims[request.via] == Role::Full
+            && component.iter().all(|&node| conditions.is_fast(node) && conditions.claims[node] == Role::Full);
+        let mut local = self.replicas().replicas().filter(|slot| self.is_local(index(slot.node)));
+        let is_valid = !request.need.is_local() || local.next().is_some();
+        (is_known && is_valid && !self.has_quorum(|slot| component.contains(&index(slot.node))))
+            .then_some(Duty::RefuseAtOnce)
+    }
+
+    fn stable_for(&self) -> u64 {
+        self.request.at.saturating_sub(self.conditions.since)
+    }
+
+    fn role(&self, node: usize) -> Role {
+        self.conditions.role(node, self.cluster, self.stable_for())
+    }
+
+    fn replicas(&self) -> Replicas<'_> {
+        self.cluster.replicas(self.info.partition.group, self.info.partition.id)
+    }
+
+    fn is_local(&self, node: usize) -> bool {
+        self.conditions.region(node) == self.conditions.region(self.request.via)
+    }
+
+    /// Returns whether the write takes its timestamp from a wall clock.
+    fn uses_clock(&self) -> bool {
+        !self.request.is_read && !self.info.is_register
+    }
+
+    fn is_quorum_available(&self) -> bool {
+        let Self { conditions, request, info, .. } = *self;
+        let via = request.via;
+        if !self.takes_part(via) || self.uses_clock() && !self.is_clock_trusted(via) {
+            return false;
+        }
+        let has_quorum_from = |coordinator: usize| {
+            self.has_quorum(|slot| {
+                let node = index(slot.node);
+                conditions.are_linked(coordinator, node) && self.answers_in_time(node) && self.is_counted(slot)
+            })
+        };
+        // Any replica that it can reach may be chosen to assign the dot of a sibling, and then coordinates the write.
+        let may_assign_dot = |node: &usize| {
+            info.versions == Versions::Home
+                && !request.is_read
+                && conditions.are_linked(via, *node)
+                && (self.is_local(*node) || !request.need.is_local())
+        };
+        let mut assigners = self.replicas().replicas().map(|slot| index(slot.node)).filter(may_assign_dot);
+        has_quorum_from(via)
+            && assigners.all(|node| conditions.is_fast(node) && self.is_clock_trusted(node) && has_quorum_from(node))
+    }
+
+    /// Returns whether the replicas that `counts` accepts satisfy the level, in both sets of a move.
+    fn has_quorum(&self, counts: impl Fn(ReplicaSlot) -> bool) -> bool {
+        let is_enough = |set: &[ReplicaSlot]| {
+            let in_region = |region: usize| {
+                let local = set.iter().filter(|slot| self.conditions.region(index(slot.node)) == region);
+                (local.clone().filter(|slot| counts(**slot)).count(), local.count())
+            };
+            let has_majority = |node: usize| {
+                let (have, all) = in_region(self.conditions.region(node));
+                2 * have > all
+            };
+            match self.request.need {
+                Need::Homes(needed) => set.iter().filter(|slot| counts(**slot)).count() >= usize::from(needed),
+                Need::Regional(Regional::LocalOne) => in_region(self.conditions.region(self.request.via)).0 > 0,
+                Need::Regional(Regional::LocalQuorum) => has_majority(self.request.via),
+                Need::Regional(Regional::EachQuorum) => set.iter().all(|slot| has_majority(index(slot.node))),
+            }
+        };
+        let new: Vec<ReplicaSlot> = self.replicas().new_replicas().collect();
+        is_enough(&self.replicas().old_replicas().collect::<Vec<_>>()) && (new.is_empty() || is_enough(&new))
+    }
+
+    /// Returns whether the role and the clock of a node let it coordinate or answer the request.
+    fn takes_part(&self, node: usize) -> bool {
+        let Request { via, need, is_read, .. } = *self.request;
+        let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne)) && !self.info.is_register;
+        let is_allowed = match self.role(node).min(self.role(via)) {
+            Role::Full => true,
+            Role::Region => (is_one || need.is_local()) && self.is_local(node),
+            Role::LocalReads => is_one && is_read && node == via,
+            Role::None => false,
+        };
+        // A replica refuses timestamps far ahead of its clock, even those of a read repair.
+        is_allowed && (self.info.is_register || !self.clocks.far_off.contains(&node) && self.are_most_clocks_sane())
+    }
+
+    fn are_most_clocks_sane(&self) -> bool {
+        2 * self.clocks.far_off.len() < self.cluster.members_len()
+    }
+
+    fn is_counted(&self, slot: ReplicaSlot) -> bool {
+        slot.counted && self.takes_part(index(slot.node))
+    }
+
+    /// Returns whether a replica's link and disk leave time for every phase, and for one resend.
+    fn answers_in_time(&self, node: usize) -> bool {
+        let Self { conditions, request, info, .. } = *self;
+        // A batch waits for the one in flight.
+        let write_time = |node: usize| 2 * conditions.machines[node].sync;
+        // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
+        let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
+        let phase = conditions.round_trip_between(request.via, node) + write_time(node) + request.transfer_time;
+        // The coordinator may first have to renew its timestamp bound.
+        phases * phase + write_time(request.via) + conditions.timeouts.resend <= conditions.timeouts.request
+    }
+
+    fn is_clock_trusted(&self, node: usize) -> bool {
+        let Self { conditions, cluster, clocks, .. } = *self;
+        let Some(first_processes) = &clocks.processes_at_first_step else { return true };
+        let step = |node: usize| conditions.machines[node].clock_step;
+        let agrees = |peer: &usize| conditions.are_linked(node, *peer) && step(*peer) == step(node);
+        if 2 * members(cluster).filter(agrees).count() > cluster.members_len() {
+            return true;
+        }
+        let may_be_overruled =
+            2 * members(cluster).filter(|&peer| step(peer) != step(node)).count() > cluster.members_len();
+        let region = || members(cluster).filter(|&peer| conditions.region(peer) == conditions.region(node));
+        let agreeing = region().filter(agrees).count();
+        let has_regional_majority = agreeing > 1 && 2 * agreeing > region().count();
+        let is_heard_by_others = conditions.component(node).iter().any(|&peer| step(peer) != step(node));
+        if may_be_overruled && is_heard_by_others {
+            false
+        } else if first_processes[node] == conditions.machines[node].process {
+            step(node) == 0 || has_regional_majority
+        } else {
+            self.role(node) == Role::Region && has_regional_majority
+        }
+    }
+
+    /// Returns whether a serving member of the chain is reachable, and the others can be removed if they are not.
+    fn is_chain_available(&self) -> bool {
+        let Self { conditions, cluster, request, .. } = *self;
+        let hops = u64::from(self.info.replication_factor()) + 3;
+        let slowest_sync = conditions.component(request.via).iter().map(|&node| conditions.machines[node].sync).max();
+        let hop = conditions.round_trip / 2 + 2 * slowest_sync.unwrap_or(0) + request.transfer_time;
+        let Some(nodes) = conditions.log_quorum(request.via, cluster, self.stable_for()) else { return false };
+        let serving = self.replicas().chain().serving;
+        hops * hop <= conditions.timeouts.request && serving.iter().any(|&member| nodes.contains(&index(member)))
+    }
+}

@@ -1,0 +1,53 @@
+//! Reports the true state of machines and links to the service level oracle.
+
+use crate::oracle::{Machine, Observation, Role, ServiceEvent};
+use crate::world::context::Context;
+use crate::world::machine::host::Host;
+use crate::world::machine::hosts::Hosts;
+use quorate_node::IdentityStatus;
+use quorate_traces::Latency;
+
+impl Hosts {
+    /// Reports the state of every machine. Must follow each event that can change it.
+    pub(in crate::world) fn report_conditions(&self, cx: &mut Context) {
+        if !cx.oracles.has_service_level() {
+            return;
+        }
+        let longest = |latency: Latency| match latency {
+            Latency::Uniform { max, .. } | Latency::HeavyTail { max, .. } => max,
+            Latency::Exponential { min, mean } => min + 20 * mean,
+        };
+        let shape = &cx.plan.shape;
+        let machine = |(node, host): (usize, &Host)| Machine {
+            process: host.running().map(|_| host.generation),
+            has_original_disk: node < shape.cluster.nodes as usize && !host.is_disk_damaged,
+            sync: longest(shape.disk.write) + longest(shape.disk.sync) + 2 * host.extra_disk_latency,
+            clock_step: host.clock.lead(cx.now) - shape.clocks[node].skew,
+            links: (0..self.len()).filter(|&peer| self.are_connected(node, peer)).map(|peer| 1 << peer).sum(),
+        };
+        let machines = self.all.iter().enumerate().map(machine).collect();
+        let claims = self.all.iter().map(claimed_role).collect();
+        cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Measured { machines, claims } });
+    }
+
+    /// Reports which nodes hold hints for which, so that the oracle checks its deadlines.
+    pub(in crate::world) fn report_backlog(&self, cx: &mut Context) {
+        if !cx.oracles.has_service_level() {
+            return;
+        }
+        self.report_conditions(cx);
+        let mut hints = Vec::new();
+        for (holder, host) in self.all.iter().enumerate() {
+            let targets = host.running().into_iter().flat_map(|running| running.node.hints().into_keys());
+            hints.extend(targets.map(|target| (holder, target.0 as usize - 1)));
+        }
+        cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Hints(&hints) });
+    }
+}
+
+fn claimed_role(host: &Host) -> Role {
+    match host.running().map(|running| running.node.standing()) {
+        Some(IdentityStatus::Member) => Role::Full,
+        Some(_) | None => Role::None,
+    }
+}
