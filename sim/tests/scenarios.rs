@@ -2,6 +2,7 @@
 
 use quorate_node::types::id::NodeId;
 use quorate_sim::generate::Scenario;
+use quorate_sim::internal::generate_realistic;
 use quorate_sim::runner::{Sweep, SweepEvent, sweep};
 use quorate_sim::shrink::shrink;
 use quorate_sim::{Change, EVENTS_MAX, GenerateOptions, Property, Session, Stopwatch, VerdictWord, generate, run};
@@ -31,6 +32,24 @@ fn all_properties_hold_in_every_scenario() {
         let summary = run_sweep(scenario, 10_000..10_050, 2);
         assert_eq!((summary.seeds, summary.bad), (50, vec![]), "{}", scenario.name());
     }
+}
+
+#[test]
+fn realistic_runs_require_service_and_get_it() {
+    for seed in 0..24 {
+        let report = run(&generate_realistic(seed, &GenerateOptions::default()));
+        assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
+    }
+}
+
+#[test]
+fn election_timeout_below_the_round_trip_is_reported() {
+    let plans = (0..100).map(|seed| generate_realistic(seed, &GenerateOptions::default()));
+    let mut distant = plans.filter(|plan| plan.faults.is_empty() && plan.shape.net.region_penalty > 90_000);
+    let mut plan = distant.find(|plan| plan.shape.cluster.joins.is_empty()).expect("some quiet run has a long link");
+    plan.shape.patience.election = 50_000;
+    let property = run(&plan).first().map(|violation| violation.property);
+    assert!(matches!(property, Some(Property::Available | Property::NoFlapping)), "{property:?}");
 }
 
 #[test]

@@ -177,8 +177,18 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 10] =
-        ["finalize", "scan", "transaction", "slow-reads", "gc", "trigger", "wrong-ids", "read-errors", "version3", "realistic"];
+    pub(crate) const FIELDS: [&str; 10] = [
+        "finalize",
+        "scan",
+        "transaction",
+        "slow-reads",
+        "gc",
+        "trigger",
+        "wrong-ids",
+        "read-errors",
+        "version3",
+        "realistic",
+    ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {

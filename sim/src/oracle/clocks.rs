@@ -1,5 +1,6 @@
 //! Clock oracle: a node's hybrid logical clock (HLC) never goes back, even across restarts, and stays close to the
 //! node's own wall clock. New writes get timestamps only from a wall clock that a majority may have agreed with.
+//! For a restarted node that serves only its region, that is a majority of the region.
 //!
 //! The upper bound on the HLC is the largest wall-clock reading so far, plus the allowed drift, plus one tick per
 //! timestamp issued, plus one millisecond of ticks per process start (which the timestamp lease adds while the wall
@@ -59,6 +60,8 @@ struct NodeClocks {
     past_offsets: BTreeSet<WallClockOffset>,
     /// The minimum and maximum lead of the monotonic clock over real time, in the same units.
     drift_range: Option<(i64, i64)>,
+    /// The other members of its region, if this process has served only that region.
+    region_peers: Vec<usize>,
 }
 
 /// The lead of a wall clock over the node's monotonic clock and over real time.
@@ -92,6 +95,11 @@ impl ClockOracle {
         self.nodes[node].allowance += TICKS_PER_BOOT;
         self.nodes[node].max_received = Hlc::ZERO;
         self.nodes[node].received_before.clear();
+        self.nodes[node].region_peers.clear();
+    }
+
+    pub(crate) fn on_serves_region(&mut self, node: usize, peers: Vec<usize>) {
+        self.nodes[node].region_peers = peers;
     }
 
     pub(crate) fn on_request_started(&mut self, node: usize, counter: u64) {
@@ -167,6 +175,7 @@ impl ClockOracle {
     /// Returns whether a majority may have agreed with the node's wall clock since its last jump.
     pub(super) fn may_be_trusted(&self, node: usize) -> bool {
         let own = &self.nodes[node];
+        let region_peers = &own.region_peers;
         // Allow a quarter of the drift bound each for agreement and for changes too small to be a jump, plus two units
         // for rounding.
         let (same, near) = (2 + 2, 2 + 2 + self.age_max / self.offset_unit() + 1);
@@ -178,7 +187,8 @@ impl ClockOracle {
             let agreed =
                 |other: &NodeClocks| other.past_offsets.iter().any(|other| close_range.contains(&other.from_real_time));
             let others = self.nodes.iter().enumerate().filter(|(other, state)| *other != node && agreed(state)).count();
-            2 * (others + 1) > self.min_members
+            let in_region = region_peers.iter().filter(|&&peer| agreed(&self.nodes[peer])).count();
+            2 * (others + 1) > self.min_members || in_region > 0 && 2 * (in_region + 1) > region_peers.len() + 1
         })
     }
 

@@ -6,6 +6,9 @@
 //! if that many nodes may have forgotten the later state, or never knew it. In that case the properties that rely on
 //! disks are waived; in every other case they all apply.
 //!
+//! A node that serves only its region needs every other member of that region instead. Those members also save its log
+//! position from time to time. The model does not rely on that: a peer that has restarted may have forgotten it.
+//!
 //! A WAL whose newest batch has rotted, with no intact commit marker after it, counts as such a copy too.
 //!
 //! What a peer remembers is derived from the messages delivered to it, not from what it reports.
@@ -129,6 +132,11 @@ impl RollbackDetection {
         if let Some(known) = self.known.get_mut(&(node, peer)).filter(is_accepted) {
             known.durable_position = known.durable_position.max(sender.position);
         }
+    }
+
+    /// Returns the peers that may not remember the state that `node` has lost, if its disk was rolled back.
+    pub(crate) fn vouchers(&self, node: usize) -> Option<&BTreeSet<usize>> {
+        self.rolled_back.get(&node).map(|candidate| &candidate.vouchers)
     }
 
     /// Records that a node has become a full member. If its disk was rolled back, returns the number of peers that may

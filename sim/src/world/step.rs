@@ -29,7 +29,7 @@ use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::RowKind;
 use quorate_node::types::time::{Instant, Now};
 use quorate_node::types::version::{Actor, Content, Record, Sibling, Summary, VersionedValue};
-use quorate_node::{Effect, Effects, IdentityStatus, Input};
+use quorate_node::{Effect, Effects, IdentityStatus, Input, Service};
 use quorate_traces::FaultKind;
 use quorate_traces::names::Blob;
 use std::collections::VecDeque;
@@ -164,6 +164,9 @@ impl Hosts {
         let (clock, standing) = (running.node.clock(), running.node.standing());
         if let Some(clock) = clock {
             cx.observe(Observation::Clock { node, at: cx.now, read, clock });
+        }
+        if !running.has_served_region && running.node.service() == Service::Region {
+            self.on_serves_region(cx, node);
         }
         if standing == IdentityStatus::Member && !self.all[node].was_member {
             self.all[node].was_member = true;
@@ -419,6 +422,24 @@ impl Hosts {
             } else {
                 cx.observe(Observation::ServingFromStaleDisk { node, vouchers });
             }
+        }
+    }
+
+    /// Handles a node that starts to serve its region, and checks whether it does so on a rolled-back disk.
+    fn on_serves_region(&mut self, cx: &mut Context, node: usize) {
+        let (id, Some(running)) = (self.all[node].id, self.all[node].running_mut()) else { return };
+        running.has_served_region = true;
+        let cluster = running.node.cluster().expect("a node that serves has a cluster state");
+        let is_peer = |peer: &NodeId| *peer != id && cluster.region(*peer) == cluster.region(id);
+        let peers: Vec<NodeId> = cluster.members().map(|member| member.id).filter(is_peer).collect();
+        let index = |peer: &NodeId| peer.0 as usize - 1;
+        cx.observe(Observation::ServesRegion { node, peers: peers.iter().map(index).collect() });
+        let Some(vouchers) = self.rollback_detection.as_ref().and_then(|detection| detection.vouchers(node)) else {
+            return;
+        };
+        match peers.iter().all(|peer| cluster.is_lost(*peer) || vouchers.contains(&index(peer))) {
+            true => cx.on_undetected_disk_loss(node),
+            false => cx.observe(Observation::ServingFromStaleDisk { node, vouchers: vouchers.len() }),
         }
     }
 

@@ -3,6 +3,7 @@
 use super::{MS, SECOND, Theme};
 use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, Plan};
 
@@ -51,7 +52,12 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
 
     let mut incidents = choose_incidents(theme, rng);
     // Only a minority of each replica set may lose its disk.
-    incidents.retain(|it| cluster.nodes >= 3 || !matches!(it, Incident::LostDisk | Incident::OldDisk));
+    let loses_disk = |incident: &Incident| matches!(incident, Incident::LostDisk | Incident::OldDisk);
+    incidents.retain(|incident| cluster.nodes >= 3 || !loses_disk(incident));
+    if incidents.iter().any(loses_disk) {
+        // The long fault may have shrunk a chain to that one member.
+        plan.shape.cluster.keyspaces.retain(|keyspace| keyspace.mode != Mode::Chain);
+    }
     let mut at = START + if incidents.is_empty() { 0 } else { rng.between(SECOND, 9 * SECOND) };
     for &incident in &incidents {
         let pause =

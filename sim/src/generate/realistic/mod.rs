@@ -72,7 +72,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         shape: shape(seed, theme, cluster, options, rng),
         ops: Vec::new(),
         faults: Vec::new(),
-        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Finalize { at: 0 }.into()],
+        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version3 { at: 0 }.into()],
     };
     let focus = faults::generate(theme, settings, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 2));
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));

@@ -3,6 +3,7 @@
 //! A node's own claim can only add to what it owes: one that says that it is a full member must behave like one, and
 //! one that says less is still held to what its reachable peers allow.
 
+use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::types::id::NodeId;
 use quorate_traces::{Latency, Shape, Timeouts};
@@ -16,7 +17,7 @@ pub(super) const LOG_SETTLE_TIME: u64 = 15 * SECOND;
 /// The longest write and sync of a disk that is not slow.
 const FAST_SYNC_MAX: u64 = 30_000;
 /// The first cluster version in which a region serves on its own after a restart or a lost disk.
-pub(super) const REGIONAL_VERSION: ClusterVersion = ClusterVersion(2);
+pub(super) const REGIONAL_VERSION: ClusterVersion = ClusterVersion(3);
 
 /// The state of one machine. A change of any field starts a new stable period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,18 +34,6 @@ pub(crate) struct Machine {
     pub(crate) links: u128,
 }
 
-/// The requests that a node serves.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Role {
-    #[default]
-    None,
-    /// Reads at `one` and `local_one`, from its own replica.
-    LocalReads,
-    /// `one` and the local levels, with the replicas of its region.
-    Region,
-    Full,
-}
-
 /// The hardware and settings of a run, and the current state of its machines.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Conditions {
@@ -57,7 +46,7 @@ pub(super) struct Conditions {
     bandwidth: u64,
     pub(super) machines: Vec<Machine>,
     /// The role that each node claims.
-    pub(super) claims: Vec<Role>,
+    pub(super) claims: Vec<Service>,
     /// The time of the last change of `machines`.
     pub(super) since: u64,
 }
@@ -126,27 +115,27 @@ impl Conditions {
     }
 
     /// Returns the role that `node` must have once the conditions have been stable for `stable_for`.
-    pub(super) fn role(&self, node: usize, cluster: &ClusterState, stable_for: u64) -> Role {
+    pub(super) fn role(&self, node: usize, cluster: &ClusterState, stable_for: u64) -> Service {
         if !self.is_up(node) || !cluster.is_member(NodeId(node as u32 + 1)) {
-            return Role::None;
+            return Service::None;
         }
         let claim = self.claims[node];
-        if claim == Role::Full || !self.machines[node].has_original_disk || !self.is_fast(node) {
+        if claim == Service::Full || !self.machines[node].has_original_disk || !self.is_fast(node) {
             return claim;
         }
         let confirms = |peer: usize| {
-            let is_known = self.machines[peer].has_original_disk || self.claims[peer] == Role::Full;
+            let is_known = self.machines[peer].has_original_disk || self.claims[peer] == Service::Full;
             self.are_linked(node, peer) && self.is_fast(peer) && is_known
         };
         let region = || members(cluster).filter(|&peer| self.region(peer) == self.region(node));
         claim.max(if 2 * members(cluster).filter(|&peer| confirms(peer)).count() > cluster.members_len() {
-            Role::Full
+            Service::Full
         } else if cluster.version() >= REGIONAL_VERSION && region().count() > 1 && region().all(confirms) {
-            Role::Region
+            Service::Region
         } else if stable_for >= 5 * self.timeouts.request + SECOND {
-            Role::LocalReads
+            Service::LocalReads
         } else {
-            Role::None
+            Service::None
         })
     }
 
@@ -155,7 +144,7 @@ impl Conditions {
     pub(super) fn log_quorum(&self, node: usize, cluster: &ClusterState, stable_for: u64) -> Option<Vec<usize>> {
         let mut nodes = self.component(node);
         let is_healthy = self.cut_links(&nodes) <= 1 && nodes.iter().all(|&other| self.is_fast(other));
-        nodes.retain(|&other| self.role(other, cluster, stable_for) == Role::Full);
+        nodes.retain(|&other| self.role(other, cluster, stable_for) == Service::Full);
         let voters = cluster.voters();
         let present =
             voters.iter().filter(|it| nodes.contains(&index(it.node)) && cluster.as_voter(it.node) == Some(**it));

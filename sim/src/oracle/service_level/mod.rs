@@ -17,7 +17,7 @@ mod costs;
 mod progress;
 mod requests;
 
-pub(crate) use conditions::{Machine, Role};
+pub(crate) use conditions::Machine;
 pub(crate) use costs::LARGE_BYTES_MIN;
 
 use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
@@ -26,6 +26,7 @@ use crate::keys::Keys;
 use conditions::{Conditions, LOG_SETTLE_TIME, members};
 use costs::Costs;
 use progress::Progress;
+use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata};
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::keyspace::Need;
@@ -38,7 +39,7 @@ use std::collections::BTreeMap;
 /// The events that only this oracle needs.
 pub(crate) enum ServiceEvent<'a> {
     /// The state of every machine, and the role that its node claims.
-    Measured { machines: Vec<Machine>, claims: Vec<Role> },
+    Measured { machines: Vec<Machine>, claims: Vec<Service> },
     /// A periodic report of each holder of hints, with their target.
     Hints(&'a [(usize, usize)]),
     /// A call arrives at a node with this configuration.
@@ -137,7 +138,7 @@ impl ServiceLevelOracle {
         })
     }
 
-    fn on_measured(&mut self, at: u64, machines: Vec<Machine>, claims: Vec<Role>) {
+    fn on_measured(&mut self, at: u64, machines: Vec<Machine>, claims: Vec<Service>) {
         let conditions = &mut self.conditions;
         conditions.claims = claims;
         if machines == conditions.machines {

@@ -3,12 +3,12 @@
 //! Each check finds the work that is outstanding although nothing prevents it. Work that stays outstanding for longer
 //! than its bound is a violation. The bounds grow with the round trip and with the bytes written so far.
 
-use super::conditions::{
-    Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONAL_VERSION, Role, SECOND, index, members,
-};
+use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONAL_VERSION, SECOND, index, members};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
 use quorate_node::types::id::PartitionRef;
+use quorate_node::types::keyspace::Levels;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl Progress {
         hints: &[(usize, usize)],
     ) -> CheckResult {
         let stable_for = at - conditions.since;
-        let is_ready = |node| conditions.role(node, cluster, stable_for) == Role::Full && conditions.is_fast(node);
+        let is_ready = |node| conditions.role(node, cluster, stable_for) == Service::Full && conditions.is_fast(node);
         let possible = hints.iter().filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b));
         let mut work: Vec<Work> = possible.map(|&(holder, target)| Work::Hints { holder, target }).collect();
         let quorum = members(cluster).find_map(|node| conditions.log_quorum(node, cluster, stable_for));
@@ -113,9 +113,13 @@ fn rebuild_work(
     let sources = || replicas.old_replicas().filter(|slot| index(slot.node) != node);
     let is_available = |slot: ReplicaSlot| slot.counted && nodes.contains(&index(slot.node));
     let local = || sources().filter(|slot| conditions.region(index(slot.node)) == conditions.region(node));
-    let has_local_levels = cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.rules().expires);
-    let is_regional =
-        cluster.version() >= REGIONAL_VERSION && has_local_levels && local().count() > 0 && local().all(is_available);
+    let has_local_levels =
+        cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.rules().levels == Levels::PerRequest);
+    let is_regional = cluster.version() >= REGIONAL_VERSION
+        && has_local_levels
+        && local().count() > 0
+        && !cluster.is_in_sync_for_region(partition, node_id_at(node))
+        && local().all(is_available);
     (sources().count() > 1 && sources().all(is_available) || is_regional).then_some(Work::Rebuild { node, partition })
 }
 

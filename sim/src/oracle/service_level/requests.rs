@@ -1,8 +1,9 @@
 //! Decides whether a request must succeed, must fail at once, or may do either.
 
-use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, Role, index, members};
+use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, index, members};
 use crate::keys::KeyInfo;
-use quorate_node::cluster::{ClusterState, ReplicaSlot, Replicas};
+use quorate_node::Service;
+use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas};
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use serde::{Deserialize, Serialize};
 
@@ -54,8 +55,8 @@ impl Assessment<'_> {
         }
         let component = conditions.component(request.via);
         let is_known = self.stable_for() >= conditions.detection_time()
-            && conditions.claims[request.via] == Role::Full
-            && component.iter().all(|&node| conditions.is_fast(node) && conditions.claims[node] == Role::Full);
+            && conditions.claims[request.via] == Service::Full
+            && component.iter().all(|&node| conditions.is_fast(node) && conditions.claims[node] == Service::Full);
         let mut local = self.replicas().replicas().filter(|slot| self.is_local(index(slot.node)));
         let is_valid = !request.need.is_local() || local.next().is_some();
         (is_known && is_valid && !self.has_quorum(|slot| component.contains(&index(slot.node))))
@@ -66,7 +67,7 @@ impl Assessment<'_> {
         self.request.at.saturating_sub(self.conditions.since)
     }
 
-    fn role(&self, node: usize) -> Role {
+    fn role(&self, node: usize) -> Service {
         self.conditions.role(node, self.cluster, self.stable_for())
     }
 
@@ -134,10 +135,10 @@ impl Assessment<'_> {
         let Request { via, need, is_read, .. } = *self.request;
         let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne)) && !self.info.is_register;
         let is_allowed = match self.role(node).min(self.role(via)) {
-            Role::Full => true,
-            Role::Region => (is_one || need.is_local()) && self.is_local(node),
-            Role::LocalReads => is_one && is_read && node == via,
-            Role::None => false,
+            Service::Full => true,
+            Service::Region => (is_one || need.is_local()) && self.is_local(node),
+            Service::LocalReads => is_one && is_read && node == via,
+            Service::None => false,
         };
         // A replica refuses timestamps far ahead of its clock, even those of a read repair.
         is_allowed && (self.info.is_register || !self.clocks.far_off.contains(&node) && self.are_most_clocks_sane())
@@ -148,7 +149,10 @@ impl Assessment<'_> {
     }
 
     fn is_counted(&self, slot: ReplicaSlot) -> bool {
-        slot.counted && self.takes_part(index(slot.node))
+        let is_regional = matches!(self.request.need, Need::Regional(_))
+            && self.cluster.is_in_sync_for_region(self.info.partition, slot.node)
+            && self.role(self.request.via) != Service::LocalReads;
+        (slot.counted || is_regional) && self.takes_part(index(slot.node))
     }
 
     /// Returns whether a replica's link and disk leave time for every phase, and for one resend.
@@ -182,7 +186,7 @@ impl Assessment<'_> {
         } else if first_processes[node] == conditions.machines[node].process {
             step(node) == 0 || has_regional_majority
         } else {
-            self.role(node) == Role::Region && has_regional_majority
+            self.role(node) == Service::Region && has_regional_majority
         }
     }
 

@@ -72,6 +72,8 @@ pub(crate) struct Host {
     pub(crate) versions: HostVersions,
     /// Zero while the node is to start no GC rounds.
     pub(crate) gc_delay: Duration,
+    /// See [`Node::set_down_after`].
+    pub(crate) down_after: Duration,
 }
 
 /// The cluster versions of a machine. They stay at 1 in a plan without operator steps or a finalization.
@@ -121,6 +123,8 @@ pub(crate) struct Running {
     /// Whether the newest synced batch is a commit marker.
     pub(crate) ends_with_marker: bool,
     pub(crate) flushing: bool,
+    /// Whether the node has served its region before a majority confirmed it.
+    pub(crate) has_served_region: bool,
     pub(crate) batches_unflushed: u32,
     /// The transport's state for each other machine.
     pub(crate) peers: Vec<PeerLink>,
@@ -195,6 +199,7 @@ impl Host {
             pending_crash: None,
             is_disk_damaged: false,
             gc_delay: Duration::from_micros(gc_delay.unwrap_or(0)),
+            down_after: Duration::ZERO,
             may_hide_rot: false,
             synced: LogPosition::ZERO,
             incarnation: Incarnation(0),
@@ -294,6 +299,7 @@ impl Host {
         self.versions.disk_at_start = self.versions.disk;
         let mut node = node.with_disk_version(self.versions.disk);
         node.set_gc_delay(self.gc_delay);
+        node.set_down_after(self.down_after);
         // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;
@@ -309,6 +315,7 @@ impl Host {
             is_marker_scheduled: false,
             ends_with_marker: false,
             flushing: false,
+            has_served_region: false,
             batches_unflushed: 0,
             peers: Vec::new(),
             sent_hashes: None,

@@ -13,6 +13,7 @@ use crate::world::rollback_detection::RollbackDetection;
 use quorate_node::types::config::{BootstrapConfig, Config};
 use quorate_node::types::id::{Epoch, NodeId, Term};
 use quorate_node::types::row::{Row, RowKind, RowRange};
+use quorate_node::types::time::Duration;
 use quorate_node::types::version::Hlc;
 use quorate_node::{Effects, IdentityStatus};
 use quorate_traces::internal::PlanSteps;
@@ -94,9 +95,10 @@ impl Hosts {
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
         // GC needs the Raft log.
         let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
+        let down_after = Duration::from_micros(steps.realistic.map_or(0, |it| it.down_after));
         let failure_domains = (shape.cluster.racks, shape.cluster.regions);
         Self {
-            all: (0..nodes).map(|node| Host::new(shape, node, gc_delay)).collect(),
+            all: (0..nodes).map(|node| Host { down_after, ..Host::new(shape, node, gc_delay) }).collect(),
             network: Network::new(
                 seed,
                 nodes,

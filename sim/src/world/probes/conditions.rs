@@ -1,10 +1,10 @@
 //! Reports the true state of machines and links to the service level oracle.
 
-use crate::oracle::{Machine, Observation, Role, ServiceEvent};
+use crate::oracle::{Machine, Observation, ServiceEvent};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::IdentityStatus;
+use quorate_node::Service;
 use quorate_traces::Latency;
 
 impl Hosts {
@@ -26,7 +26,7 @@ impl Hosts {
             links: (0..self.len()).filter(|&peer| self.are_connected(node, peer)).map(|peer| 1 << peer).sum(),
         };
         let machines = self.all.iter().enumerate().map(machine).collect();
-        let claims = self.all.iter().map(claimed_role).collect();
+        let claims = self.all.iter().map(|host| host.running().map_or(Service::None, |it| it.node.service())).collect();
         cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Measured { machines, claims } });
     }
 
@@ -42,12 +42,5 @@ impl Hosts {
             hints.extend(targets.map(|target| (holder, target.0 as usize - 1)));
         }
         cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Hints(&hints) });
-    }
-}
-
-fn claimed_role(host: &Host) -> Role {
-    match host.running().map(|running| running.node.standing()) {
-        Some(IdentityStatus::Member) => Role::Full,
-        Some(_) | None => Role::None,
     }
 }
