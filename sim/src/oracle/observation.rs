@@ -126,8 +126,15 @@ pub(crate) enum Observation<'a> {
     VersionWithdrawn { node: usize, counter: u64, version: Version },
     /// A phase of a register request is complete. `by` is the coordinator and its request counter.
     PhaseDone { by: (usize, u64), key: usize, phase: PhaseKind, summary: Summary, repliers: &'a [Actor] },
-    /// A phase of any request has ended under this configuration of its partition.
-    QuorumReached { by: (usize, u64), phase: PhaseKind, config: &'a PartitionConfig, repliers: &'a [NodeId] },
+    /// A phase of any request has ended under this configuration of its partition. `regional` lists the repliers that
+    /// are in sync only for their region.
+    QuorumReached {
+        by: (usize, u64),
+        phase: PhaseKind,
+        config: &'a PartitionConfig,
+        regional: &'a [NodeId],
+        repliers: &'a [NodeId],
+    },
     /// A forwarded write arrives at its new coordinator.
     ForwardedWriteArrived { from: usize, to: usize, counter: u64 },
     /// The transport tells `node` the round trip to `peer`.

@@ -205,20 +205,22 @@ impl Oracles {
     }
 
     /// Checks that the last phase of a request had its quorum among the in-sync replicas of each set of the
-    /// coordinator's configuration.
+    /// coordinator's configuration. The replicas in `regional` count only toward regional levels.
     pub(super) fn check_quorums(
         &self,
         keys: &Keys,
         op: u32,
         phase: PhaseKind,
-        config: &PartitionConfig,
+        (config, regional): (&PartitionConfig, &[NodeId]),
         repliers: &[NodeId],
     ) -> CheckResult {
-        let OpState { key, what, needed, .. } = self.ops[op as usize];
+        let OpState { key, what, need, needed, .. } = self.ops[op as usize];
         let info = &keys[key as usize];
         let is_last = phase == if what == Some(OpKind::Get) { PhaseKind::Query } else { PhaseKind::Store };
+        let counts =
+            |slot: &ReplicaSlot| slot.counted || matches!(need, Need::Regional(_)) && regional.contains(&slot.node);
         let has_quorum = |set: &[ReplicaSlot]| {
-            let replies = set.iter().filter(|slot| slot.counted && repliers.contains(&slot.node)).count();
+            let replies = set.iter().filter(|slot| counts(slot) && repliers.contains(&slot.node)).count();
             match info.is_register {
                 true => set.is_empty() || 2 * replies > set.len(),
                 // `needed` refers to the initial replica count, and does not tell fallback replicas from others.

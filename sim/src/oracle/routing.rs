@@ -228,10 +228,10 @@ impl Oracles {
                     violations.record(key, None, self.quorums.check_query(by, key, &found, repliers))
                 }
             },
-            Observation::QuorumReached { by: (node, counter), phase, config, repliers } => {
+            Observation::QuorumReached { by: (node, counter), phase, config, regional, repliers } => {
                 if let Some(op) = self.answers.op_of(node, counter) {
                     let key = self.ops[op as usize].key as usize;
-                    violations.record(key, op, self.check_quorums(keys, op, phase, config, repliers));
+                    violations.record(key, op, self.check_quorums(keys, op, phase, (config, regional), repliers));
                 }
             }
             _ => unreachable!("{WRONG_TOPIC}"),

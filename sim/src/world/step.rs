@@ -371,7 +371,10 @@ impl Hosts {
                 let cluster = self.all[node].cluster().expect("a coordinator has a cluster state");
                 if let Some(location) = cluster.locate(&key) {
                     let config = &cluster.config_of(location.group, location.partition);
-                    cx.observe(Observation::QuorumReached { by, phase, config, repliers: &replicas });
+                    let partition = PartitionRef::new(location.group, location.partition);
+                    let is_regional = |node: &NodeId| cluster.is_in_sync_for_region(partition, *node);
+                    let regional: &Vec<NodeId> = &replicas.iter().copied().filter(is_regional).collect();
+                    cx.observe(Observation::QuorumReached { by, phase, config, regional, repliers: &replicas });
                 }
                 let key = key_number(cx, &key);
                 if cx.keys[key].is_register {

@@ -91,7 +91,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     };
     // In some runs the faults end long before the run heals, so that the recovery has deadlines too.
     let has_recovery = !long_faults.is_empty() && (theme == Theme::Backlog || rng.one_in(3));
-    plan.shape.phases.heal_at = until + if has_recovery { rng.pick(&[12, 18]) * SECOND } else { 0 };
+    plan.shape.phases.heal_at = until + if has_recovery { rng.pick(&[12, 20, 20]) * SECOND } else { 0 };
     plan.faults.extend(long_faults.into_iter().map(|fault| FaultRecord { at: START, fault }));
     plan.faults.sort_by_key(|record| record.at);
     match theme {

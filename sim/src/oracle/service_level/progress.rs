@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const HINT_ROUND_TRIPS: u64 = 12;
+/// The longest wait for the periodic check that starts the next handoff.
+const HANDOFF_TURN: u64 = 3 * SECOND;
 const REBUILD_ROUND_TRIPS: u64 = 30;
 /// The share of a link's bandwidth that a transfer must reach, as a divisor. A receiver gives it a quarter of its time.
 const BANDWIDTH_DIVISOR: u64 = 8;
@@ -70,7 +72,14 @@ impl Progress {
         let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
-            Work::Hints { .. } => QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer,
+            Work::Hints { holder, target } => {
+                // The replicas of another region are served one after another, so that they can share one copy.
+                let region = conditions.region(target);
+                let is_ahead = |node: &usize| *node != target && conditions.region(*node) == region;
+                let ahead = (0..conditions.machines.len()).filter(is_ahead).count() as u64;
+                let turns = if conditions.region(holder) == region { 0 } else { ahead * HANDOFF_TURN };
+                QUORUM_SETTLE_TIME + turns + HINT_ROUND_TRIPS * conditions.round_trip + transfer
+            }
             Work::Rebuild { .. } => rebuild,
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
