@@ -235,7 +235,7 @@ guarantees! {
 
     // Service under stable conditions
     /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
-    StableService "stable-service" Available ["H07"],
+    StableService "stable-service" Available ["H07", "HS01"],
     /// A level whose replicas have long been unreachable fails at once.
     FailFast "fail-fast" Available ["H02"],
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.

@@ -115,8 +115,13 @@ impl ClockSkew {
     /// Returns whether the wall clock has made a small step together with a majority of its region. The step is measured
     /// from the last agreement of the whole cluster, so a region cannot drift away in several steps.
     fn is_regional_step(&self, local_offset: i64, me: NodeId, cluster: &ClusterState, config: &Config) -> bool {
-        let is_small = self.agreed_offset.is_some_and(|agreed| (local_offset - agreed).abs() <= 2 * tolerance(config));
-        is_small && self.region_agrees(local_offset, me, cluster, config)
+        let is_small = self.has_made_small_step(local_offset, config);
+        !self.is_refuted && is_small && self.region_agrees(local_offset, me, cluster, config)
+    }
+
+    fn has_made_small_step(&self, local_offset: i64, config: &Config) -> bool {
+        !self.matches_agreed_offset(local_offset, config)
+            && self.agreed_offset.is_some_and(|agreed| (local_offset - agreed).abs() <= 2 * tolerance(config))
     }
 
     /// Returns whether the region vouches for the wall clock of a restarted node that no majority has given readings.
@@ -161,7 +166,9 @@ impl ClockSkew {
         self.is_refuted = 2 * disagreeing > cluster.members_len();
         if self.is_majority(agreeing, cluster) {
             self.agreed_offset = Some(local_offset);
-        } else if self.is_refuted {
+        } else if self.is_refuted && !self.has_made_small_step(local_offset, config) {
+            // Readings from before a step all disagree, even those of peers that made it too. The offset is therefore
+            // kept after a small one, so that the region can vouch for it once they have been replaced or have expired.
             self.agreed_offset = None;
         }
     }
@@ -304,6 +311,22 @@ mod tests {
             panic!()
         };
         assert!((ahead - HOUR).abs() < 2_000, "{ahead}");
+    }
+
+    #[test]
+    fn readings_from_before_a_common_step_do_not_revoke_trust_for_good() {
+        let in_region = |id| Member { region: alloc::format!("{}", id % 2), ..Member::new(NodeId(id), "z", "r") };
+        let keyspace = Keyspace::new(bytes::Bytes::new(), Mode::Lww, [3, 1, 1]);
+        let bootstrap =
+            BootstrapConfig::checked(ClusterId(1), (1..=4).map(in_region).collect(), 16, 3, alloc::vec![keyspace]);
+        let cluster = ClusterState::bootstrapped(bootstrap.unwrap());
+        let (config, mut skew) = (Config::default(), ClockSkew::default());
+        for peer in 2..=4 {
+            skew.on_reading(at(1_000, 0), NodeId(peer), MS, wall_clock(1_000, 0), &cluster, &config);
+        }
+        assert_ne!(skew.trust(at(1_500, 200_000), NodeId(1), &cluster, &config), Trust::Trusted);
+        skew.on_reading(at(2_000, 200_000), NodeId(3), MS, wall_clock(2_000, 200_000), &cluster, &config);
+        assert_eq!(skew.trust(at(2_000, 200_000), NodeId(1), &cluster, &config), Trust::Trusted);
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! Decides whether a request must succeed, must fail at once, or may do either.
 
-use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, index, members};
+use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use crate::keys::KeyInfo;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas};
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use serde::{Deserialize, Serialize};
+
+/// The time for which the last reading of an unreachable peer's clock still counts.
+const READING_TTL: u64 = 10 * SECOND;
 
 /// A request that has reached its coordinator.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -181,7 +184,7 @@ impl Assessment<'_> {
         let agreeing = region().filter(agrees).count();
         let has_regional_majority = agreeing > 1 && 2 * agreeing > region().count();
         let is_heard_by_others = conditions.component(node).iter().any(|&peer| step(peer) != step(node));
-        if may_be_overruled && is_heard_by_others {
+        if may_be_overruled && (is_heard_by_others || self.stable_for() <= READING_TTL) {
             false
         } else if first_processes[node] == conditions.machines[node].process {
             step(node) == 0 || has_regional_majority
