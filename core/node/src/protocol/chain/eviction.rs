@@ -10,7 +10,7 @@
 use super::Chain;
 use super::link::{Link, LinkState};
 use super::rejoin::Backoff;
-use super::timing::{SuccessorTimeouts, half, has_version_3, times};
+use super::timing::{SuccessorTimeouts, half, has_version_3};
 use crate::cluster::{
     ChainMembers, Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, Stage as Move, Step as ClusterStep,
 };
@@ -93,7 +93,7 @@ impl Chain {
         }
         steps.truncate(PARTITIONS_PER_CHANGE_MAX);
         for (node, timeouts) in backoffs {
-            let length = times(timeout, timeouts);
+            let length = timeout.times(timeouts);
             self.rejoin_backoff.insert(node, Backoff { until: now + length, length });
         }
         if steps.is_empty() {
@@ -165,7 +165,7 @@ impl Chain {
 /// and is readmitted as soon as it returns.
 fn is_slow(cx: &Context<'_>, link: &Link) -> bool {
     let Some((_, since)) = link.successor_lag else { return false };
-    let allowed = times(SuccessorTimeouts::of(cx, link).silence + link.write_time, SLOW_TIMEOUTS);
+    let allowed = (SuccessorTimeouts::of(cx, link).silence + link.write_time).times(SLOW_TIMEOUTS);
     cx.instant() >= since + allowed && !is_silent(cx, link)
 }
 

@@ -4,7 +4,7 @@
 //! link would be readmitted and excluded again without end, and stall the chain each time. If it is excluded again soon
 //! after a join anyway, it waits twice as long as before.
 
-use super::timing::{has_version_3, times};
+use super::timing::has_version_3;
 use super::{Chain, chain_id};
 use crate::cluster::Stage as Move;
 use crate::io::message::{Body, ChainMessage};
@@ -35,13 +35,13 @@ impl Chain {
     /// Starts or doubles this node's own backoff, if a chain that it has just joined has excluded it again.
     pub(super) fn back_off_if_unstable(&mut self, cx: &Context<'_>, joined_at: Option<Instant>) {
         let (now, me, timeout) = (cx.instant(), cx.shared.me, cx.shared.config.election_timeout);
-        let longest = times(timeout, BACKOFF_TIMEOUTS_MAX);
+        let longest = timeout.times(BACKOFF_TIMEOUTS_MAX);
         // One fault excludes this node from many chains, and counts once.
         if !has_version_3(cx) || joined_at.is_none_or(|at| now >= at + longest) || self.is_backing_off(cx, me) {
             return;
         }
         let previous = self.rejoin_backoff.get(&me).filter(|backoff| now < backoff.until + longest);
-        let length = previous.map_or(timeout, |backoff| times(backoff.length, 2).min(longest));
+        let length = previous.map_or(timeout, |backoff| backoff.length.times(2).min(longest));
         self.rejoin_backoff.insert(me, Backoff { until: now + length, length });
     }
 
@@ -80,7 +80,7 @@ impl Chain {
     fn reaches_all(&mut self, cx: &mut Context<'_>, partition: PartitionRef, serving: &[NodeId]) -> bool {
         let (chain, resend) = (chain_id(&cx.shared.cluster, partition), cx.shared.config.resend_interval);
         serving.iter().for_each(|member| self.probe(cx, *member, chain, Duration::ZERO));
-        let answering = serving.iter().filter(|member| self.has_answered(cx, **member, times(resend, 3))).count();
+        let answering = serving.iter().filter(|member| self.has_answered(cx, **member, resend.times(3))).count();
         sometimes!(cx, (1..serving.len()).contains(&answering), "joining: a replica reaches only part of its chain");
         answering == serving.len()
     }

@@ -7,7 +7,7 @@
 use super::Chain;
 use super::link::{Link, LinkState};
 use super::probes::PROBE_ROUND;
-use super::timing::{SuccessorTimeouts, has_version_3, is_remote, times};
+use super::timing::{SuccessorTimeouts, has_version_3, is_remote};
 use crate::io::message::{Body, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -91,7 +91,7 @@ impl Chain {
     pub(super) fn on_peer_behind(&mut self, cx: &Context<'_>, partition: PartitionRef, peer: NodeId) {
         let is_successor = |link: &&mut Link| link.members.successor(cx.shared.me) == Some(peer);
         if let Some(link) = self.links.get_mut(&partition).filter(is_successor) {
-            let allowed = times(link.write_time, CONFIGURATION_WRITES);
+            let allowed = link.write_time.times(CONFIGURATION_WRITES);
             if link.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
                 link.successor_seen_at = cx.instant();
             }

@@ -7,11 +7,11 @@ use super::Chain;
 use super::link::Link;
 use crate::cluster::{ChainMembers, ClusterVersion};
 use crate::state::context::Context;
+use crate::state::round_trips::REMOTE_RATE_MIN;
 use crate::types::id::NodeId;
 use crate::types::time::Duration;
 
-/// The lowest rates, in bytes per second, at which data in transit is not taken for lost.
-const REMOTE_RATE_MIN: u64 = 500_000;
+/// Like `REMOTE_RATE_MIN`, within a region.
 const LOCAL_RATE_MIN: u64 = 64_000_000;
 
 /// A page of a join grows by `hint_window_bytes` for each such round trip: 20 MB/s by default.
@@ -100,7 +100,7 @@ fn transit_between(cx: &Context<'_>, from: NodeId, to: NodeId, bytes: usize) -> 
     let cluster = &cx.shared.cluster;
     let rate = if cluster.region(from) == cluster.region(to) { LOCAL_RATE_MIN } else { REMOTE_RATE_MIN };
     // Updates pile up before a failed member, which must be excluded all the same.
-    Duration::from_micros(bytes as u64 * 1_000_000 / rate).min(times(cx.shared.config.request_timeout, 2))
+    Duration::from_micros(bytes as u64 * 1_000_000 / rate).min(cx.shared.config.request_timeout.times(2))
 }
 
 /// Returns a bound on the latency of a message that passes these nodes in order and then returns to this one.
@@ -131,8 +131,4 @@ pub(super) fn has_version_3(cx: &Context<'_>) -> bool {
 
 pub(super) fn half(duration: Duration) -> Duration {
     Duration::from_micros(duration.as_micros() / 2)
-}
-
-pub(super) fn times(duration: Duration, count: u64) -> Duration {
-    Duration::from_micros(duration.as_micros() * count)
 }

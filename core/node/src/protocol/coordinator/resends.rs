@@ -7,11 +7,9 @@ use super::Coordinator;
 use super::pending::{PendingRequest, Phase, Query};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
+use crate::state::round_trips::REMOTE_RATE_MIN;
 use crate::types::id::{NodeId, RequestId};
 use crate::types::time::Duration;
-
-/// The time allowed for each byte of a value that goes to another region: a rate of 2 Mbit/s.
-const MICROS_PER_REMOTE_BYTE: u64 = 4;
 
 impl Coordinator {
     /// Sets the request's timer to the next resend or the deadline, whichever is earlier.
@@ -57,7 +55,7 @@ pub(super) fn reply_timeout(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId
     let minimum = cx.shared.config.resend_interval;
     let timeout = |node: NodeId| {
         let is_remote = cx.shared.cluster.has_regions() && !cx.shared.is_in_region(node);
-        let transfer = Duration::from_micros(if is_remote { bytes as u64 * MICROS_PER_REMOTE_BYTE } else { 0 });
+        let transfer = Duration::from_micros(if is_remote { bytes as u64 * 1_000_000 / REMOTE_RATE_MIN } else { 0 });
         cx.round_trips.timeout(node, Duration::ZERO) + transfer
     };
     nodes.filter(|node| cx.shared.reachability.is_reachable(*node)).map(timeout).fold(minimum, Duration::max)
