@@ -1,6 +1,6 @@
 //! Clock oracle: a node's hybrid logical clock (HLC) never goes back, even across restarts, and stays close to the
 //! node's own wall clock. New writes get timestamps only from a wall clock that a majority may have agreed with.
-//! For a restarted node that serves only its region, that is a majority of the region.
+//! For a node that serves only its region, or was admitted, it may be a majority of the region.
 //!
 //! The upper bound on the HLC is the largest wall-clock reading so far, plus the allowed drift, plus one tick per
 //! timestamp issued, plus one millisecond of ticks per process start (which the timestamp lease adds while the wall
@@ -60,7 +60,7 @@ struct NodeClocks {
     past_offsets: BTreeSet<WallClockOffset>,
     /// The minimum and maximum lead of the monotonic clock over real time, in the same units.
     drift_range: Option<(i64, i64)>,
-    /// The other members of its region, if this process has served only that region.
+    /// The other members of its region, if their agreement suffices for this process.
     region_peers: Vec<usize>,
 }
 
@@ -98,7 +98,7 @@ impl ClockOracle {
         self.nodes[node].region_peers.clear();
     }
 
-    pub(crate) fn on_serves_region(&mut self, node: usize, peers: Vec<usize>) {
+    pub(crate) fn on_trusts_region(&mut self, node: usize, peers: Vec<usize>) {
         self.nodes[node].region_peers = peers;
     }
 

@@ -153,8 +153,8 @@ pub(crate) enum Observation<'a> {
     ClockRead { node: usize, at: u64, read: Now },
     /// A node has processed a message that carried the HLC value `clock`.
     ClockReceived { node: usize, read: Now, clock: Hlc },
-    /// A restarted node starts to serve its region, whose other members are `peers`.
-    ServesRegion { node: usize, peers: Vec<usize> },
+    /// A node may now trust its clock on the word of its region, whose other members are `peers`.
+    TrustsRegion { node: usize, peers: Vec<usize> },
     /// A node announces that its HLC will be reset once the reset is durable.
     ClockReset { node: usize, read: Now },
     /// A process sends a message with this incarnation and boot number.

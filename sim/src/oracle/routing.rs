@@ -101,7 +101,7 @@ impl Oracles {
             Observation::Clock { .. }
             | Observation::ClockReceived { .. }
             | Observation::ClockRead { .. }
-            | Observation::ServesRegion { .. }
+            | Observation::TrustsRegion { .. }
             | Observation::ClockReset { .. } => self.dispatch_clock(seen, violations),
             Observation::Merging { .. }
             | Observation::Logged { .. }
@@ -281,7 +281,7 @@ impl Oracles {
                 violations.record(None, None, self.clocks.check_clock(node, at, read, clock))
             }
             Observation::ClockReceived { node, read, clock } => self.clocks.on_clock_received(node, read, clock),
-            Observation::ServesRegion { node, peers } => self.clocks.on_serves_region(node, peers),
+            Observation::TrustsRegion { node, peers } => self.clocks.on_trusts_region(node, peers),
             Observation::ClockRead { node, at, read } => self.clocks.record_reading(node, at, read),
             Observation::ClockReset { node, read } => {
                 violations.record(None, None, self.clocks.check_reset(node, read))

@@ -165,8 +165,8 @@ impl Hosts {
         if let Some(clock) = clock {
             cx.observe(Observation::Clock { node, at: cx.now, read, clock });
         }
-        if !running.has_served_region && running.node.service() == Service::Region {
-            self.on_serves_region(cx, node);
+        if !running.has_served && running.node.service() >= Service::Region {
+            self.on_starts_serving(cx, node);
         }
         if standing == IdentityStatus::Member && !self.all[node].was_member {
             self.all[node].was_member = true;
@@ -428,18 +428,20 @@ impl Hosts {
         }
     }
 
-    /// Handles a node that starts to serve its region, and checks whether it does so on a rolled-back disk.
-    fn on_serves_region(&mut self, cx: &mut Context, node: usize) {
+    /// Handles a process that starts to serve. If it serves only its region, checks whether its disk was rolled back.
+    fn on_starts_serving(&mut self, cx: &mut Context, node: usize) {
         let (id, Some(running)) = (self.all[node].id, self.all[node].running_mut()) else { return };
-        running.has_served_region = true;
+        running.has_served = true;
         let cluster = running.node.cluster().expect("a node that serves has a cluster state");
         let is_peer = |peer: &NodeId| *peer != id && cluster.region(*peer) == cluster.region(id);
         let peers: Vec<NodeId> = cluster.members().map(|member| member.id).filter(is_peer).collect();
         let index = |peer: &NodeId| peer.0 as usize - 1;
-        cx.observe(Observation::ServesRegion { node, peers: peers.iter().map(index).collect() });
-        let Some(vouchers) = self.rollback_detection.as_ref().and_then(|detection| detection.vouchers(node)) else {
-            return;
-        };
+        let is_regional = running.node.service() == Service::Region;
+        if is_regional || cluster.admitted_incarnation(id).is_some() {
+            cx.observe(Observation::TrustsRegion { node, peers: peers.iter().map(index).collect() });
+        }
+        let detection = self.rollback_detection.as_ref().filter(|_| is_regional);
+        let Some(vouchers) = detection.and_then(|detection| detection.vouchers(node)) else { return };
         match peers.iter().all(|peer| cluster.is_lost(*peer) || vouchers.contains(&index(peer))) {
             true => cx.on_undetected_disk_loss(node),
             false => cx.observe(Observation::ServingFromStaleDisk { node, vouchers: vouchers.len() }),

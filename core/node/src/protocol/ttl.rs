@@ -14,9 +14,7 @@
 
 use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ExpiryTimer;
-use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::state::restart::Service;
 use crate::storage::store::{decode_expiry_entry, decode_expiry_time};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, Owner, PartitionRef, StoreToken};
@@ -74,8 +72,7 @@ impl Expiry {
         }
         for _ in 0..PARTITIONS_MAX {
             let Some((partition, expires_at)) = cx.shared.next_expiry.earliest() else { return };
-            // Removal cannot be undone, so the agreement of one region is not enough.
-            if cx.wall_clock_trust() != Trust::Trusted || cx.restart.limited == Service::Region {
+            if !cx.may_remove_by_wall_clock() {
                 sometimes!(cx, "expiry: removal is postponed while the wall clock is untrusted");
                 return Self::retry_later(cx);
             }

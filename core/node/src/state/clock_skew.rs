@@ -4,7 +4,7 @@
 //! the wall clock is trusted until it *steps* relative to the monotonic clock or a majority disagrees. Silence does not
 //! revoke trust, so an isolated node keeps issuing timestamps. A small step keeps it too, while a majority of the node's
 //! region agrees: the time service of an isolated region may step all its clocks at once.
-//! A restarted node that serves only its region needs only that majority. A region that boots with a common wrong clock
+//! A node that restarts or is admitted in such a region needs only its majority. A region that boots with a common wrong clock
 //! is therefore not detected until it reaches the others.
 //!
 //! Without trust, new writes to `lww` keyspaces get no timestamp: one that is an hour ahead would hide all later writes
@@ -63,6 +63,18 @@ pub(crate) enum Trust {
         until: Instant,
     },
     Untrusted(SkewEstimate),
+}
+
+/// The region's say on the wall clock of a node that has started to serve without readings from a majority.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RegionalClock {
+    /// The region has no say, or a majority has decided since.
+    #[default]
+    Unused,
+    /// The region may vouch for the clock.
+    Awaited,
+    /// The region first agreed at this offset, from which steps are measured as from a majority's.
+    Agreed(i64),
 }
 
 /// How far the local wall clock is ahead of the peers' median, in microseconds, if known.
@@ -124,23 +136,28 @@ impl ClockSkew {
             && self.agreed_offset.is_some_and(|agreed| (local_offset - agreed).abs() <= 2 * tolerance(config))
     }
 
-    /// Returns whether the region vouches for the wall clock of a restarted node that no majority has given readings.
-    /// `first` is the offset at its first agreement, from which steps are measured as from a majority's.
+    /// Updates the region's say after [`Self::trust`], and returns whether the region vouches for the wall clock.
     pub(crate) fn is_trusted_in_region(
         &self,
         now: Now,
-        first: &mut Option<i64>,
+        regional: &mut RegionalClock,
         me: NodeId,
         cluster: &ClusterState,
         config: &Config,
     ) -> bool {
         let local_offset = offset(now.wall, now.monotonic);
-        if self.is_refuted || self.agreed_offset.is_some() {
+        let agrees = self.region_agrees(local_offset, me, cluster, config);
+        if *regional == RegionalClock::Awaited && agrees && !self.is_majority(self.readings.len(), cluster) {
+            *regional = RegionalClock::Agreed(local_offset);
+        }
+        let step = if let RegionalClock::Agreed(first) = *regional { (local_offset - first).abs() } else { i64::MAX };
+        // Readings from before a small step refute the clock only until they are replaced.
+        let is_small_step = (tolerance(config) + 1..=2 * tolerance(config)).contains(&step);
+        if self.agreed_offset.is_some() || self.is_refuted && !is_small_step {
+            *regional = RegionalClock::Unused;
             return false;
         }
-        let agrees = self.region_agrees(local_offset, me, cluster, config);
-        *first = first.or(agrees.then_some(local_offset));
-        first.is_some_and(|first| (local_offset - first).abs() <= tolerance(config) * if agrees { 2 } else { 1 })
+        !self.is_refuted && (step <= tolerance(config) || is_small_step && agrees)
     }
 
     /// Returns whether a majority of the region agrees with the wall clock, and includes another member.

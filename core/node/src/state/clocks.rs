@@ -8,9 +8,9 @@
 
 use crate::io::effect::{ClockNotice, Notice};
 use crate::io::storage_op::{Fact, StoreOutcome};
+use crate::state::clock_skew::RegionalClock;
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState, is_durable};
-use crate::state::restart::Service;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner};
 use crate::types::time::{Duration, WallTime};
@@ -21,12 +21,14 @@ impl Context<'_> {
     pub(crate) fn wall_clock_trust(&mut self) -> Trust {
         let NodeState { clock_skew, me, cluster, config, timestamps, .. } = &mut *self.shared;
         let mut wall_clock_trust = clock_skew.trust(self.now, *me, cluster, config);
-        let first = &mut self.restart.regional_offset;
-        if self.restart.limited == Service::Region
-  // A clock that is behind the timestamps of earlier boots has been set back, whatever the region says.
-  && (first.is_some() || timestamps.is_bound_passed(self.now.wall))
-  && clock_skew.is_trusted_in_region(self.now, first, *me, cluster, config)
-        {
+        let regional = &mut self.restart.regional_clock;
+        let has_say = match regional {
+            RegionalClock::Unused => false,
+            // A clock that is behind the timestamps of earlier boots has been set back, whatever the region says.
+            RegionalClock::Awaited => wall_clock_trust == Trust::Trusted || timestamps.is_bound_passed(self.now.wall),
+            RegionalClock::Agreed(_) => true,
+        };
+        if has_say && clock_skew.is_trusted_in_region(self.now, regional, *me, cluster, config) {
             wall_clock_trust = Trust::Trusted;
         }
         let (is_trusted, ahead_micros) = match wall_clock_trust {
@@ -42,6 +44,12 @@ impl Context<'_> {
             self.notice(ClockNotice::Trust { is_trusted, ahead_micros });
         }
         wall_clock_trust
+    }
+
+    /// Returns whether expired or deleted values may be removed by this node's wall clock. That cannot be undone, so a
+    /// majority must have agreed with the clock.
+    pub(crate) fn may_remove_by_wall_clock(&mut self) -> bool {
+        self.wall_clock_trust() == Trust::Trusted && !matches!(self.restart.regional_clock, RegionalClock::Agreed(_))
     }
 
     /// Records a reading of a peer's wall clock, taken at some point in the last `within`. Returns true if writes that

@@ -1,6 +1,7 @@
 //! What a restarted node may serve while no majority has confirmed its disk; see `protocol/identity/regional.rs`.
 
 use crate::io::storage_op::{DurableState, Lineage};
+use crate::state::clock_skew::RegionalClock;
 use crate::types::id::LogPosition;
 use crate::types::time::Instant;
 use serde::{Deserialize, Serialize};
@@ -33,8 +34,7 @@ pub(crate) struct Restart {
     pub(crate) unconfirmed_position: Option<LogPosition>,
     /// The nonce of this boot, from which a node that serves only its region derives its actor.
     pub(crate) boot_nonce: u64,
-    /// The offset of the wall clock from the monotonic clock when the region first agreed with it, in microseconds.
-    pub(crate) regional_offset: Option<i64>,
+    pub(crate) regional_clock: RegionalClock,
     /// How many more times the peers' log positions are saved. An idle node writes nothing.
     pub(crate) saves_due: u8,
     pub(crate) next_save_at: Instant,

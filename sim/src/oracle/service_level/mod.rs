@@ -215,7 +215,12 @@ impl ServiceLevelOracle {
         let what = match partitions.find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch()) {
             _ if !is_healthy => return Ok(()),
             Some(partition) => format!("the replicas of {} {}", partition.group, partition.id),
-            None if before.voters() != cluster.voters() => "the voters".to_owned(),
+            // The leader replaces a voter that it cannot reach.
+            None if before.voters() != cluster.voters()
+                && conditions.cut_links(&members(cluster).collect::<Vec<_>>()) == 0 =>
+            {
+                "the voters".to_owned()
+            }
             None => return Ok(()),
         };
         fail_check(Guarantee::StableLayout, format!("{what} change, {stable_for} µs after the last fault or start"))

@@ -123,8 +123,8 @@ pub(crate) struct Running {
     /// Whether the newest synced batch is a commit marker.
     pub(crate) ends_with_marker: bool,
     pub(crate) flushing: bool,
-    /// Whether the node has served its region before a majority confirmed it.
-    pub(crate) has_served_region: bool,
+    /// Whether this process has started to serve, if only its region.
+    pub(crate) has_served: bool,
     pub(crate) batches_unflushed: u32,
     /// The transport's state for each other machine.
     pub(crate) peers: Vec<PeerLink>,
@@ -315,7 +315,7 @@ impl Host {
             is_marker_scheduled: false,
             ends_with_marker: false,
             flushing: false,
-            has_served_region: false,
+            has_served: false,
             batches_unflushed: 0,
             peers: Vec::new(),
             sent_hashes: None,

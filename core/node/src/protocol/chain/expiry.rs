@@ -12,7 +12,6 @@
 
 use super::Chain;
 use super::link::{LinkState, WriteRequest};
-use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::types::chain_update::Update;
 use crate::types::coverage::sometimes;
@@ -109,7 +108,7 @@ fn request_id(counter: u64) -> RequestId {
 fn is_overdue(cx: &mut Context<'_>, current: &VersionedValue) -> bool {
     let Some(&expiry @ Expiry { ends: Some(expires_at), .. }) = current.expiry.as_deref() else { return false };
     let now = Hlc::of_wall_clock(cx.now.wall);
-    if now < expires_at || cx.wall_clock_trust() != Trust::Trusted {
+    if now < expires_at || !cx.may_remove_by_wall_clock() {
         return false;
     }
     let is_own = expiry.was_set_by(cx.shared.me);

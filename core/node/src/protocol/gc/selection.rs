@@ -6,7 +6,6 @@ use super::pacing;
 use crate::io::message::gc::Page;
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
-use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState};
 use crate::storage::store::{decode_tombstone_entry, tombstone_scan};
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
@@ -78,7 +77,7 @@ impl Selection {
         partitions: impl Iterator<Item = PartitionRef>,
     ) {
         // A wrong clock cannot make GC unsafe, but it could cut the delay short.
-        let is_trusted = cx.wall_clock_trust() == Trust::Trusted;
+        let is_trusted = cx.may_remove_by_wall_clock();
         for partition in partitions {
             let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             let can_fence = replicas.old_replicas().next().is_some_and(|first| first.node == cx.shared.me)

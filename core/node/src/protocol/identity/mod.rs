@@ -44,6 +44,7 @@ use crate::io::input::Input;
 use crate::io::message::{Body, IdentityMessage, IdentityRefusal, Sender};
 use crate::io::storage_op::{DurableState, Fact, IdentityRecord, IdentityStage, KnownPeer, Lineage, StoreOutcome};
 use crate::io::timers::IdentityTimer;
+use crate::state::clock_skew::RegionalClock;
 use crate::state::context::{Context, NodeState, is_durable};
 use crate::state::restart::Service;
 use crate::types::coverage::sometimes;
@@ -231,6 +232,7 @@ impl Identity {
                 sometimes!(cx, "identity: restarted node serves its region");
                 cx.restart.limited = Service::Region;
                 cx.restart.boot_nonce = self.nonce;
+                cx.restart.regional_clock = RegionalClock::Awaited;
             }
             // After a failure, the next introduction round or the next write repeats these.
             PendingWrite::RegionalReturn | PendingWrite::Positions => {}
@@ -254,6 +256,8 @@ impl Identity {
                 cx.notice(IdentityNotice::Ready);
                 if was_joining {
                     sometimes!(cx, "identity: joining node is admitted");
+                    // The voters that have admitted it need not be a majority of the members.
+                    cx.restart.regional_clock = RegionalClock::Awaited;
                     self.rounds = 0;
                     self.introduce(cx);
                 }
