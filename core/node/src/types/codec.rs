@@ -22,3 +22,21 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(T::deserialize(from).unwrap_or_default())
 }
+
+/// Stores a value as an option that is `None` for its default.
+pub(crate) mod none_if_default {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<S: Serializer, T: Serialize + Default + PartialEq>(
+        value: &T,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        Some(value).filter(|value| **value != T::default()).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        Option::deserialize(from).map(Option::unwrap_or_default)
+    }
+}

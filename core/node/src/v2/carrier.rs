@@ -11,26 +11,23 @@
 //! | storage step | a put on a reserved fact row |
 
 use super::chain::{ChainAnswer, ChainMessage};
-use super::cluster::{self, Change, PartitionChange};
-use super::storage::Step;
 use crate::cluster::{self as new, ClusterVersion};
 use crate::io::message::Body;
 use crate::io::storage_op;
 use crate::types::codec;
-use crate::types::row::{RowKind, RowRange};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Starts the bytes of every carrier. No envelope of version 2 starts with it.
-const MAGIC: [u8; 4] = *b"\x7fQv3";
+pub(super) const MAGIC: [u8; 4] = *b"\x7fQv3";
 const SLOT: u32 = u32::MAX - 3;
 
-fn seal(value: &impl Serialize) -> Bytes {
+pub(super) fn seal(value: &impl Serialize) -> Bytes {
     codec::encode(&(MAGIC, value))
 }
 
-fn open<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(super) fn open<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     postcard::from_bytes(bytes.strip_prefix(&MAGIC)?).ok()
 }
 
@@ -57,22 +54,9 @@ pub(super) fn is_later_change(change: &new::Change) -> bool {
     !matches!(change, new::Change::Amend { .. }) && change.min_version() > ClusterVersion::LATEST
 }
 
-pub(super) fn seal_change(change: &new::Change) -> Change {
-    cluster::change_of_bytes(&seal(change))
-}
-
-pub(super) fn open_change(steps: &[PartitionChange]) -> Option<new::Change> {
-    open(&cluster::bytes_of_change(steps)?)
-}
-
 pub(super) fn is_later_step(step: &storage_op::Step) -> bool {
     step.min_version() > ClusterVersion::LATEST
 }
 
-pub(super) fn seal_step(step: &storage_op::Step) -> Step {
-    Step::Put { row: RowRange::own(RowKind::Fact).row(Bytes::from_static(&MAGIC)).into(), value: seal(step) }
-}
-
-pub(super) fn open_step(row: &super::row::Row, value: &[u8]) -> Option<storage_op::Step> {
-    (row.range.kind == super::row::RowKind::Fact && row.key == MAGIC[..]).then(|| open(value)).flatten()
-}
+#[cfg(test)]
+mod tests;

@@ -75,10 +75,10 @@ mirror! {
         Alone(inner),
     }
     from_released {
-        Old::Partitions(steps) => carrier::open_change(&steps).unwrap_or_else(|| open_steps(steps)),
+        Old::Partitions(steps) => bytes_of_change(&steps).and_then(|bytes| carrier::open(&bytes)).unwrap_or_else(|| open_steps(steps)),
     }
     to_released {
-        change if carrier::is_later_change(&change) => carrier::seal_change(&change),
+        change if carrier::is_later_change(&change) => change_of_bytes(&carrier::seal(&change)),
         New::Partitions(steps) => Old::Partitions(each(steps)),
         New::Amend { planned_at, amendment } => Extension::Amend { planned_at, amendment }.seal(),
         New::ConfirmPrefix { node, round, is_empty } => Extension::Confirm { node, round, is_empty }.seal(),
@@ -194,12 +194,12 @@ pub(super) fn open_steps(steps: Vec<PartitionChange>) -> new::Change {
     Extension::open(&steps).and_then(Extension::into_change).unwrap_or_else(|| new::Change::Partitions(each(steps)))
 }
 
-pub(super) fn change_of_bytes(bytes: &[u8]) -> Change {
+fn change_of_bytes(bytes: &[u8]) -> Change {
     let step = Step::WriteBoth { homes: bytes.iter().map(|byte| NodeId(u32::from(*byte))).collect() };
     Change::Partitions([PartitionChange { group: GroupId(0), partition: CARRIER_PARTITION, step }].into())
 }
 
-pub(super) fn bytes_of_change(steps: &[PartitionChange]) -> Option<Vec<u8>> {
+fn bytes_of_change(steps: &[PartitionChange]) -> Option<Vec<u8>> {
     payload(steps)?.iter().map(|byte| u8::try_from(byte.0).ok()).collect()
 }
 

@@ -25,8 +25,7 @@
 
 mod attempt;
 mod carrier;
-#[cfg(test)]
-mod carrier_tests;
+
 pub mod chain;
 pub mod client;
 pub mod cluster;

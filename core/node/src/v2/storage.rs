@@ -222,13 +222,13 @@ mirror! {
     }
     from_released {
         Old::Put { row, value } => {
-            carrier::open_step(&row, &value).unwrap_or_else(|| New::Put { row: row.into(), value }.opened())
+            open_carrier(&row, &value).unwrap_or_else(|| New::Put { row: row.into(), value }.opened())
         },
         Old::DeleteRange { range, after, bytes_max } => New::DeleteRange { range: range.into(), after, bytes_max }.opened(),
         Old::Fact(fact) => New::Fact(Box::new((*fact).into())),
     }
     to_released {
-        step if carrier::is_later_step(&step) => carrier::seal_step(&step),
+        step if carrier::is_later_step(&step) => seal_carrier(&step),
         New::Put { row, value } => Old::Put { row: row.into(), value },
         New::DeleteRange { range, after, bytes_max } => Old::DeleteRange { range: range.into(), after, bytes_max },
         New::Fact(fact) => Old::Fact(Box::new((*fact).into())),
@@ -389,6 +389,18 @@ impl Fact {
             fact => Some(fact.into()),
         }
     }
+}
+
+fn seal_carrier(step: &new::Step) -> Step {
+    let row =
+        crate::types::row::RowRange::own(crate::types::row::RowKind::Fact).row(Bytes::from_static(&carrier::MAGIC));
+    Step::Put { row: row.into(), value: carrier::seal(step) }
+}
+
+fn open_carrier(row: &Row, value: &[u8]) -> Option<new::Step> {
+    (row.range.kind == super::row::RowKind::Fact && row.key == carrier::MAGIC[..])
+        .then(|| carrier::open(value))
+        .flatten()
 }
 
 /// All persisted facts: the state that a node recovers from.

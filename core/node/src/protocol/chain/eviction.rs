@@ -57,7 +57,7 @@ impl Chain {
         self.reset_silence();
         self.unreachable_since.values_mut().for_each(|since| *since = now);
         for link in self.links.values_mut() {
-            (link.successor_seen_at, link.successor_lag) = (now, None);
+            (link.successor_seen_at, link.flow.successor_lag) = (now, None);
         }
     }
 
@@ -144,7 +144,7 @@ impl Chain {
         if let Some(next) = next.filter(|_| is_silent(cx, link) || is_slow(cx, link)) {
             return Some(exclude(next));
         }
-        if link.is_reordering {
+        if link.flow.is_reordering {
             let is_drained = link.stage == LinkState::Open && link.committed == link.last_sequence();
             return (is_drained && link.members.head() == Some(me)).then_some(ClusterStep::UseNew);
         }
@@ -164,8 +164,8 @@ impl Chain {
 /// Returns whether the successor responds but takes far too long for an update. A silent one counts as failed instead,
 /// and is readmitted as soon as it returns.
 fn is_slow(cx: &Context<'_>, link: &Link) -> bool {
-    let Some((_, since)) = link.successor_lag else { return false };
-    let allowed = (SuccessorTimeouts::of(cx, link).silence + link.write_time).times(SLOW_TIMEOUTS);
+    let Some((_, since)) = link.flow.successor_lag else { return false };
+    let allowed = (SuccessorTimeouts::of(cx, link).silence + link.flow.write_time).times(SLOW_TIMEOUTS);
     cx.instant() >= since + allowed && !is_silent(cx, link)
 }
 

@@ -51,7 +51,7 @@ impl Chain {
         }
         let bytes = order.write.bytes() + key.bytes().len();
         let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
-        let is_queue_full = link.is_reordering && queued() >= REORDERING_QUEUE_MAX;
+        let is_queue_full = link.flow.is_reordering && queued() >= REORDERING_QUEUE_MAX;
         if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max || is_queue_full {
             // The coordinator retries, and by then there may be space.
             return Self::send_keepalive(cx, partition, order.from);
@@ -150,7 +150,7 @@ impl Chain {
                 link.awaiting_read.remove(&key);
                 return;
             };
-            if link.is_reordering {
+            if link.flow.is_reordering {
                 // The queue is resumed in the next epoch.
                 return;
             }

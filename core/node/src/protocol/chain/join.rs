@@ -38,7 +38,7 @@ impl Chain {
                 continue;
             }
             self.last_proposed_at = None;
-            let joined_at = self.links.get(&partition).and_then(|link| link.joined_at);
+            let joined_at = self.links.get(&partition).and_then(|link| link.flow.joined_at);
             self.sync_membership(cx.shared, partition, cx.instant());
             if self.excluded.contains(&partition) {
                 self.back_off_if_unstable(cx, joined_at);
@@ -64,7 +64,8 @@ impl Chain {
             (Some(link), Some(replica)) if link.generation == replica.life => {
                 link.clear_buffered();
                 (link.chain, link.members, link.successor_seen_at) = (chain, members, now);
-                (link.sent_up_to, link.successor_received, link.successor_stored, link.successor_lag) = (0, 0, 0, None);
+                (link.sent_up_to, link.successor_received, link.successor_stored, link.flow.successor_lag) =
+                    (0, 0, 0, None);
                 let serves = link.members.serving.contains(&shared.me);
                 match &link.stage {
                     LinkState::Joining(_) if serves && link.is_join_durable() => link.stage = LinkState::Open,
@@ -81,16 +82,16 @@ impl Chain {
             (_, None) => self.replace_link(partition, None),
         }
         if let Some(link) = self.links.get_mut(&partition) {
-            link.is_reordering = replicas.is_reordering();
+            link.flow.is_reordering = replicas.is_reordering();
         }
     }
 
     /// Replaces a link with a new instance, to be reloaded from disk.
     pub(super) fn reload(&mut self, partition: PartitionRef, now: Instant) {
         self.last_instance += 1;
-        let Link { generation, chain, members, is_reordering, .. } = &self.links[&partition];
+        let Link { generation, chain, members, flow, .. } = &self.links[&partition];
         let mut link = Link::new(self.last_instance, *generation, *chain, members.clone(), now);
-        link.is_reordering = *is_reordering;
+        link.flow.is_reordering = flow.is_reordering;
         self.replace_link(partition, Some(link));
     }
 
@@ -239,7 +240,7 @@ impl Chain {
             return self.resume(cx, partition);
         }
         let above = link.checkpoint.lacks.unwrap_or(link.checkpoint.settled);
-        link.joined_at = Some(cx.instant());
+        link.flow.joined_at = Some(cx.instant());
         let is_based = link.checkpoint.joined == link.chain.epoch;
         sometimes!(cx, is_based, "joining: a node restarts while joining");
         link.stage = LinkState::Joining(Joining { above, has_base: is_based, ..Joining::default() });
@@ -375,7 +376,8 @@ impl Chain {
         let bytes = self.bytes_in_transit(cx);
         for partition in active {
             let link = self.links.get_mut(&partition).expect("the link exists");
-            link.transit = link.members.successor(cx.shared.me).map_or(Duration::ZERO, |next| transit(cx, next, bytes));
+            link.flow.transit =
+                link.members.successor(cx.shared.me).map_or(Duration::ZERO, |next| transit(cx, next, bytes));
             self.check_link(cx, partition);
         }
         self.apply_idle_partitions(cx);

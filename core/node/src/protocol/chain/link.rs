@@ -4,6 +4,7 @@ use super::read_queue::PendingReads;
 use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
 use crate::types::chain_update::{ChainCheckpoint, STUBS, Update, forget};
+use crate::types::codec;
 use crate::types::dedup::{ClientChanges, Clients, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
 use crate::types::time::{Duration, Instant};
@@ -29,8 +30,6 @@ pub(super) struct Link {
     pub(super) generation: Epoch,
     pub(super) chain: ChainId,
     pub(super) members: ChainMembers,
-    /// Whether the chain is about to change its order. The head sequences no updates meanwhile.
-    pub(super) is_reordering: bool,
     pub(super) stage: LinkState,
     /// The checkpoint on disk.
     pub(super) checkpoint: ChainCheckpoint,
@@ -67,16 +66,11 @@ pub(super) struct Link {
     pub(super) successor_received: u64,
     /// The last update that the successor reported as durable.
     pub(super) successor_stored: u64,
-    /// The first update that is durable here but not on the successor, and since when.
-    pub(super) successor_lag: Option<(u64, Instant)>,
+    /// Stored as an option, which is what node recordings of release 0.2.0 have in this place.
+    #[serde(with = "codec::none_if_default")]
+    pub(super) flow: Flow,
     /// The earliest time to resend the uncommitted updates.
     pub(super) resend_at: Instant,
-    /// How long the bytes in transit may delay the successor's response, as of the last check.
-    pub(super) transit: Duration,
-    /// How long the last update took to become durable here.
-    pub(super) write_time: Duration,
-    /// When this replica began to join, if it did.
-    pub(super) joined_at: Option<Instant>,
     /// When updates were last applied to the data rows.
     pub(super) applied_at: Instant,
     /// Since when update writes, or the reads that they need, have been failing on the local disk.
@@ -169,6 +163,21 @@ pub(super) struct WriteRequest {
     pub(super) write: ChainWrite,
 }
 
+/// What delays the flow of updates through a link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Flow {
+    /// The first update that is durable here but not on the successor, and since when.
+    pub(super) successor_lag: Option<(u64, Instant)>,
+    /// How long the bytes in transit may delay the successor's response, as of the last check.
+    pub(super) transit: Duration,
+    /// How long the last update took to become durable here.
+    pub(super) write_time: Duration,
+    /// When this replica began to join, if it did.
+    pub(super) joined_at: Option<Instant>,
+    /// Whether the chain is about to change its order. The head sequences no updates meanwhile.
+    pub(super) is_reordering: bool,
+}
+
 impl Link {
     pub(super) fn new(instance: u64, generation: Epoch, chain: ChainId, members: ChainMembers, now: Instant) -> Self {
         Self {
@@ -176,7 +185,6 @@ impl Link {
             generation,
             chain,
             members,
-            is_reordering: false,
             stage: LinkState::Opening,
             checkpoint: ChainCheckpoint::default(),
             clients: Clients::default(),
@@ -197,11 +205,8 @@ impl Link {
             sent_up_to: 0,
             successor_received: 0,
             successor_stored: 0,
-            successor_lag: None,
+            flow: Flow::default(),
             resend_at: now,
-            transit: Duration::ZERO,
-            write_time: Duration::ZERO,
-            joined_at: None,
             applied_at: now,
             failing_since: None,
             pending_fetch: None,
@@ -379,7 +384,7 @@ impl Link {
             || !self.updates.is_empty()
             || self.pending_reads.has_pending()
             || !self.awaiting_read.is_empty()
-            || self.is_reordering
+            || self.flow.is_reordering
     }
 
     /// Discards all unapplied updates and the recorded results.
@@ -397,9 +402,9 @@ impl Link {
     /// Updates the record of how long the successor has been lagging.
     pub(super) fn track_lag(&mut self, now: Instant) {
         let successor_stored = self.successor_stored.max(self.committed);
-        self.successor_lag = self.successor_lag.filter(|(first, _)| successor_stored < *first);
+        self.flow.successor_lag = self.flow.successor_lag.filter(|(first, _)| successor_stored < *first);
         if self.stored > successor_stored {
-            self.successor_lag.get_or_insert((successor_stored + 1, now));
+            self.flow.successor_lag.get_or_insert((successor_stored + 1, now));
         }
     }
 

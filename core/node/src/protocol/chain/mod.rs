@@ -454,7 +454,7 @@ impl Chain {
             return;
         }
         entry.disk = WriteState::Durable;
-        link.write_time = cx.instant().since(entry.sent_at);
+        link.flow.write_time = cx.instant().since(entry.sent_at);
         let from = link.stored;
         if from == link.committed {
             // The successor's time runs from here, however long the local write took.

@@ -91,8 +91,8 @@ impl Chain {
     pub(super) fn on_peer_behind(&mut self, cx: &Context<'_>, partition: PartitionRef, peer: NodeId) {
         let is_successor = |link: &&mut Link| link.members.successor(cx.shared.me) == Some(peer);
         if let Some(link) = self.links.get_mut(&partition).filter(is_successor) {
-            let allowed = link.write_time.times(CONFIGURATION_WRITES);
-            if link.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
+            let allowed = link.flow.write_time.times(CONFIGURATION_WRITES);
+            if link.flow.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
                 link.successor_seen_at = cx.instant();
             }
             if asks_first(cx, link) {

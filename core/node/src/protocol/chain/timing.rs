@@ -38,10 +38,10 @@ impl SuccessorTimeouts {
         let (me, config) = (cx.shared.me, &cx.shared.config);
         let followers = link.members.all().skip_while(|member| *member != me).skip(1);
         let expected = with_margin(circuit(cx, followers));
-        let probe = half(config.election_timeout).max(expected) + link.transit;
+        let probe = half(config.election_timeout).max(expected) + link.flow.transit;
         let reply = reply_timeout(cx, link.members.successor(me).unwrap_or(me));
         let silence = config.election_timeout.max(probe + reply);
-        Self { resend: config.resend_interval.max(expected) + link.transit, probe, silence }
+        Self { resend: config.resend_interval.max(expected) + link.flow.transit, probe, silence }
     }
 }
 

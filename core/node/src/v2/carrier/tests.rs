@@ -1,12 +1,12 @@
 //! Golden bytes of the messages and rows of cluster version 3. Each also passes through the released types unchanged.
 
-use super::{cluster as old, storage};
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
 use crate::io::message::{Body, ConfigLogMessage, Found, RegionalReply, Round};
 use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
 use crate::tests::*;
 use crate::types::codec;
 use crate::types::id::{Epoch, Incarnation, LogPosition, NodeId, Term};
+use crate::v2::{cluster as old, storage};
 use crate::wire;
 use alloc::boxed::Box;
 use alloc::vec;
@@ -68,7 +68,7 @@ fn released_view_keeps_a_log_entry_of_version_3_and_stores_no_carrier() {
 #[test]
 fn carrier_in_a_frame_or_a_row_is_not_opened() {
     let body = Body::Region(RegionalReply::Stored { round: ROUND, held: record().summary() });
-    let carrier = message(Body::Chain(super::carrier::seal_body(&body).into()));
+    let carrier = message(Body::Chain(super::seal_body(&body).into()));
     assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &carrier).into_bytes()), Ok(carrier));
     let stored = codec::encode(&old::Change::from(count_in_region()));
     assert!(matches!(postcard::from_bytes(&stored), Ok(Change::Partitions(_))));
