@@ -3,7 +3,6 @@
 //! Parsing, printing, validation and environment variables are all generated from this table. To add a key, add a row
 //! here and read it from [`Sections`].
 
-use super::regional::ExplicitKeys;
 use super::value::{Allowed, NonEmptyString, OffOr, Setting, Share, Size, Span};
 use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
 use quorate_node::types::config::{Config as NodeConfig, server_defaults};
@@ -429,3 +428,17 @@ pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
 pub(super) const MEMBER_KEYS: &[&str] = &["id", "name", "peer", "client", "admin", "region", "zone", "rack"];
 /// Keys allowed in a `[[keyspace]]` entry.
 pub(super) const KEYSPACE_KEYS: &[&str] = &["prefix", "mode", "n", "r", "w", "sloppy", "regions", "level"];
+
+/// Which of the keys with a regional default a file, a variable or a flag has set.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+pub(super) struct ExplicitKeys {
+    pub(super) election: bool,
+    pub(super) lease: bool,
+}
+
+/// Sections with the same values are equal, wherever the values come from.
+impl PartialEq for ExplicitKeys {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}

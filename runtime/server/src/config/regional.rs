@@ -8,20 +8,6 @@ use super::keys::{Sections, TimeoutsSection};
 use super::value::Span;
 use quorate_node::types::config::{Member, server_defaults};
 
-/// Which of the keys with a regional default a file, a variable or a flag has set.
-#[derive(Clone, Copy, Debug, Default, Eq)]
-pub(super) struct ExplicitKeys {
-    election: bool,
-    lease: bool,
-}
-
-/// Sections with the same values are equal, wherever the values come from.
-impl PartialEq for ExplicitKeys {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
 impl Sections {
     pub(super) fn mark_explicit(&mut self, section: &str, key: &str) {
         self.timeouts.explicit.election |= (section, key) == ("timeouts", "election");

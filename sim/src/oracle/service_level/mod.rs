@@ -145,8 +145,7 @@ impl ServiceLevelOracle {
             return;
         }
         for (node, machine) in machines.iter().enumerate().filter(|(_, machine)| machine.clock_step != 0) {
-            let processes = || machines.iter().map(|machine| machine.process).collect();
-            self.clocks.processes_at_first_step.get_or_insert_with(processes);
+            self.clocks.has_stepped = true;
             let is_far_off = machine.clock_step.unsigned_abs() > conditions.timeouts.drift_max / 2;
             if is_far_off && !self.clocks.far_off.contains(&node) {
                 self.clocks.far_off.push(node);

@@ -34,8 +34,8 @@ pub(super) enum Duty {
 pub(super) struct ClockHistory {
     /// The nodes whose clock was ever further off than a region can vouch for.
     pub(super) far_off: Vec<usize>,
-    /// The process of each machine when the first clock stepped.
-    pub(super) processes_at_first_step: Option<Vec<Option<u32>>>,
+    /// Whether any wall clock has stepped.
+    pub(super) has_stepped: bool,
 }
 
 /// One request, under one configuration.
@@ -172,7 +172,9 @@ impl Assessment<'_> {
 
     fn is_clock_trusted(&self, node: usize) -> bool {
         let Self { conditions, cluster, clocks, .. } = *self;
-        let Some(first_processes) = &clocks.processes_at_first_step else { return true };
+        if !clocks.has_stepped {
+            return true;
+        }
         let step = |node: usize| conditions.machines[node].clock_step;
         let agrees = |peer: &usize| conditions.are_linked(node, *peer) && step(*peer) == step(node);
         if 2 * members(cluster).filter(agrees).count() > cluster.members_len() {
@@ -186,7 +188,8 @@ impl Assessment<'_> {
         let is_heard_by_others = conditions.component(node).iter().any(|&peer| step(peer) != step(node));
         if may_be_overruled && (is_heard_by_others || self.stable_for() <= READING_TTL) {
             false
-        } else if first_processes[node] == conditions.machines[node].process {
+        } else if conditions.machines[node].process == Some(0) {
+            // Only a first process is sure to have had the agreement of a majority before the step.
             step(node) == 0 || has_regional_majority
         } else {
             self.role(node) == Service::Region && has_regional_majority
