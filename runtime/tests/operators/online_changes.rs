@@ -189,7 +189,7 @@ fn invalid_changes_are_refused_and_change_nothing() {
         ("Q.AMEND x {}", "syntax error"),
         (r#"Q.AMEND 9 '"a\r\n+OK"'"#, "invalid amendment"),
         (&format!("Q.AMEND 9 {}", "[".repeat(40_000)), "the limit is"),
-        (r#"Q.AMEND 9 '{"Finalize":{"version":3}}'"#, "supports only"),
+        (r#"Q.AMEND 9 '{"Finalize":{"version":4}}'"#, "supports only"),
         (r#"Q.AMEND 9 '{"SetAddress":{"node":1,"address":""}}'"#, "its own address"),
         (r#"Q.AMEND 9 '{"SetReplicas":{"prefix":"","n":0,"regions":{}}}'"#, ""),
     ] {

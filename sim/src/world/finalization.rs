@@ -4,7 +4,7 @@
 
 use super::context::Context;
 use super::event::Event;
-use super::machine::host::HostVersions;
+use super::machine::host::{HostVersions, newest_build};
 use super::machine::hosts::Hosts;
 use super::service::ConfigService;
 use quorate_node::Input;
@@ -14,11 +14,6 @@ use quorate_traces::internal::PlanSteps;
 
 /// The minimum interval between attempts.
 const RETRY_INTERVAL_MIN: u64 = 5_000;
-
-/// Returns the highest version that the builds of a plan support.
-pub(super) fn newest_build(steps: &PlanSteps) -> ClusterVersion {
-    ClusterVersion(if steps.version3_at.is_some() { 3 } else { 2 })
-}
 
 /// Prepares the machines, and schedules the first attempt for each version that the plan finalizes.
 pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, steps: &PlanSteps) {

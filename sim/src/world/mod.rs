@@ -28,7 +28,7 @@
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
-//! | finalization.rs | the step to cluster version 2, in plans without operator steps |
+//! | finalization.rs | the steps to later cluster versions, in plans without operator steps |
 //! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
 //! | phases.rs | the phases of a run: faults, then healing, then quiescence |
 //! | mod.rs | the event loop |

@@ -21,6 +21,7 @@ use quorate_node::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
 use quorate_node::types::row::Row;
 use quorate_node::types::time::Duration;
 use quorate_node::{Effect, IdentityStatus, Node};
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -74,6 +75,11 @@ pub(crate) struct Host {
     pub(crate) gc_delay: Duration,
     /// See [`Node::set_down_after`].
     pub(crate) down_after: Duration,
+}
+
+/// Returns the highest version that the builds of a plan support.
+pub(crate) fn newest_build(steps: &PlanSteps) -> ClusterVersion {
+    ClusterVersion(if steps.version3_at.is_some() { 3 } else { 2 })
 }
 
 /// The cluster versions of a machine. They stay at 1 in a plan without operator steps or a finalization.

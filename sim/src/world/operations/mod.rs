@@ -73,7 +73,7 @@ impl Operations {
         let percent = (100 * shape.patience.election).div_ceil(Config::default().election_timeout.as_micros());
         let mut rng = Stream::new(shape.seed, Purpose::Operations, 2);
         Ok(Some(Self {
-            fleet: Fleet::new(hosts, steps, super::finalization::newest_build(plan)),
+            fleet: Fleet::new(hosts, steps, super::machine::host::newest_build(plan)),
             steps: Arc::new(steps.to_vec()),
             next_step: 0,
             timeouts: Timeouts::default().scaled(percent),
