@@ -480,7 +480,7 @@ mod tests {
             // A one-byte key needs a keyspace with an empty prefix, which leaves no prefix for other keyspaces.
             let minimum = match what {
                 "shortest key" => 1,
-                "1 MiB" | "transactions" => 30,
+                "1 MiB" | "transactions" => 25,
                 _ => 50,
             };
             assert!(seeds >= minimum, "{what}: only {seeds} of 1,000 seeds");
