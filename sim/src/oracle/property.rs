@@ -235,21 +235,21 @@ guarantees! {
 
     // Service under stable conditions
     /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
-    StableService "stable-service" Available ["H07", "HS01"],
+    StableService "stable-service" Available ["H09", "H11", "H12", "HC06"],
     /// A level whose replicas have long been unreachable fails at once.
     FailFast "fail-fast" Available ["H02"],
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
     HintDeadline "hint-deadline" HintsArrive [],
     /// Lost and dead replicas are restored in such a time.
-    RebuildDeadline "rebuild-deadline" Liveness [],
+    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16"],
     /// Voters spread over the regions, and a dead one is replaced.
     VoterPlacement "voter-placement" Liveness ["H05", "H06"],
-    /// Replicas and voters do not change while all members are healthy and at most one link is cut.
-    StableLayout "stable-layout" NoFlapping [],
+    /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
+    StableLayout "stable-layout" NoFlapping ["HC03", "HC07"],
     /// Without faults, a value is sent to each other region once.
-    OneCopy "one-copy" NoStorm [],
+    OneCopy "one-copy" NoStorm ["H17"],
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.
-    LocalLatency "local-latency" Available ["H03", "H04"],
+    LocalLatency "local-latency" Available ["H03"],
 
     // Node identity and elections
     /// A node with an intact disk never reuses a boot number.
