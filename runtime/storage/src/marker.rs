@@ -16,7 +16,7 @@
 //! | copy | marker | result |
 //! |---|---|---|
 //! | unknown formats | any | refused: a newer release wrote it |
-//! | any other | known formats | accepted; 8616ce8 does not update the copy |
+//! | any other | known formats | accepted, unless a flipped bit has swapped versions 2 and 3; 8616ce8 does not update the copy |
 //! | known formats, or missing | missing, or not what a newer release would write | restored from the copy and the guard |
 //! | known formats | newer formats | refused as damaged; a wrong repair could not be undone, so the operator deletes it |
 //! | missing | newer formats | refused: either cause is possible |
@@ -145,6 +145,9 @@ fn read(data_dir: &Path) -> Result<Marker, DirectoryError> {
     };
     let (named, shown) = (version_named_by(found.trim_ascii()), found.trim_ascii().escape_ascii());
     if found.strip_suffix(b"\n").and_then(version_named_by).is_some() {
+        if let Some(version) = version_before_flip(data_dir, named, copied) {
+            return Ok(Marker { version: Some(version), is_damaged: true, is_complete: false });
+        }
         return Ok(Marker { version: named, is_damaged: false, is_complete: named == copied });
     }
     let is_copy_damaged = copy.is_none() && data_dir.join(COPY).exists();
@@ -164,6 +167,22 @@ fn read(data_dir: &Path) -> Result<Marker, DirectoryError> {
             limit()
         ),
     })
+}
+
+/// Returns the true version if one flipped bit has turned the marker of version 2 into that of version 3, or back.
+/// Version 3 is recorded by its guard, then by the copy and last by the marker, so no crash leaves these states.
+fn version_before_flip(
+    data_dir: &Path,
+    named: Option<ClusterVersion>,
+    copied: Option<ClusterVersion>,
+) -> Option<ClusterVersion> {
+    let (two, three) = (ClusterVersion(2), ClusterVersion(3));
+    let is_guarded = guards(data_dir).any(|(version, path)| version == three && path.is_dir());
+    if named == Some(three) {
+        return (!is_guarded && copied != Some(three)).then_some(two);
+    }
+    let is_lowered = if is_guarded { copied.is_none() } else { copied == Some(three) };
+    (named == Some(two) && is_lowered).then_some(three)
 }
 
 /// Returns the content of the marker, or `None` if there is no marker.
