@@ -204,6 +204,10 @@ impl Assessment<'_> {
         let hop = conditions.round_trip / 2 + 2 * slowest_sync.unwrap_or(0) + request.transfer_time;
         let Some(nodes) = conditions.log_quorum(request.via, cluster, self.stable_for()) else { return false };
         let serving = self.replicas().chain().serving;
-        hops * hop <= conditions.timeouts.request && serving.iter().any(|&member| nodes.contains(&index(member)))
+        // A coordinator may need two unanswered tries to notice that its link to the head is cut, and a longer one after them.
+        let passes =
+            if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 4 };
+        passes * hops * hop <= conditions.timeouts.request
+            && serving.iter().any(|&member| nodes.contains(&index(member)))
     }
 }
