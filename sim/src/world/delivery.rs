@@ -11,7 +11,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_node::Input;
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::message::{
-    Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaRequest, Route,
+    Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, RepairMessage, ReplicaRequest,
+    Route,
 };
 use quorate_node::types::id::{ClusterId, Epoch, NodeId};
 use quorate_node::wire;
@@ -52,6 +53,9 @@ impl Hosts {
                 detection.on_boot_accepted((node, applied_epoch), to as usize, (*boot, *nonce));
             }
             _ => {}
+        }
+        if matches!(message.body, Body::Repair(RepairMessage::List { .. })) {
+            cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::KeysListed });
         }
         if bytes.len() as u64 >= LARGE_BYTES_MIN {
             let event = ServiceEvent::LargeMessage { from: node, to: to as usize };

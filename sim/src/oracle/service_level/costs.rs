@@ -40,6 +40,11 @@ impl Costs {
         }
     }
 
+    /// Allows one more copy, because anti-entropy also repairs a value that is still crossing a thin link.
+    pub(super) fn on_keys_listed(&mut self) {
+        self.copies_allowed += 1;
+    }
+
     /// Counts a large message that crosses to `region`.
     pub(super) fn check_copy(&mut self, region: usize) -> CheckResult {
         let copies = self.copies.entry(region).or_default();

@@ -50,6 +50,8 @@ pub(crate) enum ServiceEvent<'a> {
     Configured(&'a ClusterState),
     /// A message of at least [`LARGE_BYTES_MIN`] bytes is sent.
     LargeMessage { from: usize, to: usize },
+    /// Anti-entropy has found a difference, and lists the keys that it may be in.
+    KeysListed,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -103,6 +105,7 @@ impl Oracles {
                 }
             }
             ServiceEvent::Configured(cluster) => found.record(None, None, oracle.on_configured(at, cluster)),
+            ServiceEvent::KeysListed => oracle.costs.on_keys_listed(),
             ServiceEvent::LargeMessage { from, to } => {
                 let region = oracle.conditions.region(to);
                 if oracle.is_fault_free && region != oracle.conditions.region(from) {
