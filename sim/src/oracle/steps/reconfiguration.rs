@@ -126,8 +126,15 @@ fn broken_rule(before: &PartitionConfig, after: &PartitionConfig, is_chain: bool
     let drops_one = (is_chain || served.is_empty())
         && after.old.len() + 1 == before.old.len()
         && after.old.iter().all(|slot| before.old.contains(slot));
+    // A move away from a lost replica may end with its target in sync only for its region.
+    let has_replaced_lost = |slot: &ReplicaSlot| {
+        !is_chain
+            && is_move_complete
+            && serves == served
+            && before.replicas().move_targets().any(|it| it.node == slot.node)
+    };
     let has_valid_generation = |slot: &ReplicaSlot| match earlier(slot) {
-        Some(earlier) if earlier.life == slot.life => slot.counted || !earlier.counted,
+        Some(earlier) if earlier.life == slot.life => slot.counted || !earlier.counted || has_replaced_lost(slot),
         _ => slot.life == after.epoch && !slot.counted,
     };
     let is_target_new =
