@@ -144,6 +144,8 @@ impl ServiceLevelOracle {
     fn on_measured(&mut self, at: u64, machines: Vec<Machine>, claims: Vec<Service>) {
         let conditions = &mut self.conditions;
         conditions.claims = claims;
+        self.progress.had_slow_disk |=
+            (0..conditions.machines.len()).any(|node| conditions.is_up(node) && !conditions.is_fast(node));
         if machines == conditions.machines {
             return;
         }

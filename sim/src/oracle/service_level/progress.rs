@@ -20,6 +20,8 @@ const REBUILD_ROUND_TRIPS: u64 = 30;
 const BANDWIDTH_DIVISOR: u64 = 8;
 /// The time for which the leader waits before it replaces a silent voter.
 const VOTER_SILENCE: u64 = 30 * SECOND;
+/// The election timeouts for which a chain keeps out a member that was too slow.
+const SLOW_BACKOFF_TIMEOUTS: u64 = 100;
 
 /// Work that the cluster must complete on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,6 +41,8 @@ pub(super) struct Progress {
     pub(super) bytes: u64,
     /// See `Node::set_down_after`; 0 if it is off.
     pub(super) down_after: u64,
+    /// Whether any disk has been slow. A chain that excludes a member for that does not readmit it soon.
+    pub(super) had_slow_disk: bool,
 }
 
 impl Progress {
@@ -79,6 +83,9 @@ impl Progress {
                 let ahead = (0..conditions.machines.len()).filter(is_ahead).count() as u64;
                 let turns = if conditions.region(holder) == region { 0 } else { ahead * HANDOFF_TURN };
                 QUORUM_SETTLE_TIME + turns + HINT_ROUND_TRIPS * conditions.round_trip + transfer
+            }
+            Work::Rebuild { .. } if self.had_slow_disk => {
+                rebuild + SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election
             }
             Work::Rebuild { .. } => rebuild,
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
