@@ -166,8 +166,8 @@ impl Assessment<'_> {
         // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
         let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
         let phase = conditions.round_trip_between(request.via, node) + write_time(node) + request.transfer_time;
-        // The coordinator may first have to renew its timestamp bound.
-        phases * phase + write_time(request.via) + conditions.timeouts.resend <= conditions.timeouts.request
+        // The coordinator may first have to renew its timestamp bound, after a renewal that began too early for it.
+        phases * phase + 2 * write_time(request.via) + conditions.timeouts.resend <= conditions.timeouts.request
     }
 
     fn is_clock_trusted(&self, node: usize) -> bool {
