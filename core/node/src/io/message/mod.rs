@@ -66,7 +66,7 @@ pub struct Sender {
     pub incarnation: Incarnation,
     /// The number of times that this incarnation has started.
     pub boot: Boot,
-    /// The sender's durable log position. It is advertised only by a full member, because earlier writes acknowledge
+    /// The sender's durable log position. It advances only while the node serves, because earlier writes acknowledge
     /// nothing. A node that returns with a lower position has lost acknowledged state.
     pub position: LogPosition,
 }

@@ -1,8 +1,8 @@
 //! Late acks: tracks answered writes that some replicas have not acknowledged, and creates hints for those that stay
 //! silent.
 //!
-//! The client is answered as soon as a quorum has the write, but the request lingers until the next resend would be
-//! due. The replicas that have not acked by then are reported to a replica that has the write, which records a hint and
+//! The client is answered as soon as a quorum has the write, but the request lingers until the other acks are
+//! overdue. The replicas that have not acked by then are reported to a replica that has the write, which records a hint and
 //! replays it later. Replicas known to be unreachable are not waited for.
 //!
 //! State: none of its own. A lingering write keeps its key and its tally, but not its value.

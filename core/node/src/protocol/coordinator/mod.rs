@@ -25,7 +25,7 @@
 //! the new epoch, within the same request and with the version already chosen. Clients never see epochs.
 //!
 //! State: requests in flight, requests waiting for a timestamp lease, and the versions chosen for operation ids. All of
-//! it is lost in a crash. After the reply a request lingers for one resend interval, to find out which replicas lag.
+//! it is lost in a crash. After the reply a request lingers to find out which replicas lag (see `resends`).
 //!
 //! Sources: Attiya, Bar-Noy, Dolev, *Sharing Memory Robustly* (JACM 1995); Lynch, Shvartsman, *Robust emulation of
 //! shared memory* (FTCS 1997); DeCandia et al., *Dynamo* (SOSP 2007), section 4.5.

@@ -20,11 +20,10 @@
 //! enough to reject it before it serves. A node that is rejected, or has no identity, is fenced (`Blank`): it answers
 //! no replica requests and reports the reason. Members that were declared lost are left out of the majority.
 //!
-//! Limit: only the positions of a node's own region are saved (see `regional`), so otherwise
-//! an old copy of a disk is detected only if some
-//! member has been running since the disk's owner last sent a message. A copy taken during the same boot and restored
-//! while the whole cluster is down goes undetected. An operator who restores a node must remove the identity from the
-//! copy.
+//! Limit: a member saves only the log positions of its own region, and only if the cluster has several (see `regional`).
+//! Any other member detects an old copy of a disk only if it has been running since the disk's owner last sent it a
+//! message. A copy taken during the same boot and restored while the whole cluster is down can thus go undetected. An
+//! operator who restores a node must remove the identity from the copy.
 //!
 //! | file | contents |
 //! |---|---|
