@@ -232,7 +232,7 @@ fn executed_commands_are_answered_before_the_connection_closes() {
         ("TLS", b"\x16\x03\x01".to_vec(), "-ERR TLS is not enabled on this node"),
         (
             "value above the protocol limit",
-            format!("*2\r\n${}\r\n", 65 << 20).into_bytes(),
+            format!("*2\r\n${}\r\n", 513 << 20).into_bytes(),
             "-ERR Protocol error: request too long",
         ),
         ("QUIT", b"QUIT\r\n".to_vec(), "+OK\r\n"),

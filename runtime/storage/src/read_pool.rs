@@ -3,9 +3,14 @@
 //! It serves point reads, in any order. It also prefetches what a batch of writes will read, while that batch is being
 //! synced. The store applies the batch only after both, and nothing else changes the tree meanwhile, so a prefetched row
 //! cannot be out of date. Prefetching is best effort: the driver itself reads what is missing.
+//!
+//! Prefetches go first, so that writes do not wait for a backlog of reads. A read joins a queued read of the same row,
+//! which has not started and so sees every earlier write. Resent requests therefore add no work.
 
 use std::cell::RefCell;
+use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
@@ -26,7 +31,9 @@ const PREFETCH_ROW_BYTES_MAX: usize = 64 << 10;
 
 /// See the module documentation.
 pub(crate) struct ReadPool {
-    worker: Worker<Job, Done>,
+    /// Each job of the worker takes the most urgent one from `queue`.
+    worker: Worker<(), Option<Done>>,
+    queue: Arc<Mutex<Queue>>,
     threads: usize,
     /// The number of point reads and (`prefetches`) of prefetch jobs in progress.
     reads: usize,
@@ -35,24 +42,65 @@ pub(crate) struct ReadPool {
     completed: u64,
 }
 
+/// The jobs that have not started.
+#[derive(Default)]
+struct Queue {
+    prefetches: VecDeque<Job>,
+    rows: VecDeque<Row>,
+    /// The reads that wait for each of `rows`, by encoded row.
+    readers: HashMap<Vec<u8>, Vec<StoreToken>>,
+}
+
+impl Queue {
+    fn lock(queue: &Mutex<Self>) -> MutexGuard<'_, Self> {
+        queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a read. Returns false if it has joined another.
+    fn add_read(&mut self, token: StoreToken, row: &Row) -> bool {
+        let readers = self.readers.entry(row.encode().to_vec()).or_default();
+        readers.push(token);
+        self.rows.extend((readers.len() == 1).then(|| row.clone()));
+        readers.len() == 1
+    }
+
+    fn take(&mut self) -> Option<Job> {
+        self.prefetches.pop_front().or_else(|| {
+            let row = self.rows.pop_front()?;
+            Some(Job::Read(self.readers.remove(&row.encode()[..])?, row))
+        })
+    }
+}
+
+impl Drop for ReadPool {
+    fn drop(&mut self) {
+        // The threads finish their jobs before they stop, and nobody waits for these any more.
+        *Queue::lock(&self.queue) = Queue::default();
+    }
+}
+
 enum Job {
-    Read(StoreToken, Row),
+    Read(Vec<StoreToken>, Row),
     Prefetch(Vec<Row>),
     /// Prefetches for a step whose reads depend on what it finds, by running it without effect.
     Rehearse(TreeSnapshot, Step),
 }
 
 enum Done {
-    Read(StoreToken, Row, Result<Option<RowValue>, StoreError>),
+    Read(Vec<StoreToken>, Row, Result<Option<RowValue>, StoreError>),
     Prefetched(Prefetched),
 }
 
 impl ReadPool {
     pub(crate) fn start(tree: &LsmTree, threads: usize, wake: Wake) -> io::Result<Self> {
-        let reader = tree.snapshot();
-        let worker =
-            Worker::start_pool("tree-reads", threads, Priority::Foreground, wake, move |job| run(&reader, job))?;
-        Ok(Self { worker, threads, reads: 0, prefetches: 0, completed: 0 })
+        let (reader, queue) = (tree.snapshot(), Arc::default());
+        let jobs = Arc::clone(&queue);
+        let work = move |()| {
+            let job = Queue::lock(&jobs).take();
+            job.map(|job| run(&reader, job))
+        };
+        let worker = Worker::start_pool("tree-reads", threads, Priority::Foreground, wake, work)?;
+        Ok(Self { worker, queue, threads, reads: 0, prefetches: 0, completed: 0 })
     }
 
     /// Submits a point read. Returns its outcome if the row is in memory.
@@ -61,10 +109,10 @@ impl ReadPool {
             .get_from_memory(&row)
             .or_else(|| tree.get_unflushed(&row))
             .or_else(|| (self.reads >= READS_MAX).then(|| tree.get(&row)));
-        if found.is_none() {
+        if found.is_none() && Queue::lock(&self.queue).add_read(token, &row) {
             self.reads += 1;
             tree.begin_fill(&row, token);
-            self.worker.send(Job::Read(token, row));
+            self.worker.send(());
         }
         found.map(to_outcome)
     }
@@ -98,7 +146,8 @@ impl ReadPool {
 
     fn send_prefetch(&mut self, job: Job) {
         self.prefetches += 1;
-        self.worker.send(job);
+        Queue::lock(&self.queue).prefetches.push_back(job);
+        self.worker.send(());
     }
 
     pub(crate) fn is_prefetching(&self) -> bool {
@@ -112,12 +161,17 @@ impl ReadPool {
 
     /// Passes the threads' results to the tree, and appends the completed point reads to `completions`.
     pub(crate) fn collect(&mut self, tree: &mut LsmTree, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
-        while let Some(done) = self.worker.take() {
+        while let Some(Some(done)) = self.worker.take() {
             match done {
-                Done::Read(token, row, found) => {
+                Done::Read(tokens, row, found) => {
                     (self.reads, self.completed) = (self.reads - 1, self.completed + 1);
-                    tree.end_fill(&row, token, found.as_ref().ok().and_then(Option::as_ref).and_then(RowValue::record));
-                    completions.push((token, to_outcome(found)));
+                    tree.end_fill(
+                        &row,
+                        tokens[0],
+                        found.as_ref().ok().and_then(Option::as_ref).and_then(RowValue::record),
+                    );
+                    let outcomes = std::iter::repeat_n(to_outcome(found), tokens.len());
+                    completions.extend(tokens.into_iter().zip(outcomes));
                 }
                 Done::Prefetched(prefetched) => {
                     self.prefetches -= 1;
@@ -136,9 +190,9 @@ fn to_outcome(found: Result<Option<RowValue>, StoreError>) -> StoreOutcome {
 fn run(reader: &TreeSnapshot, job: Job) -> Done {
     // Errors of a prefetch are ignored: the driver repeats the read, and reports its error to the right operation.
     match job {
-        Job::Read(token, row) => {
+        Job::Read(tokens, row) => {
             let found = reader.get_newest(&row);
-            Done::Read(token, row, found)
+            Done::Read(tokens, row, found)
         }
         Job::Prefetch(rows) => {
             let recorder = Recorder::of(reader);
@@ -191,5 +245,23 @@ impl Tree for Recorder<'_> {
 
     fn cut(&self) -> Result<LogPosition, StoreError> {
         Ok(self.snapshot.position())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_node::types::id::{GroupId, Key, Owner, PartitionId};
+
+    #[test]
+    fn read_joins_a_queued_one_but_not_a_started_one_and_prefetches_go_first() {
+        let row = Row::data(GroupId(0), PartitionId(0), Key::new("k".into()).unwrap());
+        let token = |number| StoreToken { owner: Owner::Host, number };
+        let mut queue = Queue::default();
+        assert!(queue.add_read(token(1), &row) && !queue.add_read(token(2), &row));
+        queue.prefetches.push_back(Job::Prefetch(Vec::new()));
+        assert!(matches!(queue.take(), Some(Job::Prefetch(_))));
+        assert!(matches!(queue.take(), Some(Job::Read(tokens, _)) if tokens == [token(1), token(2)]));
+        assert!(queue.take().is_none() && queue.add_read(token(3), &row));
     }
 }

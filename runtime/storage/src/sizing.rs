@@ -14,7 +14,7 @@ pub fn block_cache_bytes(folder: &Path, least: u64) -> u64 {
     // RocksDB keeps its tables in the folder itself.
     let files = fs::read_dir(folder.join("tables")).or_else(|_| fs::read_dir(folder)).into_iter().flatten().flatten();
     let table_bytes = files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum();
-    fit(table_bytes, memory_bytes(Path::new("/")).unwrap_or(0), least)
+    fit(table_bytes, memory_limit().unwrap_or(0), least)
 }
 
 fn fit(table_bytes: u64, memory_bytes: u64, least: u64) -> u64 {
@@ -22,6 +22,11 @@ fn fit(table_bytes: u64, memory_bytes: u64, least: u64) -> u64 {
 }
 
 /// Returns the memory that this process may use: the machine's, or the lowest limit of its control groups.
+#[doc(hidden)]
+pub fn memory_limit() -> Option<u64> {
+    memory_bytes(Path::new("/"))
+}
+
 fn memory_bytes(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(root.join(path)).ok();
     let memory = read(Path::new("proc/meminfo"))?;
@@ -29,13 +34,14 @@ fn memory_bytes(root: &Path) -> Option<u64> {
     let mut bytes = kib.parse::<u64>().ok()?.checked_mul(1024)?;
     // Each line is `ID:CONTROLLERS:PATH`. Version 2 names no controllers.
     for line in read(Path::new("proc/self/cgroup")).unwrap_or_default().lines() {
-        let (mount, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", group] => ("sys/fs/cgroup", "memory.max", group),
-            [_, "memory", group] => ("sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+        let (mount, files, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("sys/fs/cgroup", &["memory.max", "memory.high"][..], group),
+            [_, "memory", group] => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..], group),
             _ => continue,
         };
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let limits = groups.filter_map(|group| read(&Path::new(mount).join(group).join(file))?.trim().parse().ok());
+        let paths = groups.flat_map(|group| files.iter().map(move |file| Path::new(mount).join(group).join(file)));
+        let limits = paths.filter_map(|path| read(&path)?.trim().parse().ok());
         bytes = limits.fold(bytes, u64::min);
     }
     Some(bytes)
@@ -66,6 +72,7 @@ mod tests {
         assert_eq!(write("proc/meminfo", "MemTotal:        8388608 kB\nMemFree: 1 kB\n"), Some(8 * GIB));
         assert_eq!(write("sys/fs/cgroup/system/node/memory.max", "max\n"), Some(8 * GIB));
         assert_eq!(write("sys/fs/cgroup/system/memory.max", "4294967296\n"), Some(4 * GIB));
+        assert_eq!(write("sys/fs/cgroup/system/node/memory.high", "2147483648\n"), Some(2 * GIB));
         assert_eq!(write("sys/fs/cgroup/memory/memory.limit_in_bytes", "1073741824\n"), Some(GIB));
     }
 }

@@ -61,7 +61,7 @@ fn slowlog_keeps_the_newest_commands_without_values_or_passwords() {
 
 #[test]
 fn refused_request_leaves_the_connection_open() {
-    let cluster = Setup::ONE.start();
+    let cluster = Setup { settings: &["limits.max_batch=1000"], ..Setup::ONE }.start();
     let mut client = RespClient::connect(cluster.first().client);
     for (line, expected) in [
         (format!("MGET{}", " k".repeat(2_048)), "ERR at most 1000 keys"),

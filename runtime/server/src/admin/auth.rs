@@ -113,8 +113,13 @@ mod tests {
                 headers.insert(header::AUTHORIZATION, HeaderValue::from_static(value));
             }
             for (token, expected) in [(Some(&token), with_token), (None, without_token)] {
-                let rejection =
-                    check_access(&security, token, &RequestOrigin { is_local, remote: Arc::default() }, &headers).await;
+                let rejection = check_access(
+                    &security,
+                    token,
+                    &RequestOrigin { is_local, remote: Arc::default(), account: Arc::default() },
+                    &headers,
+                )
+                .await;
                 let code = rejection.map_or(200, |response| response.status().as_u16());
                 assert_eq!(code, expected, "{is_local} {host} {authorization:?} {token:?}");
             }

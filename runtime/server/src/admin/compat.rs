@@ -121,7 +121,7 @@ async fn serve(socket: UnixStream, service: Arc<Service>) -> io::Result<()> {
     stream.read_line(&mut line).await?;
     let Context { is_local, ip, admin_token } = serde_json::from_str(&line)?;
     // `Status::new` configures no TLS, so a node that requires it must refuse the request.
-    let origin = RequestOrigin { is_local, remote: Arc::new(Remote::plaintext(ip)) };
+    let origin = RequestOrigin { is_local, remote: Arc::new(Remote::plaintext(ip)), account: Arc::default() };
     let keys = KeyState { service: OnceLock::from(service), token: admin_token.map(Secret::new) };
     let routes = TowerToHyperService::new(key_routes::<()>(Arc::new(keys)).layer(Extension(origin)));
     // An error means that the client went away or sent an incomplete request.

@@ -23,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 
 use crate::security::{Remote, Security};
+use crate::service::memory::{self, Account};
 use crate::tls::{Port, Socket};
 
 /// How long a client may take to send the head of a request, or leave a response unread.
@@ -39,6 +40,7 @@ pub(super) struct RequestOrigin {
     /// Whether the connection comes from this machine. A local proxy counts as local, whichever client it forwards for.
     pub(super) is_local: bool,
     pub(super) remote: Arc<Remote>,
+    pub(super) account: Arc<Account>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +115,8 @@ async fn serve_connection(
     let own_ip = socket.local_addr().ok().map(|address| address.ip());
     let Some((socket, remote)) = security.accept(socket, Port::Admin).await else { return };
     let is_local = remote.ip().is_some_and(|ip| Some(ip) == own_ip || ip.to_canonical().is_loopback());
-    let (origin, router) = (RequestOrigin { is_local, remote: Arc::new(remote) }, TowerToHyperService::new(router));
+    let origin = RequestOrigin { is_local, remote: Arc::new(remote), account: Arc::default() };
+    let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         activity.lock().phase = Phase::Request;
         request.extensions_mut().insert(origin.clone());
@@ -133,6 +136,9 @@ async fn serve_connection(
             // An error is the client's: it sent an invalid request, or went away.
             _ = connection.as_mut() => return,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
+        }
+        if origin.account.is_stalled() {
+            return memory::report_stalled(origin.remote.ip());
         }
         if activity.is_overdue() {
             return;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use axum::Extension;
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -17,12 +18,13 @@ use serde_json::json;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::auth;
-use super::connections::{CLIENT_TIMEOUT, RequestOrigin};
+use super::connections::RequestOrigin;
 use super::preconditions::{Failed, Preconditions, entity_tag};
 use super::responses::{RETRY_TOKEN, error_response, json};
 use crate::client::text_or_base64;
 use crate::observe::metrics::Api;
 use crate::secret::Secret;
+use crate::service::memory::Reservation;
 use crate::service::{Client, Entry, ErrorKind, Options, Service, ServiceError, Written, level};
 
 pub(super) const PATH: &str = "/v1/kv/";
@@ -63,15 +65,22 @@ pub(super) async fn serve(
         // Keys are bytes, so the path need not be UTF-8 once it is decoded.
         let key: Bytes = percent_encoding::percent_decode_str(&uri.path()[PATH.len()..]).collect();
         let (options, preconditions) = (options(&query, &headers)?, Preconditions::parse(&headers)?);
-        let value = if method == Method::PUT { Some(read_value(&client, &headers, body).await?) } else { None };
+        let is_read = matches!(method, Method::GET | Method::HEAD);
+        let declared = body.size_hint().upper().unwrap_or(u64::MAX).min(Config::VALUE_BYTES_LIMIT as u64) as usize;
+        let sizes = if is_read { (0, Config::VALUE_BYTES_LIMIT) } else { (declared, 0) };
+        let reservation = origin.account.reserve(&client.service.memory, sizes, None).await?;
+        let value =
+            if method == Method::PUT { Some(read_value(&client, &headers, body, &reservation).await?) } else { None };
         let _slot = client.service.admit()?;
-        match (method, value) {
-            (Method::GET | Method::HEAD, _) => Ok(read_response(client.get(key, options).await?, &preconditions)),
-            (_, value) if !preconditions.is_empty() => write_if(&client, key, value, &preconditions).await,
-            (_, Some(value)) => {
+        match value {
+            _ if is_read => {
+                Ok(counted(read_response(client.get(key, options).await?, &preconditions), reservation).await)
+            }
+            value if !preconditions.is_empty() => write_if(&client, key, value, &preconditions).await,
+            Some(value) => {
                 Ok(with_metadata(StatusCode::NO_CONTENT, client.put(key, value, None, options).await?, true))
             }
-            (_, None) => Ok(with_metadata(StatusCode::NO_CONTENT, client.delete(key, options).await?, false)),
+            None => Ok(with_metadata(StatusCode::NO_CONTENT, client.delete(key, options).await?, false)),
         }
     };
     respond.await.unwrap_or_else(error_response)
@@ -98,6 +107,13 @@ pub(super) async fn log_in(
     Ok(Client { service: Arc::clone(service), api: Api::Http, login, remote, deadline: None })
 }
 
+/// Returns a response whose body counts against the memory budget until it has been sent.
+pub(super) async fn counted(response: Response, reservation: Reservation) -> Response {
+    let (head, body) = response.into_parts();
+    let body = body.collect().await.expect("the body is in memory").to_bytes();
+    Response::from_parts(head, reservation.into_reply(body).into())
+}
+
 fn options<'a>(query: &BTreeMap<String, String>, headers: &'a HeaderMap) -> Result<Options<'a>, ServiceError> {
     if let Some(unknown) = query.keys().find(|name| *name != "level") {
         let unknown = unknown.escape_debug();
@@ -108,15 +124,20 @@ fn options<'a>(query: &BTreeMap<String, String>, headers: &'a HeaderMap) -> Resu
     Ok(Options { consistency, context, retry_token })
 }
 
-async fn read_value(client: &Client, headers: &HeaderMap, body: Body) -> Result<Bytes, ServiceError> {
+async fn read_value(
+    client: &Client,
+    headers: &HeaderMap,
+    body: Body,
+    reservation: &Reservation,
+) -> Result<Bytes, ServiceError> {
     if headers.contains_key(header::CONTENT_RANGE) {
         return Err(ServiceError::invalid(
             "a PUT replaces the whole value, so it cannot have Content-Range; nothing was done",
         ));
     }
     let (mut body, mut value) = (Limited::new(body, Config::VALUE_BYTES_LIMIT), Vec::new());
-    let incomplete = || ServiceError::invalid("the body is incomplete; nothing was done");
-    while let Some(frame) = tokio::time::timeout(CLIENT_TIMEOUT, body.frame()).await.map_err(|_| incomplete())? {
+    let began = Instant::now();
+    while let Some(frame) = reservation.receive((began, value.len()), body.frame()).await? {
         // A slow body must not keep the connection of a removed user open.
         client.user()?;
         match frame {
@@ -125,7 +146,7 @@ async fn read_value(client: &Client, headers: &HeaderMap, body: Body) -> Result<
                 let message = format!("the value has more than {} bytes; nothing was done", Config::VALUE_BYTES_LIMIT);
                 return Err(ServiceError::new(ErrorKind::TooLarge, "ERR", message));
             }
-            Err(_) => return Err(incomplete()),
+            Err(_) => return Err(ServiceError::invalid("the body is incomplete; nothing was done")),
         }
     }
     Ok(value.into())

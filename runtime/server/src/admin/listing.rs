@@ -11,11 +11,11 @@ use quorate_node::io::scan::{ScanEntry, ScanValue};
 use serde_json::{Value, json};
 
 use super::connections::RequestOrigin;
-use super::keys::{KeyState, log_in};
+use super::keys::{KeyState, counted, log_in};
 use super::responses::{error_response, json};
 use crate::client::text_or_base64;
 use crate::resp::matches;
-use crate::service::{Listing, ScanOptions, ServiceError, level};
+use crate::service::{BATCH_BYTES_MAX, Listing, ScanOptions, ServiceError, checks, level};
 
 pub(super) async fn serve(
     State(state): State<Arc<KeyState>>,
@@ -30,10 +30,13 @@ pub(super) async fn serve(
     let respond = async {
         let (options, pattern) = parse(&query.unwrap_or_default())?;
         let has_values = options.has_values;
+        let reservation = origin.account.reserve(&client.service.memory, (0, BATCH_BYTES_MAX), None).await?;
         let _slot = client.service.admit()?;
         let Listing { entries, next } = client.scan(options, |key| matches(&pattern, key)).await?;
         let keys: Vec<Value> = entries.iter().map(|entry| describe(entry, has_values)).collect();
-        Ok(json(&json!({ "schema": "quorate.scan/1", "keys": keys, "next_cursor": next.map(|next| next.to_string()) })))
+        let page =
+            json!({ "schema": "quorate.scan/1", "keys": keys, "next_cursor": next.map(|next| next.to_string()) });
+        Ok(counted(json(&page), reservation).await)
     };
     respond.await.unwrap_or_else(error_response)
 }
@@ -47,7 +50,7 @@ fn parse(query: &str) -> Result<(ScanOptions, Bytes), ServiceError> {
         match (name, &*String::from_utf8_lossy(&value)) {
             ("cursor", cursor) => options.cursor = cursor.to_owned(),
             ("prefix", _) => options.prefix = value.clone(),
-            ("pattern", _) => pattern = value.clone(),
+            ("pattern", _) => pattern = Bytes::copy_from_slice(checks::pattern(&value)?),
             ("level", _) => options.consistency = level::parse(&value)?,
             ("limit", limit) => {
                 let limit = limit.parse().ok().filter(|limit| *limit > 0);

@@ -83,7 +83,7 @@ impl Config {
     #[doc(hidden)]
     pub fn check_for_reload(&self) -> Result<Settings, Problems> {
         let mut problems = Vec::new();
-        let settings = self.settings(&mut problems);
+        let settings = self.fitted_to(sizing::memory_limit()).settings(&mut problems);
         match settings {
             Some(settings) if problems.is_empty() => Ok(settings.with_regional_defaults()),
             Some(_) | None => Err(Problems(problems)),
@@ -128,11 +128,9 @@ impl Config {
             seeds: self.seeds(),
             engine: self.engine(),
             session: SessionLimits {
-                batch_max: sections.limits.max_batch,
                 in_flight_max: sections.limits.max_inflight,
                 idle: sections.timeouts.idle_client.0,
-                all_bytes_max: sections.limits.client_buffers.bytes(),
-                ..SessionLimits::default()
+                ..SessionLimits::within(sections.limits.client_buffers.bytes(), sections.limits.max_batch)
             },
             password,
             secret,

@@ -282,8 +282,8 @@ sections! {
         /// Maximum number of in-flight requests per connection. Above it, the node stops reading from the connection; 1
         /// to 65,536.
         max_inflight: usize = 1_024, 1..=65_536;
-        /// Maximum number of keys in one command; 1 to 2,047.
-        max_batch: usize = 1_000, 1..=2_047;
+        /// Maximum number of keys in one command; 1 to 1,000,000.
+        max_batch: usize = 100_000, 1..=1_000_000;
         /// Maximum bytes of writes waiting on this node for replicas or for its disk. Above it, new writes are rejected
         /// with TRYAGAIN and have no effect; 8 MiB to 64 GiB.
         waiting: Size = Size(256 << 20), Size(8 << 20)..=Size(64 << 30);
@@ -300,8 +300,8 @@ sections! {
         refill: Share = Share(25), Share(1)..=Share(100);
         /// Maximum bytes per second that this node pulls for rebuilds and partition moves; 0 means no limit.
         rebuild_rate: Size = Size(0);
-        /// Maximum total bytes of buffered client requests and unread replies. Above it, clients that do not read their
-        /// replies get no further ones; 16 MiB to 64 GiB.
+        /// Maximum total bytes of client requests, reads in flight and unread replies. Above it, large requests wait, and
+        /// clients that do not read their replies are disconnected; 16 MiB to 64 GiB.
         client_buffers: Size = Size(512 << 20), Size(16 << 20)..=Size(64 << 30);
         /// Maximum bytes queued for one peer before messages to it are dropped. All peers share four times as much;
         /// 1 MiB to 4 GiB.

@@ -15,6 +15,7 @@ pub(crate) mod compat;
 mod joining;
 mod keys;
 mod load;
+mod memory;
 mod metadata_size;
 mod new;
 mod print;

@@ -188,7 +188,7 @@ fn errors_name_the_key_to_change() {
         ("[storage]\nmax_value = \"2MiB\"", "storage.max_value is 2MiB; it must be between 1B and 1MiB"),
         ("[storage]\nlog_bytes_max = 5", "storage.log_bytes_max is 5B; it must be between 192MiB and 64GiB"),
         ("[limits]\nwaiting = \"1MiB\"", "limits.waiting is 1MiB; it must be between 8MiB and 64GiB"),
-        ("[limits]\nmax_batch = 5000", "limits.max_batch is 5000; it must be between 1 and 2047"),
+        ("[limits]\nmax_batch = 0", "limits.max_batch is 0; it must be between 1 and 1000000"),
         ("[cluster]\npartitions = 100", "cluster.partitions is 100; it must be a power of two from 16 to 16384"),
         ("[cluster]\nvoters = 4", "cluster.voters is 4; allowed values: 1, 3, 5, 7, 9"),
         ("[cluster]\nname = \"\"", "cluster.name is empty; set it to a unique name for this cluster"),

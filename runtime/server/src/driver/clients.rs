@@ -8,6 +8,7 @@
 //! is not writable, the session accepts no input until something is answered, or the client has closed its sending
 //! side).
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,8 +24,9 @@ use quorate_node::types::time::{Instant, Now};
 use slab::Slab;
 
 use super::callers::ConnectionId;
-use crate::resp::{Arrival, Close, Endpoint, HostCall, ListingResult, Session, SessionLimits, SharedState};
+use crate::resp::{self, Arrival, Close, Endpoint, HostCall, ListingResult, Session, SessionLimits, SharedState};
 use crate::security::{Remote, Security, User};
+use crate::service::memory::{self, MemoryBudget};
 use crate::stream::Stream;
 
 /// Maximum number of buffers in one vectored write.
@@ -41,6 +43,8 @@ pub(super) struct Clients {
     generation: u64,
     /// Slots of connections that have output to write, or a blocked request that may now proceed.
     dirty: Vec<usize>,
+    /// The connections that wait for memory. Those that hold a large request come first, because they free some.
+    waiting: VecDeque<ConnectionId>,
     is_draining: bool,
 }
 
@@ -55,6 +59,8 @@ struct Client {
     /// The task does not read until the session wants input again.
     is_paused: bool,
     is_dirty: bool,
+    /// The connection is in `waiting`.
+    is_waiting: bool,
     /// The client has closed its sending side, but may still read replies.
     is_read_closed: bool,
     /// The socket has failed.
@@ -62,14 +68,15 @@ struct Client {
 }
 
 impl Clients {
-    pub(super) fn new(endpoint: Rc<Endpoint>, security: Arc<Security>) -> Self {
+    pub(super) fn new(endpoint: Rc<Endpoint>, security: Arc<Security>, memory: Arc<MemoryBudget>) -> Self {
         Self {
             endpoint,
-            shared: Rc::default(),
+            shared: Rc::new(SharedState::within(memory)),
             security,
             table: Slab::new(),
             generation: 0,
             dirty: Vec::new(),
+            waiting: VecDeque::new(),
             is_draining: false,
         }
     }
@@ -128,6 +135,7 @@ impl Clients {
             is_blocked: false,
             is_paused: false,
             is_dirty: false,
+            is_waiting: false,
             is_read_closed: false,
             is_broken: false,
         });
@@ -140,6 +148,9 @@ impl Clients {
         let slot = self.slot(id).expect("a connection is removed only once");
         let client = self.table.remove(slot);
         self.endpoint.cluster.metrics.on_client_disconnected();
+        if let Some(peer) = client.session.stalled_peer() {
+            memory::report_stalled(Some(peer));
+        }
         (client.session.waiting_calls(), (!client.is_broken).then_some(client.stream))
     }
 
@@ -181,6 +192,21 @@ impl Clients {
     pub(super) fn advance_blocked(&mut self, now: Now, calls: &mut Vec<(ConnectionId, HostCall)>) -> bool {
         let mut progress = false;
         let mut submitted = Vec::new();
+        while let Some(&id) = self.waiting.front() {
+            if let Some(slot) = self.slot(id) {
+                let client = &mut self.table[slot];
+                client.session.execute_requests(now, &mut submitted);
+                let has_submitted = !submitted.is_empty();
+                progress |= has_submitted;
+                calls.extend(submitted.drain(..).map(|call| (id, call)));
+                if !has_submitted && client.session.memory_wait().is_some() {
+                    break;
+                }
+                client.is_waiting = false;
+                self.mark_dirty(slot);
+            }
+            self.waiting.pop_front();
+        }
         for at in 0..self.dirty.len() {
             let Some(client) = self.table.get_mut(self.dirty[at]) else { continue };
             if !client.session.is_blocked() {
@@ -210,6 +236,10 @@ impl Clients {
             if wrote {
                 client.session.wrote();
             }
+            if let Some(holds_request) = client.session.memory_wait().filter(|_| !client.is_waiting) {
+                client.is_waiting = true;
+                if holds_request { self.waiting.push_front(client.id) } else { self.waiting.push_back(client.id) }
+            }
             if client.session.is_blocked() && wrote {
                 // The write freed buffer space, so retry the blocked request in this iteration.
                 self.mark_dirty(slot);
@@ -219,9 +249,14 @@ impl Clients {
         }
     }
 
-    /// Returns whether any connection was marked dirty since the last [`Self::write`].
-    pub(super) fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty()
+    /// Returns whether any connection was marked dirty since the last [`Self::write`], or can have the memory that it
+    /// waits for.
+    pub(super) fn has_work(&self) -> bool {
+        !self.dirty.is_empty() || self.waits_for_memory() && resp::usage(&self.endpoint, &self.shared).has_room()
+    }
+
+    pub(super) fn waits_for_memory(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     /// Checks the timeouts of every connection.
@@ -229,8 +264,8 @@ impl Clients {
         self.shared.stats.on_tick(now);
         for (slot, client) in &mut self.table {
             client.session.on_tick(now);
-            // A session that is closed for its certificate says why.
-            if !client.is_dirty && !client.session.output().is_empty() {
+            // A session that is closed for its certificate says why. One that waits may have come to hold a request.
+            if !client.is_dirty && (!client.session.output().is_empty() || client.is_waiting) {
                 client.is_dirty = true;
                 self.dirty.push(slot);
             }
@@ -262,6 +297,9 @@ impl Clients {
             client.task = Some(cx.waker().clone());
         }
         let mut step = client.poll_writing(cx);
+        if step {
+            client.session.wrote();
+        }
         let mut has_input = false;
         if !client.is_finished(is_draining) && !client.is_read_closed && !is_draining {
             has_input = client.poll_reading(now, cx, calls);

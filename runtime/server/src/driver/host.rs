@@ -89,8 +89,8 @@ impl Host {
     ) -> Rc<Self> {
         let (service, queue) =
             Service::new(&endpoint.cluster, endpoint.tokens.clone(), Arc::clone(&security), Arc::clone(&wakeup));
-        let SessionLimits { batch_max, all_bytes_max, .. } = endpoint.limits.get();
-        service.set_limits(batch_max, all_bytes_max);
+        let SessionLimits { batch_max, all_bytes_max, idle, .. } = endpoint.limits.get();
+        service.set_limits(batch_max, all_bytes_max, idle);
         let clock = Clock::start();
         let mut driver = Driver {
             clock,
@@ -106,7 +106,7 @@ impl Host {
             replica_requests: ReplicaRequestTracker::default(),
             listings: Listings::default(),
             cluster: Rc::clone(&endpoint.cluster),
-            clients: Clients::new(endpoint, security),
+            clients: Clients::new(endpoint, security, Arc::clone(&service.memory)),
             client_slots: Arc::clone(&service.slots),
             service_calls: ServiceCalls::new(queue),
             effects: Effects::without_tracing(),
@@ -222,7 +222,7 @@ impl Host {
     pub fn set_limits(&self, session: SessionLimits, waiting_bytes_max: usize, outbox_bytes_max: usize) {
         let driver = &mut *self.driver.borrow_mut();
         driver.clients.set_limits(session);
-        self.service.set_limits(session.batch_max, session.all_bytes_max);
+        self.service.set_limits(session.batch_max, session.all_bytes_max, session.idle);
         driver.node.set_waiting_bytes_max(waiting_bytes_max);
         driver.peers.set_outbox_bytes_max(outbox_bytes_max);
     }

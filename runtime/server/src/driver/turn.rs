@@ -15,6 +15,7 @@ use super::callers::{CallOrigin, ConnectionId};
 use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
 use crate::resp::{HostCall, HostRequest};
+use crate::service::memory;
 
 /// Idle time after which a commit marker is appended to the WAL, so that corruption of its newest records is detected
 /// as data loss.
@@ -118,7 +119,7 @@ impl Driver {
 
     /// Returns whether the last iteration has left work that waits for no event.
     pub(super) fn has_queued_work(&self) -> bool {
-        !self.completions.is_empty() || self.clients.is_dirty()
+        !self.completions.is_empty() || self.clients.has_work()
     }
 
     /// Delivers storage completions and follow-up calls until no new ones are produced. After `deadline`, the immediate
@@ -286,6 +287,8 @@ impl Driver {
         let commit =
             (!pause.is_zero()).then(|| self.now.monotonic + Duration::from_micros(pause.as_micros() as u64 + 1));
         let queued = (self.service_calls_due() > 0).then_some(self.now.monotonic);
-        [mark, deadline, commit, queued].into_iter().flatten().fold(self.next_housekeeping, Instant::min)
+        let poll = Duration::from_micros(memory::POLL_INTERVAL.as_micros() as u64);
+        let memory = self.clients.waits_for_memory().then(|| self.now.monotonic + poll);
+        [mark, deadline, commit, queued, memory].into_iter().flatten().fold(self.next_housekeeping, Instant::min)
     }
 }

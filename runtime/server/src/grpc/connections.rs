@@ -2,8 +2,8 @@
 //!
 //! A connection takes one of the node's client slots. It is asked to go away when the node stops, when its certificate
 //! stops being valid, and when it has had no valid login for ten seconds: it has made no authenticated call, or the
-//! user of its latest one has been removed. Calls in progress finish, but get only ten more seconds unless the
-//! node stops.
+//! user of its latest one has been removed. The same happens after `timeouts.idle_client`. Calls in progress finish, but
+//! get only ten more seconds unless the node stops. A connection whose unread replies hold up others is closed at once.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -15,7 +15,7 @@ use axum::serve::Listener;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Request, Response, header};
+use hyper::{HeaderMap, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -24,15 +24,18 @@ use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::service::Routes;
 
+use super::messages::{self, Messages};
 use crate::descriptors::Budget;
 use crate::observe::metrics::Api;
 use crate::security::{Credentials, Login, Remote};
-use crate::service::{Client, ErrorKind, Service, ServiceError};
+use crate::service::{Client, ErrorKind, Service, ServiceError, memory};
 use crate::tls::Port;
 
 const KV_PATH: &str = "/quorate.v1.Kv/";
 const STREAMS_MAX: u32 = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// The flow control window of a call. A connection has twice as much; see [`Messages`].
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a connection may go without a valid login, and how long an unauthenticated call may take.
 const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,6 +54,9 @@ struct Connection {
     /// The login of the latest authenticated call.
     login: Mutex<Option<Login>>,
     calls: AtomicUsize,
+    /// The number of calls so far.
+    started: AtomicUsize,
+    messages: Messages,
 }
 
 /// Counts a call as in progress until it is dropped.
@@ -94,10 +100,12 @@ async fn serve_connection(socket: TcpStream, routes: Routes, service: Arc<Servic
         () = service.slots.until_draining() => None,
     };
     let Some((socket, remote)) = accepted else { return };
-    let (login, calls) = Default::default();
-    let shared = Arc::new(Connection { service, routes, remote: Arc::new(remote), refusal, login, calls });
+    let ((login, calls, started), messages) = (Default::default(), Messages::new());
+    let shared =
+        Arc::new(Connection { service, routes, remote: Arc::new(remote), refusal, login, calls, started, messages });
     let handler = service_fn(|request: Request<Incoming>| {
         shared.calls.fetch_add(1, Ordering::Relaxed);
+        shared.started.fetch_add(1, Ordering::Relaxed);
         let guard = CallGuard(Arc::clone(&shared));
         async move {
             Ok::<_, Infallible>(guard.0.call(request).await.unwrap_or_else(|error| Status::from(error).into_http()))
@@ -105,9 +113,10 @@ async fn serve_connection(socket: TcpStream, routes: Routes, service: Arc<Servic
     });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEADER_BYTES_MAX);
+    builder.initial_stream_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(2 * STREAM_WINDOW_BYTES);
     builder.max_pending_accept_reset_streams(STREAMS_MAX as usize).max_local_error_reset_streams(1_024);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), handler));
-    let mut logged_in_at = Instant::now();
+    let (mut logged_in_at, mut active_at, mut started) = (Instant::now(), Instant::now(), 0);
     let grace = loop {
         tokio::select! {
             // An error is the client's: it broke the protocol, or went away.
@@ -118,7 +127,17 @@ async fn serve_connection(socket: TcpStream, routes: Routes, service: Arc<Servic
         if shared.has_valid_login() {
             logged_in_at = Instant::now();
         }
-        if logged_in_at.elapsed() > UNAUTHENTICATED_TIMEOUT || shared.check().is_err() {
+        if shared.messages.account.is_stalled() {
+            return memory::report_stalled(shared.remote.ip());
+        }
+        let before = std::mem::replace(&mut started, shared.started.load(Ordering::Relaxed));
+        if started != before || shared.calls.load(Ordering::Relaxed) > 0 {
+            active_at = Instant::now();
+        }
+        if logged_in_at.elapsed() > UNAUTHENTICATED_TIMEOUT
+            || shared.service.is_idle_too_long(active_at)
+            || shared.check().is_err()
+        {
             break UNAUTHENTICATED_TIMEOUT;
         }
     };
@@ -152,34 +171,43 @@ impl Connection {
         })
     }
 
-    /// Authenticates a call and runs it. Health checks and reflection need no login.
-    async fn call(&self, mut request: Request<Incoming>) -> Result<Response<Body>, ServiceError> {
+    /// Runs a call. Health checks and reflection need no login.
+    async fn call(&self, request: Request<Incoming>) -> Result<Response<Body>, ServiceError> {
+        let content_type = request.headers().get(header::CONTENT_TYPE);
+        if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+            let mut response =
+                Response::new(Body::new("this port speaks gRPC; HTTP is served on listen.admin\n".to_owned()));
+            *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            return Ok(response);
+        }
         self.check()?;
-        let security = &self.service.security;
-        let (limit, kind, message) = if request.uri().path().starts_with(KV_PATH) {
-            let deadline =
-                timeout(request.headers()).map(|time| Instant::now() + time - DEADLINE_MARGIN.min(time / 10));
-            let header = request.headers().get(header::AUTHORIZATION);
-            let credentials = header.and_then(|value| Credentials::from_header(value.as_bytes()));
-            let login = security.authenticate(&self.remote, credentials).await?;
-            *self.login() = Some(login.clone());
-            request.extensions_mut().insert(Client {
-                service: Arc::clone(&self.service),
-                api: Api::Grpc,
-                login,
-                remote: Arc::clone(&self.remote),
-                deadline,
-            });
-            (CALL_TIMEOUT, ErrorKind::Indeterminate, "the call took too long (indeterminate)")
-        } else {
-            if let Ok(login) = security.login_without_password(&self.remote) {
-                *self.login() = Some(login);
-            }
-            (UNAUTHENTICATED_TIMEOUT, ErrorKind::Unavailable, "the request did not arrive in time")
-        };
-        let response = tokio::time::timeout(limit, self.routes.clone().call(request)).await;
-        let Ok(response) = response.map_err(|_| ServiceError::new(kind, "ERR", message))?;
+        if request.uri().path().starts_with(KV_PATH) {
+            let late = |_| ServiceError::new(ErrorKind::Indeterminate, "ERR", "the call took too long (indeterminate)");
+            return tokio::time::timeout(CALL_TIMEOUT, self.call_kv(request)).await.map_err(late)?;
+        }
+        if let Ok(login) = self.service.security.login_without_password(&self.remote) {
+            *self.login() = Some(login);
+        }
+        let late = |_| ServiceError::new(ErrorKind::Unavailable, "ERR", "the request did not arrive in time");
+        let Ok(response) =
+            tokio::time::timeout(UNAUTHENTICATED_TIMEOUT, self.routes.clone().call(request)).await.map_err(late)?;
         Ok(response)
+    }
+
+    /// Authenticates a call to `quorate.v1.Kv` and runs it.
+    async fn call_kv(&self, request: Request<Incoming>) -> Result<Response<Body>, ServiceError> {
+        let (mut head, body) = request.into_parts();
+        let deadline = timeout(&head.headers).map(|time| Instant::now() + time - DEADLINE_MARGIN.min(time / 10));
+        let header = head.headers.get(header::AUTHORIZATION);
+        let credentials = header.and_then(|value| Credentials::from_header(value.as_bytes()));
+        let login = self.service.security.authenticate(&self.remote, credentials).await?;
+        *self.login() = Some(login.clone());
+        let (service, remote) = (Arc::clone(&self.service), Arc::clone(&self.remote));
+        let client = Client { service, api: Api::Grpc, login, remote, deadline };
+        let (body, reservation) = self.messages.read(&client, &head.uri.path()[KV_PATH.len()..], body).await?;
+        head.extensions.insert(client);
+        let Ok(response) = self.routes.clone().call(Request::from_parts(head, body)).await;
+        messages::finish(response, reservation).await
     }
 }
 

@@ -96,6 +96,7 @@ impl Kv for KvAdapter {
 
     async fn scan(&self, request: Request<ScanRequest>) -> Reply<ScanResponse> {
         let (client, ScanRequest { cursor, prefix, pattern, limit, values, level, replicas }) = split(request);
+        checks::pattern(&pattern)?;
         let options =
             ScanOptions { cursor, prefix, limit, has_values: values, consistency: consistency(level, replicas)? };
         let Listing { entries, next } =

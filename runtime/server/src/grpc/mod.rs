@@ -6,11 +6,13 @@
 //! | file | contents |
 //! |---|---|
 //! | `connections` | the listener, HTTP/2 limits, and authentication of each call |
+//! | `messages` | reads requests and holds replies within the memory budget |
 //! | `kv` | the adapter from `quorate.v1.Kv` to the service |
 //! | `status` | maps the service's errors to status codes and trailers |
 
 mod connections;
 mod kv;
+mod messages;
 mod status;
 
 pub use status::{OUTCOME_TRAILER, RETRY_TOKEN_TRAILER, is_not_applied};
@@ -35,8 +37,8 @@ pub mod proto {
 }
 
 const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-/// Maximum size of a request: enough for a compare-and-set of two 1 MiB values, or for 1,000 keys of maximum length.
-const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// Maximum size of a health or reflection request. They need no login, and hold only a name.
+const OPEN_REQUEST_BYTES_MAX: usize = 1 << 10;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The running endpoint. Dropping it closes the listener and all connections.
@@ -56,7 +58,8 @@ impl GrpcServer {
         };
         let serve = async move {
             let (reporter, health) = tonic_health::server::health_reporter();
-            let kv = KvServer::new(kv::KvAdapter).max_decoding_message_size(REQUEST_BYTES_MAX);
+            let kv = KvServer::new(kv::KvAdapter).max_decoding_message_size(messages::REQUEST_BYTES_MAX);
+            let health = health.max_decoding_message_size(OPEN_REQUEST_BYTES_MAX);
             let routes = with_reflection(Routes::new(kv).add_service(health)).prepare();
             tokio::select! {
                 biased;
@@ -79,7 +82,9 @@ fn with_reflection(routes: Routes) -> Routes {
         })
     };
     const VALID: &str = "the descriptors are generated at build time";
-    routes.add_service(builder().build_v1().expect(VALID)).add_service(builder().build_v1alpha().expect(VALID))
+    routes
+        .add_service(builder().build_v1().expect(VALID).max_decoding_message_size(OPEN_REQUEST_BYTES_MAX))
+        .add_service(builder().build_v1alpha().expect(VALID).max_decoding_message_size(OPEN_REQUEST_BYTES_MAX))
 }
 
 /// Reports `SERVING` under the same condition as `/readyz`. Never returns.

@@ -16,7 +16,7 @@ pub const OUTCOME_TRAILER: &str = "quorate-outcome";
 /// The trailer with the token for retrying an indeterminate put or delete.
 pub const RETRY_TOKEN_TRAILER: &str = "quorate-retry-token";
 
-const NOT_APPLIED: &str = "not-applied";
+pub(super) const NOT_APPLIED: &str = "not-applied";
 
 /// Returns whether a failed call is known to have had no effect.
 pub fn is_not_applied(status: &Status) -> bool {

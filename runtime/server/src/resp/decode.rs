@@ -112,6 +112,10 @@ impl std::error::Error for Malformed {}
 
 /// Maximum size of a length line, including CR LF. A sign and 19 digits would fit in 24 bytes.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
+/// Maximum size of an argument. A request with a larger one is skipped.
+pub(super) const ARG_BYTES_MAX: usize = (1 << 20) + (64 << 10);
+/// The number of arguments for which a connection keeps space between requests.
+const ARGS_KEPT: usize = 1_024;
 /// Size of an empty argument, with its length line.
 const ARG_BYTES_MIN: usize = 6;
 
@@ -198,7 +202,11 @@ impl Decoder {
                     if total_bytes > bounds.frame_bytes_max.max(bounds.skip_bytes_max) {
                         return Err(Malformed::FrameTooLong { bytes_max: bounds.frame_bytes_max });
                     }
-                    if self.skipped > 0 || self.has_too_many_args || total_bytes > bounds.frame_bytes_max {
+                    if self.skipped > 0
+                        || self.has_too_many_args
+                        || total_bytes > bounds.frame_bytes_max
+                        || bytes > ARG_BYTES_MAX
+                    {
                         self.args.clear();
                         self.stage = Stage::Skip { bytes_left: end - 2, args_left };
                     } else {
@@ -287,6 +295,7 @@ impl Decoder {
         assert!(matches!(self.stage, Stage::Complete | Stage::Skipped));
         self.skipped = 0;
         self.args.clear();
+        self.args.shrink_to(ARGS_KEPT);
         self.inline.clear();
         self.at = 0;
         self.is_inline = false;
@@ -525,7 +534,12 @@ impl<'a> Request<'a> {
         (both.slice(..one.len()), both.slice(two.start - one.start..))
     }
 
-    fn range(&self, index: usize) -> Range<usize> {
+    /// Returns all bytes of the request as owned bytes, in which [`Self::range`] finds the arguments.
+    pub(super) fn own_all(&self) -> Bytes {
+        self.shared.map_or_else(|| Bytes::copy_from_slice(self.bytes), |shared| shared.frame.clone())
+    }
+
+    pub(super) fn range(&self, index: usize) -> Range<usize> {
         let Range { start, end } = self.args[index];
         start as usize..end as usize
     }

@@ -1,5 +1,6 @@
 //! State shared by all RESP sessions of one node: the cluster view, the connection limits and the password.
 
+use super::decode::ARG_BYTES_MAX;
 use crate::secret::Secret;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
@@ -12,7 +13,7 @@ use std::rc::Rc;
 /// Resource limits for one connection. The defaults follow the threat model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// Maximum request size in bytes: enough for a 1 MiB value and its command.
+    /// Maximum request size in bytes. Only commands on several keys may be much larger than one value.
     pub frame_bytes_max: usize,
     /// Maximum number of arguments per request.
     pub args_max: usize,
@@ -22,10 +23,10 @@ pub struct SessionLimits {
     pub in_flight_max: usize,
     /// Maximum bytes of in-flight requests and their expected replies. Above it, the session stops reading.
     pub in_flight_bytes_max: usize,
-    /// Maximum bytes of unwritten replies. Above it, the connection is closed.
+    /// Maximum bytes of unwritten replies. Above half of it, the session stops reading.
     pub output_bytes_max: usize,
-    /// Maximum bytes of unwritten replies and in-flight requests across all connections. Above it, a connection that
-    /// has not read its replies gets no further ones.
+    /// Maximum bytes of requests, reads in flight and unwritten replies across all connections. Above it, large
+    /// requests wait.
     pub all_bytes_max: usize,
     /// Timeout for a client to authenticate, or to finish a small request that it has started.
     pub patience: Duration,
@@ -37,18 +38,34 @@ impl SessionLimits {
     /// Maximum request size for an unauthenticated client.
     pub const FRAME_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
     /// An oversized request that declares at most this size is skipped. A larger one closes the connection.
-    pub const SKIP_BYTES_MAX: usize = 64 << 20;
+    pub const SKIP_BYTES_MAX: usize = 512 << 20;
     /// Maximum number of arguments for an unauthenticated client.
     pub const ARGS_MAX_UNAUTHENTICATED: usize = 8;
+    /// The limits of a command that does not run through a window of keys: enough for a 1 MiB value and its options.
+    pub(super) const PLAIN_BYTES_MAX: usize = ARG_BYTES_MAX;
+    pub(super) const PLAIN_ARGS_MAX: usize = 4_096;
+
+    /// Returns the limits that follow from the memory budget and the maximum number of keys per command.
+    pub(crate) fn within(all_bytes_max: usize, batch_max: usize) -> Self {
+        let defaults = Self::default();
+        Self {
+            frame_bytes_max: defaults.frame_bytes_max.min(all_bytes_max / 4),
+            args_max: (2 * batch_max + 1).max(Self::PLAIN_ARGS_MAX),
+            batch_max,
+            // Many libraries send a whole pipeline before they read its first reply.
+            output_bytes_max: defaults.output_bytes_max.max(all_bytes_max / 2),
+            all_bytes_max,
+            ..defaults
+        }
+    }
 }
 
 impl Default for SessionLimits {
     fn default() -> Self {
         Self {
-            frame_bytes_max: (1 << 20) + (64 << 10),
-            // Enough for an `MSET` at the highest `limits.max_batch`.
-            args_max: 4_096,
-            batch_max: 1_000,
+            frame_bytes_max: 64 << 20,
+            args_max: 200_001,
+            batch_max: 100_000,
             in_flight_max: 1_024,
             in_flight_bytes_max: 8 << 20,
             output_bytes_max: 8 << 20,

@@ -16,7 +16,7 @@
 //! | layer       | files                                                                                    |
 //! |-------------|------------------------------------------------------------------------------------------|
 //! | bytes       | `decode`, `reply`, `output`: request parsing and reply encoding                          |
-//! | one request | `pipeline`, `render`, `options`: the state of a request, and its reply                   |
+//! | one request | `pipeline`, `join`, `render`, `options`: the state of a request, and its reply           |
 //! | whole node  | `shared`, with `registry`, `stats`, `slowlog` and `bookmarks`: state of all connections  |
 //! | restores    | `restored_puts`: the puts that may exceed the sibling limits                             |
 //! | connection  | `exchange`, using `client`, `endpoint` and `login`: in-flight requests, reply ordering   |
@@ -48,6 +48,7 @@ mod decode;
 mod endpoint;
 mod exchange;
 mod glob;
+mod join;
 mod listing;
 mod listing_command;
 mod login;
@@ -73,6 +74,7 @@ pub use crate::service::token;
 pub(crate) use bookmarks::{Bookmarks, Position};
 pub use decode::{Bounds, Decoder, Malformed, Progress, Request};
 pub use endpoint::{Endpoint, SessionLimits};
+pub(crate) use exchange::usage;
 pub use exchange::{Close, CloseReason, ListingResult, ScanRequest};
 pub(crate) use exchange::{HostCall, HostRequest};
 pub(crate) use glob::matches;

@@ -11,6 +11,9 @@ use std::io::IoSlice;
 /// Minimum size of a value that is written without copying. Below it, a copy is cheaper than another chunk.
 pub(super) const OWN_CHUNK_BYTES_MIN: usize = 4_096;
 
+/// A larger buffer is not kept for reuse, and is completed as a chunk instead of being reallocated.
+const TAIL_BYTES_KEPT: usize = 128 << 10;
+
 /// Bytes waiting to be written, in order.
 #[derive(Debug, Default)]
 pub struct Output {
@@ -48,6 +51,10 @@ impl Output {
     /// Appends `bytes`, by copying if it is small and as a separate chunk otherwise.
     pub(super) fn append(&mut self, bytes: Bytes) {
         if bytes.len() < OWN_CHUNK_BYTES_MIN {
+            if self.tail.len() + bytes.len() > TAIL_BYTES_KEPT {
+                let full = std::mem::take(&mut self.tail).freeze();
+                self.push(full);
+            }
             self.tail.put_slice(&bytes);
             return;
         }
@@ -56,6 +63,19 @@ impl Output {
             self.push(before);
         }
         self.push(bytes);
+    }
+
+    /// Moves all bytes of `other` to the end of this output.
+    pub(super) fn take_from(&mut self, other: &mut Self) {
+        let Self { chunks, tail, .. } = std::mem::take(other);
+        chunks.into_iter().chain([tail.freeze()]).for_each(|chunk| self.append(chunk));
+    }
+
+    /// Frees a large buffer once it has been written.
+    pub(super) fn shrink(&mut self) {
+        if self.is_empty() && self.tail.capacity() > TAIL_BYTES_KEPT {
+            (self.tail, self.chunks) = Default::default();
+        }
     }
 
     fn push(&mut self, chunk: Bytes) {

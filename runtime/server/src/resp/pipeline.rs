@@ -1,31 +1,35 @@
 //! Pipeline slots: the in-flight requests of one connection, in arrival order.
 //!
 //! A slot opens when a request is accepted and closes when its reply has been written. Slots close in order. One
-//! request may make several calls to the node ([`Join`]), each with its own sequence number: `slot << 12 | part`.
+//! request may make several calls to the node ([`Join`]), each with its own sequence number: `slot << 21 | part`.
 //!
 //! A client expects its pipelined requests to take effect in the order in which it sent them, but the node executes
 //! them concurrently. [`KeyMarks`] therefore tracks the keys being read and written, and a request that could overtake
 //! an earlier one waits.
 
+use super::join::{Join, JoinKind, TtlChange};
 use super::projection::Projection;
 use super::step::Plan;
 use crate::observe::metrics::{Api, Op};
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use bytes::Bytes;
-use quorate_node::io::effect::{ClientResponse, Outcome};
+use quorate_node::io::effect::ClientResponse;
 use quorate_node::io::input::Command;
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::operation::TtlCondition;
-use quorate_node::types::time::{Duration, Now, WallTime};
-use quorate_node::types::version::Values;
+
+use quorate_node::types::time::{Now, WallTime};
+
 use std::collections::VecDeque;
 
-/// Bits of a call's sequence number that identify the part of the request.
-const PART_BITS: u32 = 12;
+/// Bits of a call's sequence number that identify the part of the request: two steps for each of 2^20 keys.
+const PART_BITS: u32 = 21;
 /// Offset added to the part index for the second step of a two-step part.
 pub(super) const SECOND_STEP: usize = 1 << (PART_BITS - 1);
+
+/// The number of marks for which a connection keeps space between requests.
+pub(super) const MARKS_KEPT: usize = 2_048;
 
 /// Returns the sequence number of a call.
 pub(super) fn sequence(slot: u64, part: usize) -> u64 {
@@ -218,7 +222,7 @@ impl Slot {
             State::Waiting => 0,
             State::Encoded(bytes) => bytes.len(),
             State::Answered(response, _) => outcome::value_bytes(&response.outcome),
-            State::Joining(join) => join.value_bytes,
+            State::Joining(join) => join.held_bytes(),
         }
     }
 
@@ -227,151 +231,8 @@ impl Slot {
         match &self.state {
             State::Waiting => false,
             State::Answered(..) | State::Encoded(_) => true,
-            State::Joining(join) => join.in_flight == 0,
+            State::Joining(join) => join.is_finished(),
         }
-    }
-}
-
-/// The operation that a multi-key request performs on each key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum JoinKind {
-    /// `MGET`: returns all values.
-    Values,
-    /// `EXISTS`: counts the keys that exist.
-    Count,
-    /// `DEL`: reads each key, deletes it regardless of the result, and counts those that existed. A chain key needs
-    /// only the second step.
-    Delete,
-    /// `MSET`: stores all values.
-    Store,
-    /// `GETEX` or a conditional `EXPIRE` outside a chain: reads the one key, then changes its TTL.
-    Expire(TtlChange),
-}
-
-/// A change of TTL that depends on a read. It is not atomic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TtlChange {
-    pub(super) when: TtlCondition,
-    /// The new TTL: `None` removes the TTL, and zero deletes the value.
-    pub(super) after: Option<Duration>,
-    /// Whether the reply is the value, instead of 1 or 0.
-    pub(super) returns_value: bool,
-}
-
-/// The state of one key of a multi-key request.
-#[derive(Debug)]
-pub(super) enum Part {
-    /// The call is in flight.
-    InFlight(Key),
-    /// The second step is in flight. The part gets this state if the step succeeds.
-    SecondStep(Key, Box<Part>),
-    /// The key does not exist.
-    Missing,
-    /// The key existed, or its value was stored.
-    Done,
-    /// The value that was read.
-    Value(Bytes),
-    /// The call failed.
-    Failed,
-}
-
-/// A multi-key request whose results are being collected.
-#[derive(Debug)]
-pub(super) struct Join {
-    pub(super) kind: JoinKind,
-    pub(super) parts: Vec<Part>,
-    /// Number of parts in flight.
-    pub(super) in_flight: usize,
-    /// The first failure: the index of its part and its error message.
-    pub(super) failure: Option<(usize, String)>,
-    /// Total bytes of the values read.
-    pub(super) value_bytes: usize,
-}
-
-impl Join {
-    /// Creates a join that waits for all `parts`.
-    pub(super) fn new(kind: JoinKind, parts: Vec<Part>) -> Self {
-        let in_flight = parts.len();
-        Self { kind, parts, in_flight, failure: None, value_bytes: 0 }
-    }
-
-    /// Records the response for one part; `failure` is its error message if it failed. Returns its second step if that
-    /// must be sent now.
-    fn on_response(
-        &mut self,
-        part: usize,
-        response: ClientResponse,
-        failure: Option<String>,
-    ) -> Option<(Key, Command)> {
-        let ClientResponse { outcome, context, ttl, .. } = response;
-        let state = &mut self.parts[part];
-        let before = std::mem::replace(state, Part::Failed);
-        if let Some(message) = failure {
-            self.in_flight -= 1;
-            self.failure.get_or_insert((part, message));
-            return None;
-        }
-        let found = matches!(outcome, Outcome::Values(_) | Outcome::Stored);
-        match (before, self.kind) {
-            (Part::InFlight(key), JoinKind::Delete) => {
-                *state = Part::SecondStep(key.clone(), Box::new(if found { Part::Done } else { Part::Missing }));
-                return Some((key, Command::Delete { context: None, presented: None }));
-            }
-            (Part::InFlight(key), JoinKind::Expire(TtlChange { when, after, returns_value })) => match outcome {
-                Outcome::Values(Values { first: value, .. }) if when.holds(ttl, after) => {
-                    self.value_bytes += value.len();
-                    let result = if returns_value { Part::Value(value) } else { Part::Done };
-                    *state = Part::SecondStep(key.clone(), Box::new(result));
-                    let delete = Command::Delete { context: Some(context), presented: None };
-                    return Some((key, if after == Some(Duration::ZERO) { delete } else { Command::Expire { after } }));
-                }
-                _ => *state = Part::Missing,
-            },
-            // A value that was read is returned even if it had no TTL to remove.
-            (Part::SecondStep(_, result), _) => {
-                *state = if found || matches!(*result, Part::Value(_)) { *result } else { Part::Missing }
-            }
-            (Part::InFlight(_), _) => {
-                *state = match outcome {
-                    Outcome::Values(Values { first: value, .. }) if self.kind == JoinKind::Values => {
-                        self.value_bytes += value.len();
-                        Part::Value(value)
-                    }
-                    _ if found => Part::Done,
-                    _ => Part::Missing,
-                }
-            }
-            (Part::Missing | Part::Done | Part::Value(_) | Part::Failed, _) => panic!("a call completes only once"),
-        }
-        self.in_flight -= 1;
-        None
-    }
-
-    /// Returns the key of a part that is in flight.
-    pub(super) fn key(&self, part: usize) -> Option<&Key> {
-        match &self.parts[part] {
-            Part::InFlight(key) | Part::SecondStep(key, _) => Some(key),
-            Part::Missing | Part::Done | Part::Value(_) | Part::Failed => None,
-        }
-    }
-
-    /// Returns the number of parts that found or stored a value.
-    pub(super) fn success_count(&self) -> usize {
-        self.parts.iter().filter(|part| matches!(part, Part::Done | Part::Value(_))).count()
-    }
-
-    /// Returns the error reply if any part failed: its message and, for writes, how many other keys succeeded.
-    pub(super) fn failure_text(&self) -> Option<String> {
-        let (part, message) = self.failure.as_ref()?;
-        let keys = self.parts.len();
-        Some(match self.kind {
-            JoinKind::Store => format!("{message} (key {} of {keys}; {} stored)", part + 1, self.success_count()),
-            JoinKind::Delete => {
-                let deleted = self.parts.iter().filter(|part| matches!(part, Part::Done | Part::Missing)).count();
-                format!("{message} (key {} of {keys}; {deleted} deleted)", part + 1)
-            }
-            JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => message.clone(),
-        })
     }
 }
 
@@ -411,6 +272,14 @@ impl KeyMarks {
     /// Removes the marks of the oldest request.
     pub(super) fn remove_oldest(&mut self, count: usize) {
         self.0.drain(..count);
+        if count > MARKS_KEPT {
+            self.0.shrink_to(MARKS_KEPT);
+        }
+    }
+
+    /// Returns the number of marks.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
     }
 
     /// Returns whether no key is marked.

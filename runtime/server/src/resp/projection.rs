@@ -88,15 +88,12 @@ impl Projection {
             }
             Self::BitCount(span) => {
                 let bits = span.bits(bytes.len()).filter(|_| !span.is_reversed());
-                let matching = bits.into_iter().flat_map(|bits| matching_bits(&bytes, bits, true));
-                writer.integer(matching.map(|(_, byte)| i64::from(byte.count_ones())).sum());
+                writer.integer(bits.map_or(0, |bits| count_bits(&bytes, bits)).into());
             }
             Self::BitPosition { is_set, .. } if !exists => writer.integer(-i64::from(is_set)),
             Self::BitPosition { is_set, span, has_end } => {
                 let position = span.bits(bytes.len()).and_then(|bits| {
-                    let first = matching_bits(&bytes, bits, is_set).find(|(_, byte)| *byte != 0);
-                    let padding = (!is_set && !has_end).then_some(bytes.len() * 8);
-                    first.map(|(index, byte)| index * 8 + byte.leading_zeros() as usize).or(padding)
+                    find_bit(&bytes, bits, is_set).or((!is_set && !has_end).then_some(bytes.len() * 8))
                 });
                 writer.integer(position.map_or(-1, |position| position as i64));
             }
@@ -122,14 +119,24 @@ impl Span {
     }
 }
 
-/// Returns each byte's index with a mask of its bits that are within `bits` and equal `is_set`.
-fn matching_bits(value: &[u8], bits: RangeInclusive<usize>, is_set: bool) -> impl Iterator<Item = (usize, u8)> {
+/// Counts the set bits among `bits`. A transaction repeats this many times, so it works on whole words.
+fn count_bits(value: &[u8], bits: RangeInclusive<usize>) -> u32 {
     let (first, last) = bits.into_inner();
-    (first / 8..=last / 8).map(move |index| {
-        let from_first = if index == first / 8 { 0xff >> (first % 8) } else { 0xff };
-        let up_to_last = if index == last / 8 { 0xff << (7 - last % 8) } else { 0xff };
-        (index, if is_set { value[index] } else { !value[index] } & from_first & up_to_last)
-    })
+    let (words, rest) = value[first / 8..=last / 8].as_chunks();
+    let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
+    let outside =
+        (value[first / 8] & !(0xff >> (first % 8))).count_ones() + (value[last / 8] & 0x7f >> (last % 8)).count_ones();
+    in_words + rest.iter().map(|byte| byte.count_ones()).sum::<u32>() - outside
+}
+
+/// Returns the position of the first of `bits` that equals `is_set`.
+fn find_bit(value: &[u8], bits: RangeInclusive<usize>, is_set: bool) -> Option<usize> {
+    let (first, last) = bits.into_inner();
+    let is_wanted = |bit: &usize| value[bit / 8] >> (7 - bit % 8) & 1 == u8::from(is_set);
+    let (words, _) = value[first / 8..=last / 8].as_chunks::<8>();
+    let skipped = words.iter().skip(1).take_while(|word| **word == [if is_set { 0 } else { 0xff }; 8]).count();
+    let second_word = first / 8 * 8 + 64;
+    (first..second_word.min(last + 1)).chain(second_word + 64 * skipped..=last).find(is_wanted)
 }
 
 /// Returns the remaining milliseconds of an existing value, which are at least 1.
@@ -144,4 +151,23 @@ pub(super) fn write_value_or_null(value: Option<Bytes>, protocol: Protocol, outp
     writer.bulk_header(value.len());
     output.append(value);
     Writer::new(output.tail(), protocol).end();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bits_are_counted_and_found_as_one_by_one() {
+        for (is_set, odd_one) in [(true, 0), (true, 70), (true, 200), (false, 63), (false, 128), (false, 215)] {
+            let mut value = [if is_set { 0 } else { 0xff }; 27];
+            value[odd_one / 8] ^= 0x80 >> (odd_one % 8);
+            for (first, last) in (0..216).flat_map(|first| (first..216).map(move |last| (first, last))) {
+                let is_within = (first..=last).contains(&odd_one);
+                assert_eq!(find_bit(&value, first..=last, is_set), is_within.then_some(odd_one));
+                let set = if is_set { usize::from(is_within) } else { last + 1 - first - usize::from(is_within) };
+                assert_eq!(count_bits(&value, first..=last) as usize, set);
+            }
+        }
+    }
 }

@@ -1,12 +1,12 @@
 //! Encodes the node's responses as RESP replies, one for each finished pipeline slot.
 
-use super::endpoint::{Endpoint, SessionLimits};
+use super::endpoint::Endpoint;
 use super::output::Output;
-use super::pipeline::{Join, JoinKind, Part, ReplyShape, Slot, State};
+use super::pipeline::{ReplyShape, Slot, State};
 use super::projection::{Reading, ttl_millis, write_value_or_null};
 use super::reply::{Protocol, Writer};
 use crate::observe::metrics::Op;
-use crate::service::{checks, outcome};
+use crate::service::outcome;
 use bytes::Bytes;
 use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::types::time::WallTime;
@@ -43,12 +43,12 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
                 ReplyShape::Held => write_local_summary(&response, at, &mut Writer::new(output.tail(), protocol)),
                 ReplyShape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),
                 ReplyShape::Transaction(plan) => {
-                    plan.write(response.outcome, protocol, output, endpoint.limits.get().output_bytes_max)
+                    plan.write(response.outcome, protocol, output, endpoint.limits.get().in_flight_bytes_max)
                 }
                 _ => write_outcome(response, shape, now, protocol, output),
             }
         }
-        State::Joining(join) => write_joined(*join, protocol, &endpoint.limits.get(), output),
+        State::Joining(join) => join.write(output),
     }
 }
 
@@ -163,35 +163,5 @@ fn values(values: Option<&Values>, protocol: Protocol, output: &mut Output) {
     Writer::new(output.tail(), protocol).array(values.map_or(0, Values::count));
     for value in values.into_iter().flat_map(Values::iter) {
         write_value_or_null(Some(value.clone()), protocol, output);
-    }
-}
-
-fn write_joined(join: Join, protocol: Protocol, limits: &SessionLimits, output: &mut Output) {
-    let mut writer = Writer::new(output.tail(), protocol);
-    if let Some(text) = join.failure_text() {
-        return writer.error(text);
-    }
-    match join.kind {
-        JoinKind::Store => writer.ok(),
-        JoinKind::Count | JoinKind::Delete => writer.integer(join.success_count() as i64),
-        JoinKind::Expire(change) => match join.parts.into_iter().next() {
-            Some(Part::Value(value)) => write_value_or_null(Some(value), protocol, output),
-            _ if change.returns_value => writer.null(),
-            part => writer.integer(i64::from(matches!(part, Some(Part::Done)))),
-        },
-        JoinKind::Values => {
-            // A single reply must stay well below the output limit, so that the client has time to read it.
-            if let Err(error) = checks::batch_reply_size(join.value_bytes, limits.output_bytes_max / 4 * 3) {
-                return writer.error(error);
-            }
-            writer.array(join.parts.len());
-            for part in join.parts {
-                let value = match part {
-                    Part::Value(value) => Some(value),
-                    Part::Missing | Part::Done | Part::Failed | Part::InFlight(_) | Part::SecondStep(..) => None,
-                };
-                write_value_or_null(value, protocol, output);
-            }
-        }
     }
 }

@@ -6,15 +6,15 @@
 //! happens if the node as a whole is busy and this connection already has a request in flight, so an overloaded node
 //! slows down before it rejects anything.
 //!
-//! A client that does not read its replies is disconnected when they exceed [`SessionLimits::output_bytes_max`], or
-//! half of that for longer than the client timeout.
+//! A large request is read only once the node's budget has memory for it. A client that reads none of a backlog of
+//! replies is disconnected after the client timeout, or sooner while others wait for that memory.
 //!
 //! State: the request being received and when it started. Accepted requests belong to the `Exchange`, except for a
 //! `Listing`, which runs alone.
 
 use super::command::{Action, Command};
 use super::commands;
-use super::decode::{Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
+use super::decode::{ARG_BYTES_MAX, Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
 use super::exchange::{CallContext, Close, CloseReason, Exchange, HostCall, ListingResult};
 use super::listing::{Answer, Listing};
@@ -26,6 +26,7 @@ use super::tracker::Tracker;
 use super::unsupported;
 use crate::security::{Remote, Right, Security, User};
 use crate::service::ServiceError;
+use crate::service::memory::{SLOWEST_BYTES_PER_SECOND, SMALL_BYTES, STALL_TIME_MAX};
 use bytes::{Buf, BytesMut};
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::types::time::{Duration, Instant, Now};
@@ -40,8 +41,6 @@ use std::task::Context;
 const READ_BUFFER_BYTES: usize = 16 << 10;
 /// Minimum free buffer space that is worth a read call.
 const READ_SPACE_MIN: usize = 4 << 10;
-/// Minimum transfer rate. Once the client timeout has passed, a slower sender is considered stuck.
-const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
 /// Idle time after which a connection's read buffer is freed.
 const FREE_BUFFER_AFTER: Duration = Duration::from_secs(5);
 
@@ -111,17 +110,43 @@ impl Session {
     /// Returns the buffer into which the host reads, with free space reserved. A large value gets a buffer that holds
     /// only that value, so that it is never copied.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
-        let is_oversized = self.input_allocated > 2 * READ_BUFFER_BYTES;
-        if self.input.is_empty() && is_oversized && self.bytes_wanted < READ_BUFFER_BYTES {
-            self.input = BytesMut::new();
-        }
         let free = self.input.capacity() - self.input.len();
         // Do not grow a buffer that a large value nearly fills: that would copy the value.
         if free < self.bytes_wanted || (free < READ_SPACE_MIN && self.input.len() < READ_BUFFER_BYTES) {
             self.input.reserve(self.bytes_wanted.max(READ_BUFFER_BYTES));
-            self.input_allocated = self.input.capacity();
+            self.set_input_allocated(self.input.capacity());
         }
         &mut self.input
+    }
+
+    fn set_input_allocated(&mut self, bytes: usize) {
+        self.input_allocated = bytes;
+        self.exchange.input_bytes = if bytes > SMALL_BYTES { bytes } else { 0 };
+        self.exchange.update_buffer_usage();
+    }
+
+    /// Frees a large read buffer that is no longer needed, or enlarges it for a large request if there is memory.
+    fn resize_input(&mut self) {
+        let needed = self.input.len() + self.bytes_wanted;
+        if self.input_allocated > 2 * READ_BUFFER_BYTES && needed <= READ_BUFFER_BYTES {
+            self.input = BytesMut::from(&self.input[..]);
+            self.set_input_allocated(self.input.capacity());
+        } else if needed > self.input.capacity().max(SMALL_BYTES / 2) && self.wants_input() {
+            self.is_blocked = !self.exchange.can_allocate(2 * needed);
+            if !self.is_blocked {
+                self.read_buffer();
+            }
+        }
+    }
+
+    /// Returns whether the session is blocked until the budget has memory and, if so, whether it holds a large request.
+    pub(crate) fn memory_wait(&self) -> Option<bool> {
+        self.exchange.waits_for_memory.then(|| self.exchange.holds_large_request())
+    }
+
+    /// Returns the address of a client that is being disconnected because it does not read its replies.
+    pub(crate) fn stalled_peer(&self) -> Option<&str> {
+        (self.close() == Close::Now(CloseReason::OutputFull)).then_some(&self.exchange.connection.arrival.peer)
     }
 
     /// Returns whether the host should read. False while a request is blocked, and once the connection is closing.
@@ -142,6 +167,7 @@ impl Session {
 
     /// Tells the session that some output has been written.
     pub fn wrote(&mut self) {
+        self.exchange.output.shrink();
         self.exchange.update_buffer_usage();
         self.tracker.on_output(&self.exchange);
     }
@@ -161,7 +187,9 @@ impl Session {
 
     /// Executes every complete request that the limits allow, and appends the resulting calls to `calls`.
     pub(crate) fn execute_requests(&mut self, now: Now, calls: &mut Vec<HostCall>) {
+        self.exchange.waits_for_memory = false;
         if self.exchange.close != Close::No {
+            self.is_blocked = !self.exchange.advance_multi_key(calls);
             return;
         }
         // Move both out of `self`: a request borrows them while its execution mutates the rest of the session.
@@ -177,7 +205,10 @@ impl Session {
         }
         while self.exchange.close == Close::No && !self.close_if_killed() {
             // The result of a login determines the limits of the next request, so do not even parse it yet.
-            if self.exchange.auth.is_pending() || !self.advance_listing(&mut turn) {
+            if self.exchange.auth.is_pending()
+                || !self.advance_listing(&mut turn)
+                || !self.exchange.advance_multi_key(turn.calls)
+            {
                 (self.is_blocked, self.bytes_wanted) = (true, 1);
                 break;
             }
@@ -232,22 +263,23 @@ impl Session {
             decoder.take();
             if let Some(mut requests) = self.exchange.client.transaction.replay.take() {
                 requests.extend_from_slice(&input[consumed..]);
-                (self.input_allocated, input, consumed) = (requests.capacity(), requests, 0);
+                self.set_input_allocated(requests.capacity());
+                (input, consumed) = (requests, 0);
             }
         }
         input.advance(consumed);
         if self.exchange.close != Close::No {
             // The remaining input will never be parsed.
             input = BytesMut::new();
-            self.input_allocated = 0;
+            self.set_input_allocated(0);
+            self.is_blocked = self.exchange.unsent_join().is_some();
         }
-        let has_begun = !self.is_blocked && (!input.is_empty() || decoder.is_within_request());
+        self.tracker.on_input(&self.exchange, received, input.len());
+        (self.input_counted, self.input, self.decoder) = (input.len(), input, decoder);
+        self.resize_input();
+        let has_begun = !self.is_blocked && (!self.input.is_empty() || self.decoder.is_within_request());
         let began = self.request_since.filter(|_| !has_accepted).unwrap_or(now.monotonic);
         self.request_since = has_begun.then_some(began);
-        self.tracker.on_input(&self.exchange, received, input.len());
-        self.input_counted = input.len();
-        self.input = input;
-        self.decoder = decoder;
     }
 
     fn execute_tracked(
@@ -362,14 +394,18 @@ impl Session {
         // Extend the timeout by the time that the bytes received so far would take at the minimum rate.
         let received = (self.input.len() + self.decoder.skipped()) as u64;
         let allowance = Duration::from_micros(received * 1_000_000 / SLOWEST_BYTES_PER_SECOND);
-        let is_stuck = self.request_since.is_some_and(|since| now.since(since) > limits.patience + allowance);
-        let written = output.written();
+        let stall_max = Duration::from_micros(STALL_TIME_MAX.as_micros() as u64).min(limits.patience);
+        let is_exhausted = self.exchange.usage().is_exhausted();
+        let timeout = |holds_memory: bool| if holds_memory && is_exhausted { stall_max } else { limits.patience };
+        let request_timeout = timeout(self.exchange.input_bytes > 0) + allowance;
+        let is_stuck = self.request_since.is_some_and(|since| now.since(since) > request_timeout);
+        let (written, is_backlog) = (output.written(), self.exchange.is_backlog(output.len()));
         self.stalled_since = match self.stalled_since {
-            _ if output.len() <= limits.output_bytes_max / 2 => None,
+            _ if !is_backlog => None,
             Some((since, before)) if before == written => Some((since, before)),
             Some(_) | None => Some((now, written)),
         };
-        let is_unread = self.stalled_since.is_some_and(|(since, _)| now.since(since) > limits.patience);
+        let is_unread = self.stalled_since.is_some_and(|(since, _)| now.since(since) > timeout(true));
         let reason = if is_unread {
             CloseReason::OutputFull
         } else if auth.user().is_none() && now.since(self.connected_at) > limits.patience {
@@ -386,7 +422,7 @@ impl Session {
             if self.input.is_empty() && now.since(self.last_request_at) > FREE_BUFFER_AFTER {
                 // Free the buffer of an idle connection.
                 self.input = BytesMut::new();
-                self.input_allocated = 0;
+                self.set_input_allocated(0);
             }
             return;
         };
@@ -402,7 +438,11 @@ impl Session {
     fn check_closing_timeout(&mut self, now: Instant) {
         let written = self.exchange.output.written();
         self.stalled_since = match self.stalled_since {
-            Some((since, before)) if before == written && self.exchange.is_idle() => Some((since, before)),
+            Some((since, before))
+                if before == written && (self.exchange.is_idle() || !self.exchange.output.is_empty()) =>
+            {
+                Some((since, before))
+            }
             Some(_) | None => Some((now, written)),
         };
         if self.stalled_since.is_some_and(|(since, _)| now.since(since) > self.exchange.limits().patience) {
@@ -434,14 +474,16 @@ impl Session {
         self.exchange.client.begin_request();
         self.exchange.client.transaction.on_refusal();
         let SessionLimits { frame_bytes_max: bytes_max, args_max, batch_max, .. } = self.exchange.limits();
-        if has_too_many_args {
-            return self.exchange.error(format_args!(
+        match has_too_many_args {
+            true => self.exchange.error(format_args!(
                 "ERR at most {batch_max} keys per command (limits.max_batch), and at most {args_max} arguments; \
                  nothing was executed"
-            ));
+            )),
+            false => self.exchange.error(format_args!(
+                "ERR the request exceeds the limit of {bytes_max} bytes, or one argument that of {ARG_BYTES_MAX}; \
+                 nothing was executed"
+            )),
         }
-        self.exchange
-            .error(format_args!("ERR the request exceeds the limit of {bytes_max} bytes; nothing was executed"));
     }
 
     fn reject_malformed(&mut self, malformed: Malformed) {
@@ -523,6 +565,16 @@ fn check(
     let command = command.ok_or_else(|| unknown_command_error(request.arg(0)))?;
     if !command.accepts_arg_count(request.len()) {
         return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
+    }
+    let has_window = || {
+        exchange.client.transaction.queue.is_none()
+            && matches!(command.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
+    };
+    let (bytes_max, args_max) = (SessionLimits::PLAIN_BYTES_MAX, SessionLimits::PLAIN_ARGS_MAX);
+    if (request.bytes() > bytes_max || request.len() > args_max) && !has_window() {
+        return Err(format!(
+            "ERR the request exceeds the limit of {bytes_max} bytes or {args_max} arguments; nothing was executed"
+        ));
     }
     authorize(exchange, command, request)?;
     Ok(command)

@@ -6,9 +6,11 @@ use super::restored_puts::RestoredPuts;
 use super::slowlog::Slowlog;
 use super::stats::Stats;
 use crate::observe::process::ProcessUsage;
+use crate::service::memory::MemoryBudget;
 use quorate_node::types::config::Config;
 use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedState {
@@ -18,6 +20,11 @@ pub(crate) struct SharedState {
     pub(crate) registry: Registry,
     pub(crate) restored_puts: RestoredPuts,
     pub(super) bookmarks: RefCell<Bookmarks>,
+    /// `None` under a host that does not retry sessions which wait for memory. They then never wait.
+    pub(super) memory: Option<Arc<MemoryBudget>>,
+    /// The connection that may exceed the budget to finish its large request, so that those which hold all of it do not
+    /// wait for each other.
+    pub(super) overdraft: Cell<Option<u64>>,
 }
 
 /// The facts that only the host knows and that clients can query. The host keeps them up to date.
@@ -46,6 +53,10 @@ impl Default for HostFacts {
 }
 
 impl SharedState {
+    pub(crate) fn within(memory: Arc<MemoryBudget>) -> Self {
+        Self { memory: Some(memory), ..Self::default() }
+    }
+
     pub(crate) fn update_facts(&self, change: impl FnOnce(&mut HostFacts)) {
         let mut facts = self.facts.get();
         change(&mut facts);

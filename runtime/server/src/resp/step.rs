@@ -105,8 +105,9 @@ impl Plan {
         Self { transaction, replies, is_exec: true }
     }
 
-    /// Writes the reply. Stops once `output` exceeds `bytes_max`, which closes the connection.
+    /// Writes the reply. Once it has grown beyond `bytes_max`, errors take the place of the remaining results.
     pub(super) fn write(self, outcome: Outcome, protocol: Protocol, output: &mut Output, bytes_max: usize) {
+        let end = output.len() + bytes_max;
         let mut writer = Writer::new(output.tail(), protocol);
         let is_applied =
             matches!(outcome, Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. });
@@ -121,10 +122,10 @@ impl Plan {
             writer.array(self.replies.len());
         }
         for (reply, result) in self.replies.iter().zip(results) {
-            if output.len() > bytes_max {
-                return;
+            match output.len() > end {
+                true => Writer::new(output.tail(), protocol).error(REPLY_TOO_LARGE),
+                false => write_result(reply, result, protocol, output),
             }
-            write_result(reply, result, protocol, output);
         }
     }
 }
@@ -161,6 +162,8 @@ fn reading(state: KeyState, now: WallTime) -> Reading {
     let ttl = state.expires_at.map(|expires_at| expires_at.ttl_at(Hlc::of_wall_clock(now)));
     Reading { value: state.value, ttl, now }
 }
+
+const REPLY_TOO_LARGE: &str = "ERR the command was executed, but the transaction's reply has no room for its result";
 
 /// The error for an argument or a value that is not an integer in canonical form.
 pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";

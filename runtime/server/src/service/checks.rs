@@ -54,6 +54,19 @@ pub(crate) fn batch_size(keys: usize, batch_max: usize) -> Result<(), ServiceErr
     Ok(())
 }
 
+/// Limits a glob pattern. The part from its first `*` is tried at every position of every key.
+pub(crate) fn pattern(pattern: &[u8]) -> Result<&[u8], ServiceError> {
+    const BYTES_MAX: usize = 16 << 10;
+    const REPEATED_BYTES_MAX: usize = 1 << 10;
+    let repeated = pattern.iter().skip_while(|byte| **byte != b'*').count();
+    if pattern.len() > BYTES_MAX || repeated > REPEATED_BYTES_MAX {
+        return Err(ServiceError::invalid(format!(
+            "a pattern has at most {BYTES_MAX} bytes, and {REPEATED_BYTES_MAX} from its first *"
+        )));
+    }
+    Ok(pattern)
+}
+
 /// Limits the values in the reply to a batch.
 pub(crate) fn batch_reply_size(bytes: usize, bytes_max: usize) -> Result<(), ServiceError> {
     if bytes > bytes_max {

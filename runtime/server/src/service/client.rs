@@ -22,8 +22,8 @@ use crate::observe::metrics::{Api, Op};
 use crate::security::{Login, Remote, Right, User};
 use crate::tls::Port;
 
-/// Maximum bytes of values in the result of a batch, as for `MGET`.
-const BATCH_BYTES_MAX: usize = 6 << 20;
+/// Maximum bytes of values in the result of a batch, which is one message.
+pub(crate) const BATCH_BYTES_MAX: usize = 6 << 20;
 /// The number of reads of one batch that run at a time, which bounds its memory.
 const BATCH_READS_MAX: usize = 32;
 
@@ -91,13 +91,12 @@ impl Client {
         Ok(Entry { values, ttl: response.ttl, written: self.written(&key, &response) })
     }
 
-    /// Reads the keys independently, and fails if any read fails.
+    /// Reads the keys independently, and fails if any read fails. They must have passed [`Self::check_batch_size`].
     pub(crate) async fn batch_get(
         &self,
         keys: Vec<Bytes>,
         consistency: Consistency,
     ) -> Result<Vec<Entry>, ServiceError> {
-        checks::batch_size(keys.len(), self.service.batch_max.load(Ordering::Relaxed))?;
         let (mut entries, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         let reads = keys.into_iter().map(|key| self.get(key, Options { consistency, ..Options::default() }));
         let mut results = futures::stream::iter(reads).buffered(BATCH_READS_MAX);
@@ -107,6 +106,10 @@ impl Client {
             entries.push(entry);
         }
         Ok(entries)
+    }
+
+    pub(crate) fn check_batch_size(&self, keys: usize) -> Result<(), ServiceError> {
+        checks::batch_size(keys, self.service.batch_max.load(Ordering::Relaxed))
     }
 
     pub(crate) async fn put(
@@ -233,8 +236,8 @@ impl Client {
         let context = RequestContext::new(view.borrow().keyspace(key.bytes()), consistency, op == Op::Get);
         let request =
             KeyRequest { id: None, key: checks::key(owned(key.bytes()))?, timeout: None, consistency, command };
-        let (started_at, bytes) = (Instant::now(), key.bytes().len() + value.as_ref().map_or(0, Bytes::len));
-        let response = self.service.call(request.into(), bytes, self.deadline).await?;
+        let started_at = Instant::now();
+        let response = self.service.call(request.into(), self.deadline).await?;
         context.record(metrics, (self.api, op), &response, started_at.elapsed().as_micros() as u64);
         let Some(mut error) = outcome::error(&response, &context, metrics) else { return Ok(response) };
         if is_retriable {

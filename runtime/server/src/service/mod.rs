@@ -17,6 +17,7 @@
 //! | `client_ids` | issues client ids, and binds request ids to their user |
 //! | `outcome` | turns the node's response into metrics and an error |
 //! | `slots` | the limit on clients, across protocols |
+//! | `memory` | the budget for requests and replies, across protocols |
 //! | `queue` | hands requests from other threads to the event loop |
 //! | `client` | typed operations on behalf of one user |
 //! | `scan` | listing keys on behalf of one user |
@@ -27,6 +28,7 @@ mod client;
 pub(crate) mod client_ids;
 mod error;
 pub(crate) mod level;
+pub(crate) mod memory;
 pub(crate) mod outcome;
 mod queue;
 mod scan;
@@ -34,7 +36,7 @@ pub(crate) mod scan_budget;
 mod slots;
 pub mod token;
 
-pub(crate) use client::{Client, Entry, Options, Written};
+pub(crate) use client::{BATCH_BYTES_MAX, Client, Entry, Options, Written};
 pub(crate) use error::{ErrorKind, ServiceError};
 pub(crate) use queue::{Call, Service};
 pub(crate) use scan::{Listing, ScanOptions};

@@ -1,18 +1,20 @@
 //! The handle through which other threads send requests to the node.
 //!
-//! Requests wait in a queue that is bounded in number and bytes. The event loop takes them as its admission control
-//! allows. A request that does not fit is refused and has no effect.
+//! Requests wait in a queue that is bounded in number; their bytes are reserved before they are read. The event loop
+//! takes them as its admission control allows. A request that does not fit is refused and has no effect.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::io::input::{Command, Request};
+use quorate_node::types::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::error::{ErrorKind, ServiceError};
+use super::memory::MemoryBudget;
 use super::slots::{ClientSlot, ClientSlots};
 use super::token::Tokens;
 use crate::observe::metrics::Metrics;
@@ -41,20 +43,11 @@ pub(crate) struct Service {
     pub(super) tokens: Tokens,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) batch_max: AtomicUsize,
-    /// The bytes of the requests that are queued or in flight, and their limit.
-    bytes: AtomicUsize,
-    bytes_max: AtomicUsize,
+    pub(crate) memory: Arc<MemoryBudget>,
+    /// `timeouts.idle_client` in microseconds; 0 means no limit.
+    idle_micros: AtomicU64,
     calls: mpsc::Sender<Call>,
     wakeup: Arc<Notify>,
-}
-
-/// Counts bytes against the limit until it is dropped.
-struct Reservation<'a>(&'a AtomicUsize, usize);
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::Relaxed);
-    }
 }
 
 /// Wakes the event loop when it is dropped, so that a cancelled call wakes it too.
@@ -83,18 +76,24 @@ impl Service {
             tokens,
             view: cluster.watch(),
             batch_max: AtomicUsize::new(usize::MAX),
-            bytes: AtomicUsize::new(0),
-            bytes_max: AtomicUsize::new(usize::MAX),
+            memory: Arc::default(),
+            idle_micros: AtomicU64::new(0),
             calls,
             wakeup,
         };
         (Arc::new(service), queue)
     }
 
-    /// Sets the maximum number of keys in a batch, and of bytes in all requests together.
-    pub(crate) fn set_limits(&self, batch_max: usize, bytes_max: usize) {
+    /// Sets the maximum number of keys in a batch, the memory budget, and the idle timeout.
+    pub(crate) fn set_limits(&self, batch_max: usize, bytes_max: usize, idle: Duration) {
         self.batch_max.store(batch_max, Ordering::Relaxed);
-        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+        self.memory.limit.store(bytes_max, Ordering::Relaxed);
+        self.idle_micros.store(idle.as_micros(), Ordering::Relaxed);
+    }
+
+    /// Returns whether a connection that has been idle since `since` must be closed.
+    pub(crate) fn is_idle_too_long(&self, since: Instant) -> bool {
+        (1..since.elapsed().as_micros()).contains(&self.idle_micros.load(Ordering::Relaxed).into())
     }
 
     /// Takes a slot for a new client.
@@ -108,19 +107,13 @@ impl Service {
         })
     }
 
-    /// Sends a request that carries `bytes` of values to the node, and waits for the response.
+    /// Sends a request to the node, and waits for the response.
     pub(super) async fn call(
         &self,
         request: Request,
-        bytes: usize,
         deadline: Option<Instant>,
     ) -> Result<ClientResponse, ServiceError> {
         let overloaded = || ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", "overloaded, nothing was done");
-        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let _reservation = Reservation(&self.bytes, bytes);
-        if before + bytes > self.bytes_max.load(Ordering::Relaxed) {
-            return Err(overloaded());
-        }
         let is_read = request.as_key().is_none_or(|request| matches!(request.command, Command::Get { .. }));
         let (reply, response) = oneshot::channel();
         match self.calls.try_send(Call { request, deadline, reply }) {

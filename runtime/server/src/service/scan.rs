@@ -84,7 +84,7 @@ impl Client {
     }
 
     async fn read_page(&self, query: ScanQuery, consistency: Consistency) -> Result<ScanPage, ServiceError> {
-        let response = self.service.call(Request::scan(query, consistency, None), 0, self.deadline).await?;
+        let response = self.service.call(Request::scan(query, consistency, None), self.deadline).await?;
         response.outcome.page().cloned().map_err(|error| {
             let context = RequestContext::new(None, consistency, true);
             let failure = || outcome::error(&response, &context, &self.service.metrics);

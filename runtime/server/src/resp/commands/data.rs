@@ -4,15 +4,16 @@ use super::single_key::{SingleKeyCommand, read};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange, HostRequest};
+use crate::resp::join::JoinKind;
 use crate::resp::options::{self, Options};
-use crate::resp::pipeline::{JoinKind, ReplyShape};
+use crate::resp::pipeline::ReplyShape;
 use crate::resp::projection::Projection;
 use crate::security::Right;
 use crate::service::checks::{self, key};
-use crate::service::outcome::RequestContext;
+
 use bytes::Bytes;
 use quorate_node::io::input::{Command, Lifetime};
-use quorate_node::types::chain_update::{Attempt, Condition, Edit};
+use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::Consistency;
 use quorate_node::types::operation::{Operation, Ttl};
@@ -200,51 +201,7 @@ fn send_multi_key(
         }
         JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => {}
     }
-    let mut requests = Vec::with_capacity(positions.len());
-    for position in positions {
-        requests.push(match kind {
-            JoinKind::Store => {
-                let (key_bytes, value) = request.own_two(position);
-                let key = key(key_bytes)?;
-                let context = exchange.contexts.get(&key);
-                (key, Command::Put { value, ttl: Lifetime::Forever, context, presented: None })
-            }
-            JoinKind::Delete => {
-                let key = key(request.own(position))?;
-                let first_step = first_step_of_delete(exchange, &key);
-                (key, first_step)
-            }
-            JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => {
-                let newest_only = !exchange.endpoint.buries_siblings;
-                (key(request.own(position))?, Command::Get { context: None, newest_only })
-            }
-        });
-    }
-    send_parts(exchange, turn, kind, request, requests);
-    Ok(())
-}
-
-/// Sends requests whose results form one reply.
-pub(super) fn send_parts(
-    exchange: &mut Exchange,
-    turn: &mut CallContext<'_>,
-    kind: JoinKind,
-    request: &Request<'_>,
-    requests: Vec<(Key, Command)>,
-) {
-    let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
-    // Each key's error reports its own quorum sizes. This context is used only to count the command in the metrics.
-    let request_context = RequestContext::new(None, Consistency::Keyspace, op == Op::Get);
-    let reply = exchange.pending(op, ReplyShape::Joined, request_context, request);
-    exchange.send_multi_key(turn, kind, reply, requests);
-}
-
-/// Returns the request that finds out whether a key existed. On a chain, the delete itself does, so the count is exact.
-pub(super) fn first_step_of_delete(exchange: &Exchange, key: &Key) -> Command {
-    match exchange.is_chain(key.bytes()) {
-        true => Command::Attempt(Attempt { when: Condition::Present, then: Edit::Delete, tells: false }),
-        false => Command::Get { context: None, newest_only: false },
-    }
+    exchange.send_multi_key(turn, kind, request, &positions)
 }
 
 /// Returns an unconditional write. A chain takes an absolute expiry time as it is; other modes take only durations.

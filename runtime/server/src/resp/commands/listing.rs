@@ -39,7 +39,10 @@ pub(super) fn q_scan(exchange: &mut Exchange, _: &mut CallContext<'_>, request: 
 
 /// Handles `KEYS`.
 pub(super) fn keys(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    exchange.requested_listing = Some(ListingCommand::Keys { pattern: request.own(1) });
+    match checks::pattern(request.arg(1)) {
+        Ok(_) => exchange.requested_listing = Some(ListingCommand::Keys { pattern: request.own(1) }),
+        Err(error) => exchange.error(error),
+    }
 }
 
 /// Handles `DBSIZE`.
@@ -66,7 +69,7 @@ fn parse_scan(request: &Request<'_>) -> Result<Option<ListingCommand>, String> {
         match &option.to_ascii_lowercase()[..] {
             b"own" => local = Some(LocalScope::Own),
             b"local" => local = Some(LocalScope::All),
-            b"match" => options.pattern = Bytes::copy_from_slice(value()?),
+            b"match" => options.pattern = Bytes::copy_from_slice(checks::pattern(value()?)?),
             b"count" => options.count = parse_count(value()?, SCAN_SYNTAX)?,
             b"type" => wants_strings = value()?.eq_ignore_ascii_case(b"string"),
             _ => return Err(SCAN_SYNTAX.to_owned()),
@@ -86,7 +89,7 @@ fn parse_q_scan(exchange: &Exchange, request: &Request<'_>) -> Result<ListingCom
             b"values" => options.has_values = true,
             b"complete" => options.must_be_complete = true,
             b"cluster" => checks::same_cluster(&exchange.endpoint.cluster, &checks::cluster_identity(value()?)?)?,
-            b"match" => options.pattern = Bytes::copy_from_slice(value()?),
+            b"match" => options.pattern = Bytes::copy_from_slice(checks::pattern(value()?)?),
             b"count" => options.count = parse_count(value()?, Q_SCAN_SYNTAX)?,
             b"level" => options.consistency = level::parse(value()?)?,
             b"timeout" => options.timeout = Some(options::timeout(value()?)?),

@@ -4,6 +4,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::glob::matches;
 use crate::security::{CLIENT_KEEPALIVE, Right};
+use crate::service::checks;
 use crate::service::client_ids;
 use quorate_node::cluster::Change;
 use quorate_node::types::chain_update::parse_integer;
@@ -91,6 +92,9 @@ pub(super) fn config(exchange: &mut Exchange, _: &mut CallContext<'_>, request: 
         b"get" if request.len() >= 3 => {
             let settings = settings(exchange);
             let patterns: Vec<_> = (2..request.len()).map(|at| request.arg(at).to_ascii_lowercase()).collect();
+            if let Some(error) = patterns.iter().find_map(|pattern| checks::pattern(pattern).err()) {
+                return exchange.error(error);
+            }
             let is_requested = |name: &str| patterns.iter().any(|pattern| matches(pattern, name.as_bytes()));
             let found: Vec<_> = settings.iter().filter(|(name, _)| is_requested(name)).collect();
             exchange.reply(|writer| {

@@ -9,8 +9,9 @@ use super::{steps, ttl};
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
+use crate::resp::join::{JoinKind, TtlChange};
 use crate::resp::options::{self, Options};
-use crate::resp::pipeline::{JoinKind, ReplyShape, TtlChange};
+use crate::resp::pipeline::ReplyShape;
 use crate::resp::step::{Plan, Step, StepReply};
 use crate::security::Right;
 use crate::service::checks::{key, version};
@@ -81,18 +82,14 @@ fn send(
             }
         }
         (Operation::Expire { when, ttl }, StepReply::Flag) if when == TtlCondition::default() && is_past(ttl) => {
-            let first_step = data::first_step_of_delete(exchange, &key);
-            data::send_parts(exchange, turn, JoinKind::Delete, request, vec![(key, first_step)]);
-            return Ok(());
+            return exchange.send_multi_key(turn, JoinKind::Delete, request, &[1]);
         }
         (Operation::Expire { when, ttl }, reply) if !exchange.is_chain(key.bytes()) => {
             let after = if let Lifetime::For(after) = lifetime(ttl, now) { Some(after) } else { None };
             let returns_value = reply != StepReply::Flag;
             if returns_value || when != TtlCondition::default() {
-                let get = Command::Get { context: None, newest_only: !exchange.endpoint.buries_siblings };
                 let kind = JoinKind::Expire(TtlChange { when, after, returns_value });
-                data::send_parts(exchange, turn, kind, request, vec![(key, get)]);
-                return Ok(());
+                return exchange.send_multi_key(turn, kind, request, &[1]);
             }
             (ReplyShape::Found, Command::Expire { after })
         }

@@ -16,9 +16,13 @@ use crate::resp::step::{Plan, Step, StepReply, Watched};
 use crate::resp::transaction::{Queue, Watch};
 use crate::security::Right;
 use crate::service::checks::key;
+use crate::service::memory::SMALL_BYTES;
 use bytes::Bytes;
 use quorate_node::types::operation::Operation;
 use std::mem;
+
+/// Maximum number of commands in an atomic transaction, which is evaluated in one iteration of the event loop.
+const STEPS_MAX: usize = 2_047;
 
 const NOT_ATOMIC: &str = "EXECABORT Transaction discarded: MULTI is atomic only for string commands on one key of a \
      chain keyspace. Send the commands without MULTI (redis-py: pipeline(transaction=False)), or set \
@@ -68,7 +72,8 @@ fn check_queueable(exchange: &Exchange, command: &Command, request: &Request<'_>
     if exchange.client.transaction.bytes() + request.bytes() > 2 * limits.in_flight_bytes_max {
         return Err(format!("ERR a transaction can hold about {} bytes; split it", limits.in_flight_bytes_max));
     }
-    if exchange.endpoint.occupied.get() > limits.all_bytes_max {
+    // A transaction holds its memory for as long as the client likes, so others must not come to wait for it.
+    if exchange.client.transaction.bytes() + request.bytes() > SMALL_BYTES && !exchange.usage().has_spare() {
         return Err("TRYAGAIN this node's buffers for clients are full; nothing was done".to_owned());
     }
     Ok(())
@@ -174,9 +179,9 @@ fn send_atomic(
     key_bytes: Bytes,
     (steps, watched): (Vec<Step>, Option<Watched>),
 ) -> Result<(), String> {
-    let steps_max = exchange.limits().batch_max;
+    let steps_max = exchange.limits().batch_max.min(STEPS_MAX);
     if steps.len() > steps_max {
-        return Err(format!("EXECABORT Transaction discarded: at most {steps_max} commands (limits.max_batch)"));
+        return Err(format!("EXECABORT Transaction discarded: at most {steps_max} commands"));
     }
     // The user or its rights may have changed since `WATCH`, and since the commands were queued.
     if watched.is_some() || steps.iter().any(Step::needs_read_right) {

@@ -111,7 +111,7 @@ impl Tally {
         match self {
             Self::Keys { entries, .. } if requests.is_empty() => Ok(Step::Done(Reply::Keys(mem::take(entries)))),
             Self::Count { count, .. } if requests.is_empty() => Ok(Step::Done(Reply::Count(*count))),
-            _ if held_bytes > 0 && exchange.endpoint.occupied.get() > exchange.limits().all_bytes_max => {
+            _ if held_bytes > 0 && exchange.usage().is_exhausted() => {
                 Err("TRYAGAIN this node's buffers for clients are full (limits.client_buffers); use SCAN".to_owned())
             }
             _ => Ok(Step::Calls { requests, held_bytes }),

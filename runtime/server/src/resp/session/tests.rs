@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 mod conditional;
 mod limits;
+mod memory;
+mod multi_key;
 mod siblings;
 
 fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {

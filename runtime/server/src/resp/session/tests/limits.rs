@@ -72,10 +72,8 @@ fn client_that_does_not_read_replies_is_disconnected() {
     test.session.exchange.read_bytes_estimate = 0;
     test.store.insert(Bytes::from_static(b"k"), Bytes::from(vec![b'v'; 400]));
     test.feed(b"get k\r\nget k\r\nget k\r\n");
-    for expected in [Close::No, Close::No, Close::Now(CloseReason::OutputFull)] {
-        test.answer_one(0);
-        assert_eq!(test.session.close(), expected);
-    }
+    test.answer_all();
+    assert_eq!(test.session.close(), Close::No, "the client has had no time to read");
     let mut test = TestSession::with(None, limits);
     let echo = format!("echo {}\r\n", "x".repeat(600));
     test.feed(echo.as_bytes());

@@ -72,7 +72,7 @@ fn siblings_lww_mode_reads_context_of_all_siblings() {
 
 #[test]
 fn slow_reader_is_paused_at_node_wide_buffer_limit() {
-    let limits = SessionLimits { all_bytes_max: 100_000, ..SessionLimits::default() };
+    let limits = SessionLimits { all_bytes_max: 200_000, ..SessionLimits::default() };
     let mut test = TestSession::with(None, limits);
     test.session.exchange.read_bytes_estimate = 10;
     test.store.insert("k".into(), vec![b'v'; 40_000].into());

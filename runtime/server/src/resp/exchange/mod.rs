@@ -7,6 +7,11 @@
 //! client's identity. The size of a read's reply is unknown when the read is sent. A new connection is therefore
 //! assumed to read large values, which allows only a few concurrent reads, and each reply corrects the estimate.
 
+mod memory;
+mod multi_key;
+
+pub(crate) use memory::usage;
+
 use super::client::{Client, ConnectionLevels};
 use super::contexts::ContextCache;
 use super::decode::Request;
@@ -14,7 +19,7 @@ use super::endpoint::{Endpoint, SessionLimits};
 use super::listing_command::ListingCommand;
 use super::login::Authentication;
 use super::output::Output;
-use super::pipeline::{self, Join, JoinKind, KeyMarks, Part, ReplyShape, Slot, State};
+use super::pipeline::{self, KeyMarks, MARKS_KEPT, ReplyShape, SECOND_STEP, Slot, State};
 use super::registry::Connection;
 use super::render;
 use super::reply::Writer;
@@ -106,7 +111,7 @@ pub enum Close {
 /// The reason why a connection is closed immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The unread replies exceeded [`SessionLimits::output_bytes_max`], or a large backlog lasted too long.
+    /// The client has left a backlog of replies unread for too long.
     OutputFull,
     /// The client did not authenticate in time.
     AuthenticationTimeout,
@@ -171,18 +176,12 @@ pub(super) struct Exchange {
     pub(super) held_bytes: usize,
     /// Estimated size of the next read's reply.
     pub(super) read_bytes_estimate: usize,
+    /// The size of the read buffer, while it holds a large request.
+    pub(super) input_bytes: usize,
+    /// Whether the last attempt to proceed found no memory.
+    pub(super) waits_for_memory: bool,
     /// This connection's contribution to [`Endpoint::occupied`].
     occupied: usize,
-}
-
-/// A connection with no more unread output than this is considered to be keeping up.
-const UNREAD_BYTES_TOLERATED: usize = 64 << 10;
-
-impl Drop for Exchange {
-    fn drop(&mut self) {
-        let all = &self.endpoint.occupied;
-        all.set(all.get() - self.occupied);
-    }
 }
 
 impl Exchange {
@@ -211,6 +210,8 @@ impl Exchange {
             in_flight_bytes: 0,
             held_bytes: 0,
             read_bytes_estimate: Config::VALUE_BYTES_LIMIT,
+            input_bytes: 0,
+            waits_for_memory: false,
             occupied: 0,
         }
     }
@@ -245,15 +246,9 @@ impl Exchange {
             match &slot.state {
                 State::Waiting => calls.push(pipeline::sequence(number, 0)),
                 State::Joining(join) => {
-                    for (part, state) in join.parts.iter().enumerate() {
-                        match state {
-                            Part::InFlight(_) => calls.push(pipeline::sequence(number, part)),
-                            Part::SecondStep(..) => {
-                                calls.push(pipeline::sequence(number, part + pipeline::SECOND_STEP))
-                            }
-                            Part::Missing | Part::Done | Part::Value(_) | Part::Failed => {}
-                        }
-                    }
+                    let parts =
+                        join.waiting_parts().map(|(part, is_second)| part + usize::from(is_second) * SECOND_STEP);
+                    calls.extend(parts.map(|part| pipeline::sequence(number, part)));
                 }
                 State::Answered(..) | State::Encoded(_) => {}
             }
@@ -283,13 +278,17 @@ impl Exchange {
         if self.is_output_full() {
             return false;
         }
-        // One request at a time is always accepted, so that no connection starves. Its reply triggers the next one.
-        if self.endpoint.room.get() == 0 && !self.slots.is_empty() {
+        // Marks are searched one by one, so a request with more keys than the limit runs alone.
+        let (keys_max, is_alone) = (self.limits().in_flight_max, self.slots.is_empty());
+        if !is_alone && (self.endpoint.room.get() == 0 || self.marks.len() > 2 * keys_max) {
             return false;
         }
         let is_write = access != Access::Read;
         for key in keys {
             self.new_keys += 1;
+            if !is_alone && self.calls_in_flight.max(self.slots.len()) + self.new_keys > keys_max {
+                return false;
+            }
             self.new_marks.push(KeyMarks::mark(key, is_write));
             if access == Access::ReadThenWrite {
                 self.new_marks.push(KeyMarks::mark(key, false));
@@ -306,13 +305,10 @@ impl Exchange {
         if self.new_marks.iter().any(|&mark| self.marks.has_read_write_conflict(mark)) {
             return false;
         }
-        let answers = if access == Access::Write { 0 } else { self.new_keys };
-        let limits = self.limits();
-        let bytes = self.in_flight_bytes + self.held_bytes + self.output.len();
-        // A request that exceeds the limits by itself runs alone.
-        self.slots.is_empty()
-            || (self.calls_in_flight.max(self.slots.len()) + self.new_keys <= limits.in_flight_max
-                && bytes.saturating_add(self.charge(answers, request)) <= limits.in_flight_bytes_max)
+        // The keys of a multi-key request are charged as they are sent.
+        let reply_bytes = if access == Access::Write { 0 } else { self.read_charge() };
+        // A busy node still accepts one request at a time, so that no connection starves. Its reply triggers the next one.
+        if is_alone { self.can_allocate(reply_bytes) } else { self.can_work_ahead(reply_bytes + request.bytes()) }
     }
 
     /// Prepares the marks of a key that the request being accepted reads and writes without naming it.
@@ -327,29 +323,14 @@ impl Exchange {
 
     fn reset_new_marks(&mut self) {
         self.new_marks.clear();
+        self.new_marks.shrink_to(MARKS_KEPT);
         self.new_keys = 0;
     }
 
-    /// Returns whether too much output is unread. The threshold is half the limit, so that one more reply cannot get
-    /// the connection closed.
+    /// Returns whether too much output is unread.
     fn is_output_full(&mut self) -> bool {
         self.update_buffer_usage();
-        let (limits, unread) = (self.limits(), self.output.len() + self.held_bytes);
-        unread > limits.output_bytes_max / 2
-            || unread > UNREAD_BYTES_TOLERATED && self.endpoint.occupied.get() > limits.all_bytes_max
-    }
-
-    /// Updates this connection's contribution to the node-wide buffer usage.
-    pub(super) fn update_buffer_usage(&mut self) {
-        let now = self.in_flight_bytes + self.held_bytes + self.output.len() + self.client.transaction.bytes();
-        let all = &self.endpoint.occupied;
-        all.set(all.get() - self.occupied + now);
-        self.occupied = now;
-    }
-
-    /// Estimates the bytes needed for a request and `answers` replies with values.
-    fn charge(&self, answers: usize, request: &Request<'_>) -> usize {
-        self.read_bytes_estimate.saturating_mul(answers).saturating_add(REPLY_OVERHEAD + request.bytes())
+        self.is_backlog(self.output.len() + self.held_bytes)
     }
 
     /// Returns the reply information for the request being accepted.
@@ -360,8 +341,7 @@ impl Exchange {
         request_context: RequestContext,
         request: &Request<'_>,
     ) -> PendingReply {
-        let answers = if request_context.is_read { self.new_keys } else { 0 };
-        let charge = self.charge(answers, request);
+        let charge = request.bytes() + if request_context.is_read { self.read_charge() } else { REPLY_OVERHEAD };
         PendingReply { op, shape, request_context, key: None, value: None, charge }
     }
 
@@ -369,29 +349,6 @@ impl Exchange {
     pub(super) fn send(&mut self, turn: &mut CallContext<'_>, reply: PendingReply, request: KeyRequest) {
         let number = self.open_slot(turn.now, State::Waiting, reply);
         self.call(number, 0, request, turn.calls);
-    }
-
-    /// Sends one request per key and opens a single slot for all of them.
-    pub(super) fn send_multi_key(
-        &mut self,
-        turn: &mut CallContext<'_>,
-        kind: JoinKind,
-        reply: PendingReply,
-        requests: Vec<(Key, Command)>,
-    ) {
-        let is_second_step = |command: &Command| matches!(command, Command::Attempt(_) | Command::Transaction(_));
-        let part = |(key, command): &(Key, Command)| match is_second_step(command) {
-            true => Part::SecondStep(key.clone(), Box::new(Part::Done)),
-            false => Part::InFlight(key.clone()),
-        };
-        let join = Join::new(kind, requests.iter().map(part).collect());
-        let consistency = reply.request_context.consistency;
-        let number = self.open_slot(turn.now, State::Joining(Box::new(join)), reply);
-        for (part, (key, command)) in requests.into_iter().enumerate() {
-            let part = if is_second_step(&command) { part + pipeline::SECOND_STEP } else { part };
-            let request = KeyRequest { id: None, key, timeout: None, consistency, command };
-            self.call(number, part, request, turn.calls);
-        }
     }
 
     fn open_slot(&mut self, now: Now, state: State, reply: PendingReply) -> u64 {
@@ -524,10 +481,13 @@ impl Exchange {
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);
         let seen = seen.map(|key| (key, response.context.clone()));
         let next = slot.on_response(turn.now, part, response, &self.endpoint.cluster);
-        self.held_bytes += slot.held_bytes() - held_before;
-        if slot.is_finished() {
-            self.in_flight_bytes -= mem::take(&mut slot.charge);
-        }
+        self.held_bytes = self.held_bytes + slot.held_bytes() - held_before;
+        let freed = match &slot.state {
+            _ if slot.is_finished() => slot.charge,
+            State::Joining(join) if next.is_none() => (slot.charge - join.request_bytes()) / (join.in_flight + 1),
+            State::Waiting | State::Answered(..) | State::Joining(_) | State::Encoded(_) => 0,
+        };
+        (slot.charge, self.in_flight_bytes) = (slot.charge - freed, self.in_flight_bytes - freed);
         if let Some((key, mut command)) = next {
             if let Command::Delete { context: context @ None, .. } = &mut command {
                 // Delete exactly the versions that the read found.
@@ -535,7 +495,7 @@ impl Exchange {
             }
             let consistency = slot.request_context.consistency;
             let request = KeyRequest { id: None, key, timeout: None, consistency, command };
-            self.call(number, part + pipeline::SECOND_STEP, request, turn.calls);
+            self.call(number, part + SECOND_STEP, request, turn.calls);
         }
         if let Some((key, context)) = seen.filter(|(_, context)| *context != CausalContext::EMPTY) {
             self.contexts.remember(key, context);
@@ -555,9 +515,7 @@ impl Exchange {
                 render::write(slot, self.client.protocol, &self.endpoint, &mut self.output);
             }
         }
-        if self.output.len() + self.held_bytes > self.limits().output_bytes_max {
-            self.close = Close::Now(CloseReason::OutputFull);
-        }
+        self.stream_values();
     }
 
     /// Writes a reply that needs no call to the node, after the replies to all earlier requests.
