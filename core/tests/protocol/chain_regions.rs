@@ -211,6 +211,16 @@ fn node_cut_off_from_a_sole_member_uses_a_relay() {
 }
 
 #[test]
+fn first_write_across_a_cut_link_to_a_local_head_is_relayed_in_time() {
+    let mut cluster = finalized("aaabbbccc", 3, server_defaults(true));
+    set_round_trip(&mut cluster, 300);
+    let head = serving(&cluster, 1)[0];
+    let neighbour = if head.is_multiple_of(3) { head - 1 } else { head + 1 };
+    cluster.block(neighbour, head);
+    assert_eq!(complete(&mut cluster, neighbour, increment()), Outcome::Changed { before: None });
+}
+
+#[test]
 fn member_that_is_excluded_after_each_join_backs_off() {
     let mut cluster = finalized("abc", 3, short_timeouts());
     let tail = serving(&cluster, 1)[2];

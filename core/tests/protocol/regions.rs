@@ -161,6 +161,18 @@ fn write_missed_by_whole_region_is_replayed_across_regions_once() {
 }
 
 #[test]
+fn replicas_that_waited_for_a_region_fanout_do_not_wait_for_the_periodic_check() {
+    let mut cluster = TestCluster::in_regions();
+    write_keys_missed_by_region_a(&mut cluster, 60);
+    cluster.heal();
+    while cluster.hosts[&2].node.hints().len() == A.len() {
+        cluster.run_for(Duration::from_millis(10));
+    }
+    cluster.run_for(Duration::from_millis(400));
+    assert!(cluster.hosts[&2].node.hints().is_empty());
+}
+
+#[test]
 fn hint_is_kept_for_replica_that_region_fanout_cannot_reach() {
     let mut cluster = TestCluster::in_regions();
     let keys = write_keys_missed_by_region_a(&mut cluster, 60);

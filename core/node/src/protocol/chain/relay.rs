@@ -19,7 +19,8 @@ use alloc::vec::Vec;
 const RELAYS_MAX: usize = 3;
 
 impl Chain {
-    /// Picks a relay to `target`. The other serving members come first, since the chain excludes any that is cut off.
+    /// Picks a relay to `target`. Nodes in the region of either end come first, since they add no detour. Among those,
+    /// serving members do, since the chain excludes any that is cut off.
     pub(super) fn pick_relay(
         &self,
         cx: &Context<'_>,
@@ -34,9 +35,15 @@ impl Chain {
         let others = cx.shared.cluster.members().map(|member| member.id);
         let others = others.filter(|node| ![cx.shared.me, target].contains(node));
         let mut relays: Vec<NodeId> = others.filter(|node| cx.shared.reachability.is_healthy(*node)).collect();
-        relays.sort_by_key(|node| (self.is_suspected(cx, *node), !serving.contains(node), cx.round_trips.to(*node)));
+        let region = |node: NodeId| cx.shared.cluster.region(node);
+        relays.sort_by_key(|&node| {
+            let is_detour = region(node) != region(cx.shared.me) && region(node) != region(target);
+
+            (self.is_suspected(cx, node), is_detour, !serving.contains(&node), cx.round_trips.to(node))
+        });
         relays.truncate(RELAYS_MAX);
-        relays.get(tries as usize % relays.len().max(1)).copied()
+        // The first try goes through a relay only if the direct link is suspected already.
+        relays.get(tries.saturating_sub(1) as usize % relays.len().max(1)).copied()
     }
 
     /// Returns the node to pass a message on to, if it is a request for which its coordinator uses this node as a relay.

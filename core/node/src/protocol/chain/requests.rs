@@ -265,8 +265,9 @@ impl Chain {
             return [Some(target), None];
         }
         let is_suspected = self.is_suspected(cx, target);
-        // A request to another region has time for few tries, and cannot wait until the link is suspected.
-        let is_urgent = tries > 0 && is_remote(cx, target) && (is_write || serving.len() == 1);
+        // A request that passes another region has time for few tries, and cannot wait until the link is suspected.
+        let is_urgent =
+            tries > 0 && serving.iter().any(|node| is_remote(cx, *node)) && (is_write || serving.len() == 1);
         let is_quiet = || !self.has_answered(cx, target, cx.round_trips.timeout(target, check_interval(cx)));
         let needs_relay = is_suspected || (is_urgent || tries > 1) && is_quiet();
         let relay = needs_relay.then(|| self.pick_relay(cx, serving, target, tries)).flatten();

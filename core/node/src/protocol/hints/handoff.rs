@@ -307,5 +307,8 @@ impl Hints {
         if handoff.granted_bytes > 0 {
             cx.send(replica, Body::Hint(HintMessage::Done));
         }
+        if handoff.completed_partitions > 0 && !handoff.is_closing {
+            self.wake_region(cx, replica);
+        }
     }
 }

@@ -57,10 +57,13 @@ impl Hints {
         let target = HintTarget { home: replica, group: compared.group, partition: compared.partition };
         let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
         let Some(transfer) = handoff.transfer_mut(target) else { return };
-        // Ignore a reply that was not requested, or that describes an earlier epoch's replica.
-        let is_expected = transfer.matching_leaves.is_none();
-        if !is_expected || compared.epoch != cx.shared.cluster.partition_epoch(compared.group, compared.partition) {
+        // Ignore a reply that was not requested.
+        if transfer.matching_leaves.is_some() {
             return;
+        }
+        // This one describes an earlier epoch's replica. Waiting for another would stall the whole handoff.
+        if compared.epoch != cx.shared.cluster.partition_epoch(compared.group, compared.partition) {
+            return self.request_leaf_hashes(cx, target);
         }
         let (mut remote_hashes, mut matching_leaves) = (hashes.iter(), [0; 4]);
         let tree = cx.shared.merkle.tree(partition_key);

@@ -15,6 +15,7 @@ use crate::cluster::KeyLocation;
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage, Route};
 use crate::io::storage_op::{HintBacklog, HintTarget, Step};
+use crate::io::timers::HintTimer;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, PartitionRef};
@@ -155,6 +156,19 @@ impl Hints {
             .is_some_and(|(target, _)| target.home == replica);
         !is_rebuilding
             && (self.relayed.is_awaited(replica) || self.handoffs.keys().any(|&other| is_fanout_source(other)))
+    }
+
+    /// Brings the next check forward if replicas have waited for the replay to `replica`, which has just ended. The
+    /// delay lets the acknowledgements of the last forwarded records arrive.
+    pub(super) fn wake_region(&self, cx: &mut Context<'_>, replica: NodeId) {
+        let cluster = &cx.shared.cluster;
+        let region = cluster.region(replica);
+        let has_waited =
+            |other: NodeId| other != replica && cluster.region(other) == region && self.has_backlog_for(other);
+        if region != cluster.region(cx.shared.me) && cluster.members().map(|member| member.id).any(has_waited) {
+            let soon = cx.instant() + cx.shared.config.resend_interval;
+            cx.shared.timers.set(HintTimer::Look, soon);
+        }
     }
 
     /// Handles the acknowledgement of a forwarded record by deleting its hint. The hint may already be gone, so its
