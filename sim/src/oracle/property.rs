@@ -235,27 +235,33 @@ guarantees! {
 
     // Service under stable conditions
     /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
-    StableService "stable-service" Available ["H09", "H11", "H12", "HC06"],
+    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "HC06", "HS01"],
     /// A level whose replicas have long been unreachable fails at once.
     FailFast "fail-fast" Available ["H02"],
+    /// A level that spans the cluster counts no replica that only its region has confirmed.
+    ConfirmedReplicas "confirmed-replicas" QuorumsMeet ["H14"],
+    /// A region that has lost power still detects an old disk, if it has stored a write since the copy was taken.
+    SavedPositions "saved-positions" NothingVanishes ["H13"],
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
-    HintDeadline "hint-deadline" HintsArrive [],
+    HintDeadline "hint-deadline" HintsArrive ["HT01"],
     /// Lost and dead replicas are restored in such a time.
     RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16"],
     /// Voters spread over the regions, and a dead one is replaced.
     VoterPlacement "voter-placement" Liveness ["H05", "H06"],
+    /// The members that a chain has in one region become adjacent.
+    ChainPlacement "chain-placement" Liveness ["HC10"],
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
-    StableLayout "stable-layout" NoFlapping ["HC03", "HC07"],
-    /// Without faults, a value is sent to each other region once.
-    OneCopy "one-copy" NoStorm ["H17"],
+    StableLayout "stable-layout" NoFlapping ["HC03", "HC07", "HC08"],
+    /// Without faults, a value is sent to each other region once, and a chain update to each successor once.
+    OneCopy "one-copy" NoStorm ["H17", "HC01", "HC02"],
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.
-    LocalLatency "local-latency" Available ["H03"],
+    LocalLatency "local-latency" Available ["H03", "H04"],
 
     // Node identity and elections
     /// A node with an intact disk never reuses a boot number.
     UniqueBoots "unique-boots" UniqueDots [],
     /// A node does not serve from a stale copy of its disk if enough peers remember a later state.
-    RollbackDetection "rollback-detection" NothingVanishes [],
+    RollbackDetection "rollback-detection" NothingVanishes ["H10"],
     /// A member with an intact disk is not fenced, unless it is removed.
     JustifiedFencing "justified-fencing" Liveness [],
     /// A connected majority of voters elects a leader within a bounded time.

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_node::Input;
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::message::{
-    Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, RepairMessage, ReplicaRequest,
-    Route,
+    Body, ChainMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, RepairMessage,
+    ReplicaReply, ReplicaRequest, Route,
 };
 use quorate_node::types::id::{ClusterId, Epoch, NodeId};
 use quorate_node::wire;
@@ -52,10 +52,18 @@ impl Hosts {
                 let applied_epoch = self.all[node].cluster().map_or(Epoch(0), ClusterState::epoch);
                 detection.on_boot_accepted((node, applied_epoch), to as usize, (*boot, *nonce));
             }
+            (Some(detection), Body::ReplicaReply(ReplicaReply::Stored { .. })) if cx.oracles.has_service_level() => {
+                let event = ServiceEvent::Stored { node, known: detection.known_positions(node) };
+                cx.observe(Observation::Service { at: cx.now, event });
+            }
             _ => {}
         }
         if matches!(message.body, Body::Repair(RepairMessage::List { .. })) {
             cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::KeysListed });
+        }
+        if let Body::Chain(ChainMessage::Append { of, update }) = &message.body {
+            let event = ServiceEvent::UpdateSent { from: node, chain: *of, sequence: update.sequence() };
+            cx.observe(Observation::Service { at: cx.now, event });
         }
         if bytes.len() as u64 >= LARGE_BYTES_MIN {
             let event = ServiceEvent::LargeMessage { from: node, to: to as usize };

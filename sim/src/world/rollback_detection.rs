@@ -7,7 +7,7 @@
 //! disks are waived; in every other case they all apply.
 //!
 //! A node that serves only its region needs every other member of that region instead. Those members also save its log
-//! position from time to time. The model does not rely on that: a peer that has restarted may have forgotten it.
+//! position from time to time. Here a peer that has restarted may have forgotten it; realistic runs check more.
 //!
 //! A WAL whose newest batch has rotted, with no intact commit marker after it, counts as such a copy too.
 //!
@@ -132,6 +132,18 @@ impl RollbackDetection {
         if let Some(known) = self.known.get_mut(&(node, peer)).filter(is_accepted) {
             known.durable_position = known.durable_position.max(sender.position);
         }
+    }
+
+    /// Returns each peer that `node` has heard from since its start, with the durable position that it has reported.
+    pub(crate) fn known_positions(&self, node: usize) -> Vec<(usize, Incarnation, LogPosition)> {
+        let known = self.known.range((node, 0)..=(node, usize::MAX));
+        known.map(|(&(_, peer), known)| (peer, known.incarnation, known.durable_position)).collect()
+    }
+
+    /// Returns the incarnation and the log position of the copy that `node` runs on, if its disk was rolled back.
+    pub(crate) fn copy(&self, node: usize) -> Option<(usize, Incarnation, LogPosition)> {
+        let candidate = self.rolled_back.get(&node)?;
+        Some((node, candidate.incarnation, candidate.start?.0))
     }
 
     /// Returns the peers that may not remember the state that `node` has lost, if its disk was rolled back.

@@ -443,7 +443,12 @@ impl Hosts {
         let detection = self.rollback_detection.as_ref().filter(|_| is_regional);
         let Some(vouchers) = detection.and_then(|detection| detection.vouchers(node)) else { return };
         match peers.iter().all(|peer| cluster.is_lost(*peer) || vouchers.contains(&index(peer))) {
-            true => cx.on_undetected_disk_loss(node),
+            true => {
+                if let Some(copy) = detection.and_then(|detection| detection.copy(node)) {
+                    cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::ServesFromOldDisk(copy) });
+                }
+                cx.on_undetected_disk_loss(node);
+            }
             false => cx.observe(Observation::ServingFromStaleDisk { node, vouchers: vouchers.len() }),
         }
     }

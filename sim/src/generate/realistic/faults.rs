@@ -19,17 +19,21 @@ enum Incident {
     RegionClockStep,
     LostDisk,
     OldDisk,
+    /// An old disk starts while the only member of its region that has seen its later state is down.
+    OldDiskWithoutWitness,
     SlowDisk,
 }
 
-const INCIDENTS: [Incident; 8] = [
+const INCIDENTS: [Incident; 10] = [
     Incident::Restart,
     Incident::Restart,
     Incident::RegionPowerLoss,
     Incident::RegionClockStep,
+    Incident::RegionClockStep,
     Incident::LostDisk,
     Incident::LostDisk,
     Incident::OldDisk,
+    Incident::OldDiskWithoutWitness,
     Incident::SlowDisk,
 ];
 
@@ -52,7 +56,9 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
 
     let mut incidents = choose_incidents(theme, rng);
     // Only a minority of each replica set may lose its disk.
-    let loses_disk = |incident: &Incident| matches!(incident, Incident::LostDisk | Incident::OldDisk);
+    let loses_disk = |incident: &Incident| {
+        matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
+    };
     incidents.retain(|incident| cluster.nodes >= 3 || !loses_disk(incident));
     if incidents.iter().any(loses_disk) {
         // The long fault may have shrunk a chain to that one member.
@@ -60,11 +66,14 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     }
     let mut at = START + if incidents.is_empty() { 0 } else { rng.between(SECOND, 9 * SECOND) };
     for &incident in &incidents {
-        let pause =
-            SECOND * if incident == Incident::LostDisk { rng.pick(&[10, 30]) } else { rng.pick(&[2, 10, 14, 20]) };
+        let pause = SECOND
+            * match incident {
+                Incident::LostDisk => rng.pick(&[10, 30]),
+                Incident::OldDiskWithoutWitness => 14,
+                _ => rng.pick(&[2, 10, 14, 20]),
+            };
         let node = if incident == Incident::Restart && !neighbours.is_empty() { rng.pick(&neighbours) } else { target };
-        let faults = incident_faults(incident, (node, &neighbours), (at, at + pause), rng);
-        plan.faults.extend(faults.into_iter().map(|fault| FaultRecord { at, fault }));
+        plan.faults.extend(incident_faults(incident, (node, &neighbours), (at, at + pause), rng));
         at += pause;
     }
     let length = match theme {
@@ -121,26 +130,45 @@ fn incident_faults(
     (n, region): (NodeId, &[NodeId]),
     (at, until): (u64, u64),
     rng: &mut Stream,
-) -> Vec<Fault> {
+) -> Vec<FaultRecord> {
     let down = rng.log_uniform(100 * MS, 2 * SECOND);
-    match incident {
+    let faults = match incident {
         Incident::Restart => vec![crash(n, down, rng)],
         Incident::RegionPowerLoss => region.iter().map(|&n| crash(n, down + rng.below(SECOND), rng)).collect(),
         Incident::RegionClockStep => {
-            let size = rng.pick(&[200 * MS, 200 * MS, 200 * MS, 5 * SECOND]) as i64;
+            let size = rng.pick(&[200 * MS, 200 * MS, 5 * SECOND]) as i64;
             let by = if rng.one_in(2) { size } else { -size };
             region.iter().map(|&n| Fault::ClockStep { n, by }).collect()
         }
         Incident::LostDisk => vec![Fault::Wipe { n, down }],
         Incident::OldDisk => {
             // After a power loss, the peers know only what they have on their disks.
-            let peers = region.iter().filter(|&&peer| peer != n).take(if rng.one_in(3) { usize::MAX } else { 0 });
+            let peers = region.iter().filter(|&&peer| peer != n).take(if rng.one_in(2) { usize::MAX } else { 0 });
             let mut faults: Vec<Fault> = peers.map(|&peer| crash(peer, down, rng)).collect();
-            faults.push(Fault::Restore { n, taken: rng.between(START / 2, at), marked: false, down });
+            let taken = if rng.one_in(2) { START } else { rng.between(START / 2, at) };
+            faults.push(Fault::Restore { n, taken, marked: false, down });
             faults
         }
+        Incident::OldDiskWithoutWitness => return old_disk_without_witness((n, region), (at, until), rng),
         Incident::SlowDisk => vec![Fault::SlowDisk { n, by: slow_sync(rng), until }],
-    }
+    };
+    faults.into_iter().map(|fault| FaultRecord { at, fault }).collect()
+}
+
+/// All but one peer are down from before the copy is taken until it is restored, and that one from then on.
+fn old_disk_without_witness(
+    (n, region): (NodeId, &[NodeId]),
+    (at, until): (u64, u64),
+    rng: &mut Stream,
+) -> Vec<FaultRecord> {
+    let restored = at + (until - at) / 2;
+    let restore = Fault::Restore { n, taken: at + MS, marked: false, down: 100 * MS };
+    let peers = region.iter().filter(|&&peer| peer != n).enumerate();
+    let crashes = peers.map(|(number, &peer)| FaultRecord {
+        at: if number == 0 { restored } else { at },
+        fault: crash(peer, (until - at) / 2, rng),
+    });
+    crashes.chain([FaultRecord { at: restored, fault: restore }]).collect()
 }
 
 fn crash(n: NodeId, down: u64, rng: &mut Stream) -> Fault {

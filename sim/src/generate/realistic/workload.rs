@@ -56,7 +56,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
         // Each value takes up to 40 % of a second on the link between regions.
         let bytes = (settings.region_bandwidth * 2 / 5).clamp(LARGE_BYTES_MIN, 100_000) as usize;
         let has_chain = cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
-        let key = if has_chain && rng.one_in(4) { "cas/large" } else { "lww/large" };
+        let key = if has_chain && rng.one_in(2) { "cas/large" } else { "lww/large" };
         for number in 0..3 {
             let value = Blob(vec![b'a' + number as u8; bytes].into());
             let level = if key == "lww/large" { rng.pick(&LEVELS) } else { Level::Keyspace };

@@ -5,6 +5,7 @@ use super::requests::Request;
 use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 use quorate_node::cluster::ClusterState;
+use quorate_node::io::message::ChainId;
 use quorate_node::types::id::PartitionRef;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,11 +24,16 @@ pub(super) struct Costs {
     read_series: BTreeMap<(usize, PartitionRef), (u64, u64)>,
     /// The time of the last write of each chain.
     last_writes: BTreeMap<PartitionRef, u64>,
+    /// The time of the last request with a large value, which may hold up a lease renewal on a thin link.
+    last_large: Option<u64>,
+    /// The last update that each member of a chain has sent.
+    last_updates: BTreeMap<(usize, ChainId), u64>,
 }
 
 impl Costs {
     pub(super) fn on_request(&mut self, conditions: &Conditions, request: &Request, info: &KeyInfo, is_large: bool) {
         if is_large {
+            self.last_large = Some(request.at);
             // A read may fetch the value from each replica, and write it back to each.
             self.copies_allowed += if request.is_read { 2 * u64::from(info.replication_factor()) } else { 1 };
         }
@@ -54,6 +60,18 @@ impl Costs {
         }
         let message = format!("region {region} was sent {copies} large values; {} were needed", self.copies_allowed);
         fail_check(Guarantee::OneCopy, message)
+    }
+
+    /// Checks that a chain member sends each update once.
+    pub(super) fn check_update(&mut self, from: usize, chain: ChainId, sequence: u64) -> CheckResult {
+        if self.last_updates.insert((from, chain), sequence).is_none_or(|last| last < sequence) {
+            return Ok(());
+        }
+        let (from, ChainId { group, partition, .. }) = (node_id_at(from), chain);
+        fail_check(
+            Guarantee::OneCopy,
+            format!("{from} resends update {sequence} of {group} {partition}, although none was lost"),
+        )
     }
 
     /// Checks that a request that was served after `elapsed` did not wait for a node that it does not need.
@@ -84,10 +102,11 @@ impl Costs {
         let (lease, partition) = (conditions.timeouts.lease, info.partition);
         let Some(&(first, _)) = self.read_series.get(&(read.via, partition)) else { return false };
         let serving = cluster.replicas(partition.group, partition.id).chain().serving;
+        let last_obstacle = self.last_writes.get(&partition).copied().max(self.last_large);
         read.is_read
             && serving.iter().any(|&member| index(member) == read.via)
             && 2 * conditions.round_trip <= lease
             && read.at >= first + lease + 2 * conditions.round_trip
-            && self.last_writes.get(&partition).is_none_or(|&at| read.at > at + conditions.timeouts.request)
+            && last_obstacle.is_none_or(|at| read.at > at + conditions.timeouts.request)
     }
 }

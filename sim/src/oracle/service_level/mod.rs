@@ -8,12 +8,14 @@
 //! | file | contents |
 //! |---|---|
 //! | conditions.rs | the true state of machines and links, and each node's role under it |
-//! | requests.rs | which requests must succeed, and which must fail at once |
+//! | requests.rs | which requests must succeed, and which must fail |
 //! | progress.rs | deadlines for hints, rebuilds and voter changes |
+//! | positions.rs | the log positions that a region must remember after a power failure |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
 
 mod conditions;
 mod costs;
+mod positions;
 mod progress;
 mod requests;
 
@@ -23,18 +25,23 @@ pub(crate) use costs::LARGE_BYTES_MIN;
 use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
-use conditions::{Conditions, LOG_SETTLE_TIME, members};
+use conditions::{Conditions, LOG_SETTLE_TIME, SECOND, members};
 use costs::Costs;
+use positions::{NodePosition, SavedPositions};
 use progress::Progress;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata};
 use quorate_node::io::effect::Outcome;
+use quorate_node::io::message::ChainId;
 use quorate_node::types::keyspace::Need;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler};
 use requests::{Assessment, ClockHistory, Duty, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The time by which a new cluster has been finalized and has ordered its chains.
+const FIRST_LAYOUT_TIME: u64 = 10 * SECOND;
 
 /// The events that only this oracle needs.
 pub(crate) enum ServiceEvent<'a> {
@@ -50,6 +57,12 @@ pub(crate) enum ServiceEvent<'a> {
     Configured(&'a ClusterState),
     /// A message of at least [`LARGE_BYTES_MIN`] bytes is sent.
     LargeMessage { from: usize, to: usize },
+    /// A chain member sends an update to its successor.
+    UpdateSent { from: usize, chain: ChainId, sequence: u64 },
+    /// A node has stored a write, in a run with old disks. It knows these positions of its peers.
+    Stored { node: usize, known: Vec<NodePosition> },
+    /// A node starts to serve its region from an old disk, which no running peer could have detected from memory.
+    ServesFromOldDisk(NodePosition),
     /// Anti-entropy has found a difference, and lists the keys that it may be in.
     KeysListed,
 }
@@ -70,6 +83,7 @@ pub(super) struct ServiceLevelOracle {
     link_busy_until: u64,
     progress: Progress,
     costs: Costs,
+    positions: SavedPositions,
 }
 
 impl Oracles {
@@ -105,7 +119,17 @@ impl Oracles {
                 }
             }
             ServiceEvent::Configured(cluster) => found.record(None, None, oracle.on_configured(at, cluster)),
+            ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
+            ServiceEvent::ServesFromOldDisk(start) => {
+                found.record(None, None, oracle.positions.check_old_disk(&oracle.conditions, start));
+            }
             ServiceEvent::KeysListed => oracle.costs.on_keys_listed(),
+            ServiceEvent::UpdateSent { from, chain, sequence } => {
+                // A large value on a thin link holds up the updates behind it.
+                if oracle.is_fault_free && oracle.large_keys.is_empty() && at >= FIRST_LAYOUT_TIME {
+                    found.record(None, None, oracle.costs.check_update(from, chain, sequence));
+                }
+            }
             ServiceEvent::LargeMessage { from, to } => {
                 let region = oracle.conditions.region(to);
                 if oracle.is_fault_free && region != oracle.conditions.region(from) {
@@ -138,6 +162,7 @@ impl ServiceLevelOracle {
             link_busy_until: 0,
             progress,
             costs: Costs::default(),
+            positions: SavedPositions::default(),
         })
     }
 
@@ -158,6 +183,7 @@ impl ServiceLevelOracle {
         }
         (conditions.machines, conditions.since) = (machines, at);
         self.open.clear();
+        self.positions.on_conditions_changed(at);
     }
 
     fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), bytes: u64, cluster: &ClusterState) {
@@ -210,13 +236,16 @@ impl ServiceLevelOracle {
         }
         let Some(before) = self.latest.replace(cluster.clone()) else { return Ok(()) };
         let (conditions, stable_for) = (&self.conditions, at - self.conditions.since);
-        let is_healthy = stable_for >= LOG_SETTLE_TIME
+        let is_healthy = stable_for >= LOG_SETTLE_TIME + self.progress.readmission_delay(conditions)
             && members(cluster).all(|node| conditions.machines[node].has_original_disk)
             && conditions.log_quorum(0, cluster, stable_for).is_some_and(|it| it.len() == cluster.members_len())
             && conditions.machines.iter().all(|machine| machine.process == Some(0))
             && self.progress.down_after == 0;
-        let mut partitions = cluster.each_partition();
-        let what = match partitions.find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch()) {
+        let changed = cluster.each_partition().find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch());
+        if changed.is_some() {
+            self.progress.on_replicas_changed();
+        }
+        let what = match changed {
             _ if !is_healthy => return Ok(()),
             Some(partition) => format!("the replicas of {} {}", partition.group, partition.id),
             // The leader replaces a voter that it cannot reach.
@@ -249,6 +278,7 @@ fn check_outcome(at: u64, request: &Request, duty: Duty, outcome: &Outcome) -> C
     let Request { via, need, is_read, .. } = *request;
     let what = format!("{} answers a {} that needs {need:?}", node_id_at(via), if is_read { "read" } else { "write" });
     let is_failure = matches!(outcome, Outcome::Unknown | Outcome::Unavailable(_) | Outcome::Overloaded { .. });
+    let is_success = matches!(outcome, Outcome::Values(_) | Outcome::Missing | Outcome::Stored);
     match duty {
         Duty::Serve if is_failure => {
             fail_check(Guarantee::StableService, format!("{what} with {outcome:?}, although all that it needs is up"))
@@ -258,6 +288,10 @@ fn check_outcome(at: u64, request: &Request, duty: Duty, outcome: &Outcome) -> C
                 format!("{what} only after {} µs, although its replicas have long been down", at - request.at);
             fail_check(Guarantee::FailFast, message)
         }
-        Duty::Serve | Duty::RefuseAtOnce => Ok(()),
+        Duty::RefuseLevel if is_success => fail_check(
+            Guarantee::ConfirmedReplicas,
+            format!("{what}, although too few of its replicas are full members"),
+        ),
+        Duty::Serve | Duty::RefuseAtOnce | Duty::RefuseLevel => Ok(()),
     }
 }

@@ -10,11 +10,10 @@ use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::keyspace::Levels;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const HINT_ROUND_TRIPS: u64 = 12;
-/// The longest wait for the periodic check that starts the next handoff.
-const HANDOFF_TURN: u64 = 3 * SECOND;
+
 const REBUILD_ROUND_TRIPS: u64 = 30;
 /// The share of a link's bandwidth that a transfer must reach, as a divisor. A receiver gives it a quarter of its time.
 const BANDWIDTH_DIVISOR: u64 = 8;
@@ -31,6 +30,7 @@ enum Work {
     DeadReplica { node: usize, partition: PartitionRef },
     DeadVoter { node: usize },
     CrowdedVoters { region: usize },
+    ScatteredChain { partition: PartitionRef },
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -61,6 +61,7 @@ impl Progress {
         let quorum = members(cluster).find_map(|node| conditions.log_quorum(node, cluster, stable_for));
         if let Some(nodes) = quorum.filter(|nodes| conditions.cut_links(nodes) == 0) {
             work.extend(voter_work(conditions, cluster, &nodes));
+            work.extend(scattered_chain(conditions, cluster, &nodes));
             for partition in cluster.each_partition() {
                 work.extend(rebuild_work(conditions, cluster, &nodes, partition));
                 work.extend(self.dead_replica(conditions, cluster, &nodes, partition));
@@ -72,26 +73,26 @@ impl Progress {
         overdue.map_or(Ok(()), |(work, since)| report(*work, at - since))
     }
 
+    /// Restarts the deadlines of hints. A target drops records of another epoch, which are sent again after a timeout.
+    pub(super) fn on_replicas_changed(&mut self) {
+        self.outstanding.retain(|work, _| !matches!(work, Work::Hints { .. }));
+    }
+
     fn bound(&self, conditions: &Conditions, work: Work) -> u64 {
         let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
-            Work::Hints { holder, target } => {
-                // The replicas of another region are served one after another, so that they can share one copy.
-                let region = conditions.region(target);
-                let is_ahead = |node: &usize| *node != target && conditions.region(*node) == region;
-                let ahead = (0..conditions.machines.len()).filter(is_ahead).count() as u64;
-                let turns = if conditions.region(holder) == region { 0 } else { ahead * HANDOFF_TURN };
-                QUORUM_SETTLE_TIME + turns + HINT_ROUND_TRIPS * conditions.round_trip + transfer
-            }
-            Work::Rebuild { .. } if self.had_slow_disk => {
-                rebuild + SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election
-            }
-            Work::Rebuild { .. } => rebuild,
+            Work::Hints { .. } => QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer,
+            Work::Rebuild { .. } => rebuild + self.readmission_delay(conditions),
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
-            Work::CrowdedVoters { .. } => LOG_SETTLE_TIME,
+            Work::CrowdedVoters { .. } | Work::ScatteredChain { .. } => LOG_SETTLE_TIME,
         }
+    }
+
+    /// Returns the time for which a chain may keep out a member whose disk was slow.
+    pub(super) fn readmission_delay(&self, conditions: &Conditions) -> u64 {
+        if self.had_slow_disk { SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election } else { 0 }
     }
 
     /// Returns the replica of the only member that is down, if another member of its region can take it.
@@ -139,6 +140,24 @@ fn rebuild_work(
     (sources().count() > 1 && sources().all(is_available) || is_regional).then_some(Work::Rebuild { node, partition })
 }
 
+/// Returns a chain that enters a region twice, if every replica of the cluster is in sync and among `nodes`.
+fn scattered_chain(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) -> Option<Work> {
+    let replicas = |partition: PartitionRef| cluster.replicas(partition.group, partition.id);
+    let is_complete =
+        |partition| replicas(partition).replicas().all(|slot| slot.counted && nodes.contains(&index(slot.node)));
+    if cluster.version() < REGIONAL_VERSION || !cluster.each_partition().all(is_complete) {
+        return None;
+    }
+    let is_scattered = |partition: &PartitionRef| {
+        let mut visits: Vec<usize> =
+            replicas(*partition).old_replicas().map(|slot| conditions.region(index(slot.node))).collect();
+        visits.dedup();
+        visits.iter().collect::<BTreeSet<_>>().len() < visits.len()
+    };
+    let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
+    chains.find(is_scattered).map(|partition| Work::ScatteredChain { partition })
+}
+
 /// Returns the changes of the voters that are due, while `nodes` can commit them.
 fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) -> Option<Work> {
     let voters: Vec<usize> = cluster.voters().iter().map(|voter| index(voter.node)).collect();
@@ -170,6 +189,9 @@ fn report(work: Work, waited: u64) -> CheckResult {
         }
         Work::DeadReplica { node, partition } => {
             (Guarantee::RebuildDeadline, format!("{} has not moved off the dead {}", name(partition), node_id_at(node)))
+        }
+        Work::ScatteredChain { partition } => {
+            (Guarantee::ChainPlacement, format!("the chain of {} still enters a region twice", name(partition)))
         }
         Work::DeadVoter { node } => {
             (Guarantee::VoterPlacement, format!("the dead {} is still a voter", node_id_at(node)))

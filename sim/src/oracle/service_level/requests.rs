@@ -1,4 +1,4 @@
-//! Decides whether a request must succeed, must fail at once, or may do either.
+//! Decides whether a request must succeed, must fail, or may do either.
 
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use crate::keys::KeyInfo;
@@ -27,6 +27,8 @@ pub(super) struct Request {
 pub(super) enum Duty {
     Serve,
     RefuseAtOnce,
+    /// Too few full members have a replica, so success would rest on a disk that no majority has confirmed.
+    RefuseLevel,
 }
 
 /// What is known about the steps of wall clocks since the start of the run.
@@ -62,8 +64,12 @@ impl Assessment<'_> {
             && component.iter().all(|&node| conditions.is_fast(node) && conditions.claims[node] == Service::Full);
         let mut local = self.replicas().replicas().filter(|slot| self.is_local(index(slot.node)));
         let is_valid = !request.need.is_local() || local.next().is_some();
-        (is_known && is_valid && !self.has_quorum(|slot| component.contains(&index(slot.node))))
-            .then_some(Duty::RefuseAtOnce)
+        if is_known && is_valid && !self.has_quorum(|slot| component.contains(&index(slot.node))) {
+            return Some(Duty::RefuseAtOnce);
+        }
+        let is_full = |node: usize| conditions.claims[node] == Service::Full && component.contains(&node);
+        let is_checked = matches!(request.need, Need::Homes(2..)) && self.stable_for() >= QUORUM_SETTLE_TIME;
+        (is_checked && !self.has_quorum(|slot| is_full(index(slot.node)))).then_some(Duty::RefuseLevel)
     }
 
     fn stable_for(&self) -> u64 {
@@ -204,9 +210,9 @@ impl Assessment<'_> {
         let hop = conditions.round_trip / 2 + 2 * slowest_sync.unwrap_or(0) + request.transfer_time;
         let Some(nodes) = conditions.log_quorum(request.via, cluster, self.stable_for()) else { return false };
         let serving = self.replicas().chain().serving;
-        // A coordinator may need two unanswered tries to notice that its link to the head is cut, and a longer one after them.
+        // A coordinator waits somewhat longer than one pass before it tries a relay.
         let passes =
-            if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 4 };
+            if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 3 };
         passes * hops * hop <= conditions.timeouts.request
             && serving.iter().any(|&member| nodes.contains(&index(member)))
     }
