@@ -35,8 +35,7 @@ use super::service::ConfigService;
 use crate::history::Ending;
 use crate::oracle::{Guarantee, Invariant, Leftover, MessageCounts, NodeEvent, Observation, Property, node_id_at};
 use quorate_node::IdentityStatus;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::cluster::Metadata;
+use quorate_node::cluster::{ClusterState, ClusterVersion, Metadata};
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_node::types::keyspace::{Levels, Versions};
@@ -135,10 +134,10 @@ impl Phase {
         match std::mem::take(self) {
             Self::Healed { deadline } => {
                 // Clients issue operations one at a time, and each may rightly take until its timeout. That time does
-                // not count against the cluster.
-                let client_deadline =
-                    cx.plan.shape.phases.live_within.map(|within| clients.last_planned_end.saturating_add(within));
-                let deadline = deadline.max(client_deadline.unwrap_or(0));
+                // not count against the cluster, and nor does the backoff of a chain member.
+                let excused_until = clients.last_planned_end.max(if may_back_off(cx, hosts) { cx.now } else { 0 });
+                let extended = cx.plan.shape.phases.live_within.map(|within| excused_until.saturating_add(within));
+                let deadline = deadline.max(extended.unwrap_or(0));
                 let awaited_expiry = chain_log::awaited_expiry(cx);
                 let is_settled = is_ready(cx, clients, hosts) && service.is_done(hosts);
                 if is_settled && awaited_expiry.is_none() {
@@ -330,6 +329,19 @@ fn retry_until_acknowledged(
         }
     }
     all
+}
+
+/// Returns whether a member that a chain has excluded repeatedly may still be waiting before it asks to rejoin.
+fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
+    /// The longest wait, in election timeouts.
+    const BACKOFF_TIMEOUTS_MAX: u64 = 16;
+    let has_excluded = |cluster: &ClusterState| {
+        let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
+        cluster.version() >= ClusterVersion(3)
+            && chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
+    };
+    cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * cx.plan.shape.patience.election
+        && hosts.all.iter().filter_map(|host| host.cluster()).any(has_excluded)
 }
 
 /// Returns whether anti-entropy is enabled and required to converge.
