@@ -68,14 +68,14 @@ impl Reachability {
         }
     }
 
-    /// Records that the failure detector has declared a member down, or alive again.
+    /// Records that the failure detector has declared a member down, or alive again. A refuted suspicion changes
+    /// nothing: it shows that the member runs, not that this node's link to it works.
     pub(crate) fn on_member_state(&mut self, member: NodeId, is_down: bool) {
         if is_down {
             self.mark_unreachable(member);
             self.down.insert(member);
-        } else {
+        } else if self.down.remove(&member) {
             self.mark_reachable(member);
-            self.down.remove(&member);
         }
     }
 
@@ -134,4 +134,20 @@ impl Reachability {
 fn ack_all(tally: &mut Tally, may_answer: impl Fn(NodeId) -> bool) -> Verdict {
     let nodes: Vec<NodeId> = tally.missing().filter(|&node| may_answer(node)).collect();
     nodes.into_iter().fold(tally.verdict(), |_, node| tally.ack(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuted_suspicion_does_not_restore_a_cut_link() {
+        let (mut reachability, member) = (Reachability::default(), NodeId(2));
+        reachability.mark_unreachable(member);
+        reachability.on_member_state(member, false);
+        assert!(!reachability.is_reachable(member));
+        reachability.on_member_state(member, true);
+        reachability.on_member_state(member, false);
+        assert!(reachability.is_healthy(member));
+    }
 }
