@@ -49,6 +49,8 @@ pub(super) struct Conditions {
     pub(super) claims: Vec<Service>,
     /// The time of the last change of `machines`.
     pub(super) since: u64,
+    /// The time of the last change of any partition's replicas.
+    pub(super) replicas_since: u64,
 }
 
 impl Conditions {
@@ -67,6 +69,7 @@ impl Conditions {
             machines: Vec::new(),
             claims: Vec::new(),
             since: 0,
+            replicas_since: 0,
         })
     }
 

@@ -243,8 +243,9 @@ impl ServiceLevelOracle {
             && self.progress.down_after == 0;
         let changed = cluster.each_partition().find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch());
         if changed.is_some() {
-            self.progress.on_replicas_changed();
+            self.conditions.replicas_since = at;
         }
+        let conditions = &self.conditions;
         let what = match changed {
             _ if !is_healthy => return Ok(()),
             Some(partition) => format!("the replicas of {} {}", partition.group, partition.id),

@@ -67,15 +67,14 @@ impl Progress {
                 work.extend(self.dead_replica(conditions, cluster, &nodes, partition));
             }
         }
-        let since = |work: &Work| self.outstanding.get(work).map_or(at, |&since| since.max(conditions.since));
+        // The target of hints drops records of another epoch, which are sent again after a timeout.
+        let earliest = |work: &Work| {
+            conditions.since.max(if let Work::Hints { .. } = work { conditions.replicas_since } else { 0 })
+        };
+        let since = |work: &Work| self.outstanding.get(work).map_or(at, |&since| since.max(earliest(work)));
         self.outstanding = work.iter().map(|work| (*work, since(work))).collect();
         let overdue = self.outstanding.iter().find(|&(work, since)| at - since > self.bound(conditions, *work));
         overdue.map_or(Ok(()), |(work, since)| report(*work, at - since))
-    }
-
-    /// Restarts the deadlines of hints. A target drops records of another epoch, which are sent again after a timeout.
-    pub(super) fn on_replicas_changed(&mut self) {
-        self.outstanding.retain(|work, _| !matches!(work, Work::Hints { .. }));
     }
 
     fn bound(&self, conditions: &Conditions, work: Work) -> u64 {

@@ -167,6 +167,11 @@ impl Assessment<'_> {
     /// Returns whether a replica's link and disk leave time for every phase, and for one resend.
     fn answers_in_time(&self, node: usize) -> bool {
         let Self { conditions, request, info, .. } = *self;
+        // A node stores a change of the replicas before it acts on it, which a slow disk leaves no time for.
+        let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
+        if is_changing && !(conditions.is_fast(node) && conditions.is_fast(request.via)) {
+            return false;
+        }
         // A batch waits for the one in flight.
         let write_time = |node: usize| 2 * conditions.machines[node].sync;
         // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
