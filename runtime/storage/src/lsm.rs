@@ -36,7 +36,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
+use lsm_tree::config::{
+    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
+};
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
 use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
 use quorate_node::storage::store::{Piece, Tree, TreeBatch};
@@ -395,6 +397,10 @@ fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNu
     let config = lsm_tree::Config::new(folder, versions, SequenceNumberCounter::default())
         .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_tables_max()))))
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
+        // The cache has four shards per core and admits no block above 80% of one. On a large machine, a table's whole
+        // index or filter would not be admitted, and every lookup would read it again.
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         .filter_policy(FilterPolicy::all(bloom));
     match options.compress {
         true => config,

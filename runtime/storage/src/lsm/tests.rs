@@ -182,3 +182,25 @@ fn undecodable_record_is_reported_as_corrupt() {
     assert_eq!(tree.get(&row("a")), Err(StoreError::Corrupt));
     assert_eq!(tree.scan(row("").range, None, 1), Err(StoreError::Corrupt));
 }
+
+#[test]
+fn lookup_loads_a_small_part_of_the_index_and_filter_at_every_level() {
+    let key = |number: u32| format!("{number:064}");
+    let folder = tempfile::tempdir().unwrap();
+    let tree = library_config(folder.path(), &OPTIONS).open().unwrap();
+    for number in 0..30_000 {
+        tree.insert(key(number), "v", 1);
+    }
+    tree.flush_active_memtable(0).unwrap();
+    drop(tree);
+    for _ in ["flushed", "compacted"] {
+        let config = library_config(folder.path(), &LsmOptions { block_cache_bytes: 1 << 30, ..OPTIONS });
+        let cache = Arc::clone(&config.cache);
+        let tree = config.open().unwrap();
+        assert!(tree.get(key(12_345), u64::MAX).unwrap().is_some());
+        // The whole filter has 37 kB, and so has the whole index.
+        let loaded = cache.size() + (tree.pinned_filter_size() + tree.pinned_block_index_size()) as u64;
+        assert!(loaded < 20_000, "{loaded} bytes");
+        tree.major_compact(u64::MAX, 0).unwrap();
+    }
+}
