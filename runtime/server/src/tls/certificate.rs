@@ -12,6 +12,9 @@ use super::errors::TlsError;
 use super::pem;
 
 const SCHEME: &str = "quorate://";
+/// The host of a URI whose path starts with the cluster's name, because that name is not valid as a host. Go's
+/// `crypto/x509` refuses a certificate with an escape or an empty label there.
+const PLACEHOLDER_HOST: &str = "cluster.invalid";
 /// All characters except the unreserved ones of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -60,15 +63,19 @@ impl Identity {
     fn parse(uri: &str) -> Option<Self> {
         let decode = |part: &str| percent_decode_str(part).decode_utf8().ok().map(String::from);
         let parts: Vec<&str> = uri.strip_prefix(SCHEME)?.split('/').collect();
-        let [cluster, role, name] = parts[..] else { return None };
+        let ([cluster, role, name] | [PLACEHOLDER_HOST, cluster, role, name]) = parts[..] else { return None };
         Some(Self { cluster: decode(cluster)?, role: Role::from_name(role)?, name: decode(name)? })
     }
 }
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [cluster, name] = [&self.cluster, &self.name].map(|part| utf8_percent_encode(part, ESCAPED));
-        write!(f, "{SCHEME}{cluster}/{}/{name}", self.role.name())
+        let [cluster, name] = [&self.cluster, &self.name].map(|part| utf8_percent_encode(part, ESCAPED).to_string());
+        f.write_str(SCHEME)?;
+        if cluster.contains('%') || cluster.split('.').any(str::is_empty) {
+            write!(f, "{PLACEHOLDER_HOST}/")?;
+        }
+        write!(f, "{cluster}/{}/{name}", self.role.name())
     }
 }
 
@@ -181,5 +188,26 @@ mod tests {
         for invalid in ["quorate://shop", "quorate://shop/admin/a", "quorate://shop/node/a/b", "https://shop/node/a"] {
             assert_eq!(Identity::parse(invalid), None, "{invalid}");
         }
+    }
+
+    #[test]
+    fn host_of_the_uri_is_valid_for_any_cluster_name() {
+        for (cluster, prefix) in [
+            ("eu.shop_1", "eu.shop_1"),
+            (PLACEHOLDER_HOST, PLACEHOLDER_HOST),
+            ("Test Cluster", "cluster.invalid/Test%20Cluster"),
+            ("café", "cluster.invalid/caf%C3%A9"),
+            ("a..b", "cluster.invalid/a..b"),
+            ("shop.", "cluster.invalid/shop."),
+        ] {
+            let (identity, uri) = (Identity::new(cluster, Role::User, "app"), format!("quorate://{prefix}/user/app"));
+            assert_eq!((identity.to_string(), Identity::parse(&uri)), (uri, Some(identity)));
+        }
+    }
+
+    #[test]
+    fn escaped_host_of_earlier_releases_is_accepted() {
+        let identity = Identity::parse("quorate://Test%20Cluster/node/n1");
+        assert_eq!(identity, Some(Identity::new("Test Cluster", Role::Node, "n1")));
     }
 }

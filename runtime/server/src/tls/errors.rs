@@ -4,6 +4,9 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
+/// The kinds of keys that the `ring` provider supports.
+pub(super) const SUPPORTED_KEYS: &str = "ECDSA P-256 or P-384, Ed25519, or RSA of at least 2048 bits";
+
 /// An unusable certificate, key or deny list. The text names the cause and contains no key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -81,7 +84,33 @@ fn describe_certificate(problem: &CertificateError) -> String {
         Problem::NotValidForNameContext { expected, .. } => {
             return format!("is not valid for the host name {}", expected.to_str());
         }
+        Problem::UnsupportedSignatureAlgorithmContext { .. }
+        | Problem::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            return format!(
+                "or a CA above it is signed with an unsupported algorithm; a CA needs a key of type {SUPPORTED_KEYS}, \
+                 and must sign with SHA-256 or SHA-384"
+            );
+        }
+        Problem::BadEncoding => "or a CA above it is malformed",
+        // rustls does not export the type of these errors, but their text is the name of the variant.
+        Problem::Other(other) => return describe_path_error(&other.to_string()),
         other => return format!("is invalid: {other}"),
+    };
+    text.to_owned()
+}
+
+fn describe_path_error(name: &str) -> String {
+    let text = match name {
+        "NameConstraintViolation" => {
+            "is not allowed by the name constraints of a CA above it; a CA with any constraint on URIs cannot be used"
+        }
+        "CaUsedAsEndEntity" => "is a CA certificate; issue one with basicConstraints = CA:false",
+        "EndEntityUsedAsCa" => "is signed by a certificate that is not a CA",
+        "PathLenConstraintViolated" => "has more intermediate CAs than the path length of a CA above it allows",
+        "MaximumPathDepthExceeded" => "has too many intermediate CAs",
+        "UnsupportedCertVersion" => "or a CA above it is not of X.509 version 3",
+        "UnsupportedCriticalExtension" => "or a CA above it has an unsupported critical extension",
+        _ => return format!("is invalid ({name})"),
     };
     text.to_owned()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, SerialNumber,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SerialNumber,
 };
 use time::OffsetDateTime;
 
@@ -58,7 +58,7 @@ impl Authority {
         let mut params = params(&format!("{CA_NAME} {suffix:08x}"), cluster, valid_for)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         Ok(Issued { certificate: params.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem() })
     }
 
@@ -100,7 +100,7 @@ impl Authority {
             Role::Node => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
             Role::User => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         Ok(Issued {
             certificate: params.signed_by(&key, &self.issuer).map_err(failed)?.pem(),
             key: key.serialize_pem(),
@@ -139,6 +139,11 @@ fn host_name(host: &str) -> Result<SanType, TlsError> {
         Ok(_) => Ok(SanType::DnsName(host.try_into().map_err(failed)?)),
         Err(_) => Err(TlsError(format!("{host:?} is not a host name or an IP address; give it without a port"))),
     }
+}
+
+fn new_key() -> Result<KeyPair, TlsError> {
+    // The library's default differs between its releases.
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)
 }
 
 fn random<const N: usize>() -> Result<[u8; N], TlsError> {

@@ -4,7 +4,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::errors::TlsError;
+use super::errors::{SUPPORTED_KEYS, TlsError, describe_chain_error};
 use super::provider;
 
 /// The first byte of a DER file: an ASN.1 sequence.
@@ -45,6 +45,10 @@ fn missing(what: &str, text: &[u8]) -> TlsError {
 pub(super) fn certified_key(chain: Vec<CertificateDer<'static>>, key: &[u8]) -> Result<CertifiedKey, TlsError> {
     CertifiedKey::from_der(chain, private_key(key)?, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => TlsError("does not belong to the certificate".to_owned()),
+        rustls::Error::General(_) => TlsError(format!("is damaged or of an unsupported type; use {SUPPORTED_KEYS}")),
+        rustls::Error::InvalidCertificate(_) => {
+            TlsError(format!("cannot be used, because the certificate {}", describe_chain_error(error)))
+        }
         other => TlsError(format!("cannot be used with the certificate: {other}")),
     })
 }

@@ -193,3 +193,35 @@ fn own_certificate_expires_with_its_intermediate() {
     let tls = load((certificate + &intermediate.pem).as_bytes(), key.as_bytes(), root.pem.as_bytes()).unwrap();
     assert_eq!(tls.own.expires_at, CertificateInfo::from_pem(intermediate.pem.as_bytes()).unwrap().expires_at);
 }
+
+#[test]
+fn chain_that_breaks_a_constraint_is_refused_in_plain_words() {
+    let root = TestCa::new(1, None, [-1, 9]);
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("example.com".to_owned())];
+    params.name_constraints = Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca = params.signed_by(&key, &root.issuer).unwrap().pem();
+    let authority = Authority::load(ca.as_bytes(), key.serialize_pem().as_bytes()).unwrap();
+    let node = authority.issue(&identity(), &["localhost".to_owned()], DAY).unwrap();
+    let authorities = Authorities::parse(root.pem.as_bytes()).unwrap();
+    for (chain, expected) in [(node.certificate + &ca, "is not allowed by the name constraints"), (ca, "is a CA")] {
+        let chain = pem::certificates(chain.as_bytes()).unwrap();
+        let error = authorities.verify(&chain, &DenyList::default(), UnixTime::now()).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn unsupported_signature_algorithm_is_refused_with_the_supported_ones() {
+    /// The object identifier `ecdsa-with-SHA256`. With 4 as its last byte, it is `ecdsa-with-SHA512`.
+    const ALGORITHM: [u8; 8] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
+    let (ca, node) = issue(&identity());
+    let mut der = pem::certificates(node.certificate.as_bytes()).unwrap()[0].to_vec();
+    for at in memchr::memmem::find_iter(&der.clone(), &ALGORITHM) {
+        der[at + 7] = 4;
+    }
+    let authorities = Authorities::parse(ca.as_bytes()).unwrap();
+    let error = authorities.verify(&[der.into()], &DenyList::default(), UnixTime::now()).unwrap_err();
+    assert!(error.contains("unsupported algorithm") && error.contains("ECDSA P-256 or P-384"), "{error}");
+}
