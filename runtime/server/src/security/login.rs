@@ -223,7 +223,9 @@ impl Security {
             }
             step = self.step(address, &credentials);
         };
-        let permit = tokio::time::timeout_at(deadline.into(), Arc::clone(&self.hashing).acquire_owned()).await;
+        let is_failing =
+            || address.is_some_and(|address| lock(&self.throttle).has_failed_recently(address, Instant::now()));
+        let permit = tokio::time::timeout_at(deadline.into(), self.hashing.acquire(is_failing)).await;
         let permit = permit.map_err(|_| LoginError::Throttled)?;
         let candidate = user.clone();
         let verify = move || {
@@ -249,6 +251,7 @@ impl Security {
 
     fn report_failure(&self, address: Option<IpAddr>, target: &str) -> LoginError {
         self.metrics.failed_logins.inc();
+        address.inspect(|address| lock(&self.throttle).record_failure(*address, Instant::now()));
         let caller = address.map(|address| address.to_string());
         if self.should_log(&format!("{caller:?} {target}")) {
             warn!(ev = "auth.failed", caller, "failed login for {target}");

@@ -13,10 +13,12 @@
 //! | `users_file` | parses `auth.users_file` |
 //! | `password` | Argon2 password hashes, and the credentials that a client presents |
 //! | `login` | verifies credentials |
+//! | `hash_queue` | the order in which logins get a password hash |
 //! | `throttle` | the rate limit for failed logins |
 //! | `metrics` | counters of refusals, and certificate expiry |
 
 mod connections;
+mod hash_queue;
 mod login;
 mod metrics;
 mod password;

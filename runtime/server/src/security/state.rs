@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_console::{info, warn};
-use tokio::sync::Semaphore;
 
+use super::hash_queue::HashQueue;
 use super::metrics::SecurityMetrics;
 use super::password::fingerprint;
 use super::policy::Policy;
@@ -38,8 +38,7 @@ pub(crate) struct Security {
     fingerprints: OnceLock<[String; 2]>,
     log_limiter: Mutex<LogLimiter>,
     pub(super) throttle: Mutex<Throttle>,
-    /// Allows one password hash at a time, which bounds the CPU time and memory that clients can make it use.
-    pub(super) hashing: Arc<Semaphore>,
+    pub(super) hashing: HashQueue,
     pub(super) metrics: SecurityMetrics,
 }
 
@@ -59,7 +58,7 @@ impl Security {
             fingerprints: OnceLock::new(),
             log_limiter: Mutex::new(LogLimiter::new(LOG_INTERVAL)),
             throttle: Mutex::default(),
-            hashing: Arc::new(Semaphore::new(1)),
+            hashing: HashQueue::new(),
             metrics,
         };
         Port::ALL

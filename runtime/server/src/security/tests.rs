@@ -127,3 +127,17 @@ fn file_that_keeps_changing_delays_no_other() {
     settled.settle(&read("half", "new"), &read("new", "new"));
     assert_eq!(settled, read("old", "new"));
 }
+
+#[test]
+fn reload_keeps_a_verified_password_unless_its_hash_changes() {
+    let security = with_users(APP);
+    log_in(&security, "app", "pw").unwrap();
+    let is_known_after = |users: &str| {
+        let (sources, _file) = sources(users);
+        security.reconfigure(sources);
+        let login = security.start_login(&Remote::default(), Credentials::new(b"app", b"pw"));
+        matches!(login, super::login::LoginProgress::Done(Ok(_)))
+    };
+    assert!(is_known_after(&format!("{APP}admin = true\n")));
+    assert!(!is_known_after(&APP.replace("HASH", &hash_password(b"new").unwrap())));
+}

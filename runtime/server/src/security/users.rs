@@ -139,6 +139,12 @@ impl Users {
                 }
                 (_, None) => {}
             }
+            // Otherwise a reload would make the next login of every user wait for a hash.
+            if let Some(known) = current.and_then(|current| current.get(&user.name))
+                && known.password == user.password
+            {
+                user.verified.clone_from(&known.verified);
+            }
         }
         let by_name = users.into_iter().map(|user| (user.name.clone().into_bytes(), Arc::new(user))).collect();
         Ok(Self { by_name, is_open, problem })
