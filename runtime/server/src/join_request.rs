@@ -5,10 +5,12 @@
 
 use std::fmt;
 
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use quorate_node::types::config::Member;
 use quorate_node::types::id::NodeId;
 
-/// The identity of a node that asks to join. No field contains a space, and an empty field means unknown.
+/// The identity of a node that asks to join. The name and the addresses contain no space, and an empty field
+/// means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinRequest {
     /// The node's name.
@@ -29,6 +31,10 @@ pub struct JoinRequest {
 
 /// Placeholder for an unknown field in the text encoding.
 const UNKNOWN: &str = "-";
+/// An additional last field, which says that the failure domains are percent-encoded. It is sent only if one contains
+/// a space. Release 0.2.0 then ignores the request, instead of admitting the node to a misspelled region.
+const ENCODED: &str = "%";
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
 impl JoinRequest {
     /// Parses the `Display` encoding. Returns `None` if the text is malformed.
@@ -36,7 +42,12 @@ impl JoinRequest {
         let mut fields = text.split(' ').map(|field| if field == UNKNOWN { String::new() } else { field.to_owned() });
         let mut next = || fields.next();
         let (name, peer, client, admin) = (next()?, next()?, next()?, next()?);
-        let (region, zone, rack) = (next()?, next()?, next()?);
+        let domains = [next()?, next()?, next()?];
+        let [region, zone, rack] = match next().as_deref() {
+            None => domains,
+            Some(ENCODED) => domains.map(|domain| percent_decode_str(&domain).decode_utf8_lossy().into_owned()),
+            Some(_) => return None,
+        };
         let is_complete = fields.next().is_none() && !name.is_empty() && !peer.is_empty() && !client.is_empty();
         is_complete.then_some(Self { name, peer, client, admin, region, zone, rack })
     }
@@ -65,8 +76,12 @@ fn or_placeholder(field: &str) -> &str {
 
 impl fmt::Display for JoinRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { region, zone, rack, .. } = self;
-        write!(f, "{} {} {} {}", self.address(), or_placeholder(region), or_placeholder(zone), or_placeholder(rack))
+        let (address, domains) = (self.address(), [&self.region, &self.zone, &self.rack]);
+        if domains.iter().all(|domain| !domain.contains(' ')) {
+            return write!(f, "{address} {}", domains.map(|domain| or_placeholder(domain)).join(" "));
+        }
+        let encoded = domains.map(|domain| utf8_percent_encode(domain, ESCAPED).to_string());
+        write!(f, "{address} {} {ENCODED}", encoded.each_ref().map(|domain| or_placeholder(domain)).join(" "))
     }
 }
 
@@ -91,6 +106,19 @@ mod tests {
             ["", "n4", "n4 a:1 b:2 - - z", "n4 a:1 b:2 - - z - more", "- a:1 b:2 - - z -", "n4 - b:2 - - z -"]
         {
             assert_eq!(JoinRequest::read(malformed), None, "{malformed}");
+        }
+    }
+
+    #[test]
+    fn failure_domains_may_contain_spaces() {
+        let plain = JoinRequest::read("n4 a:1 b:2 - 50%25 - r").unwrap();
+        assert_eq!(plain.region, "50%25");
+        for request in [
+            JoinRequest { region: "us east".to_owned(), ..plain.clone() },
+            JoinRequest { zone: " ".to_owned(), ..plain.clone() },
+            JoinRequest { rack: "row 1, rack %20".to_owned(), ..plain },
+        ] {
+            assert_eq!(JoinRequest::read(&request.to_string()), Some(request));
         }
     }
 }

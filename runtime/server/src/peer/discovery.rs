@@ -4,13 +4,18 @@
 //! The joining node sends an anonymous hello. The seed replies with its own hello and an *invitation*, then closes the
 //! connection. An invitation admits no one: the node must connect again and send a join request.
 //!
+//! A seed's name may have several addresses, as a headless service does. They can include this node and others that
+//! have not joined yet, so all are tried.
+//!
 //! On the wire, an invitation is a four-byte little-endian length followed by that many bytes of JSON.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_node::operator::id_to_offer;
 use quorate_node::types::config::BootstrapConfig;
 use quorate_node::types::id::{ClusterId, NodeId};
@@ -24,6 +29,8 @@ use crate::security::Security;
 /// Maximum size of an invitation; enough for 4,096 members with long names.
 const BYTES_MAX: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between the attempts at two addresses of one seed.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
 /// The cluster description that a seed sends to a joining node. See the module documentation.
 #[derive(Clone, Debug, PartialEq)]
@@ -119,7 +126,21 @@ impl Invitation {
         cluster: ClusterId,
         names: &Names,
     ) -> Result<Self, InvitationError> {
-        let socket = socket::connect(address, TIMEOUT).await?;
+        let attempts = (0..).zip(socket::resolve(address).await?).map(|(number, address)| async move {
+            tokio::time::sleep(ATTEMPT_DELAY * number).await;
+            Self::ask_at(security, address, cluster, names).await
+        });
+        first_from_other_node(attempts, &names.node).await
+    }
+
+    /// Returns the name of the node at `address`, and its invitation.
+    async fn ask_at(
+        security: &Arc<Security>,
+        address: SocketAddr,
+        cluster: ClusterId,
+        names: &Names,
+    ) -> Result<(String, Self), InvitationError> {
+        let socket = socket::connect_to(address, TIMEOUT).await?;
         let fetch = async {
             let mut handshake =
                 Handshake::new(Side::Dialer, Arc::clone(security), security.connect_to_peer(socket).await?);
@@ -133,7 +154,7 @@ impl Invitation {
             let Established { mut stream, mut buffer, .. } = finished.await?;
             loop {
                 if let Some(invitation) = Self::decode(&mut buffer)? {
-                    return Ok(invitation);
+                    return Ok((greeting.names.node.clone(), invitation));
                 }
                 buffer.reserve(64 << 10);
                 if stream.read(&mut buffer).await? == 0 {
@@ -143,6 +164,25 @@ impl Invitation {
         };
         tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or(Err(InvitationError::Timeout))
     }
+}
+
+/// Runs the attempts at once, and returns the first invitation. One from a node with this node's own name counts only
+/// if all others fail, because this node tells itself nothing new.
+async fn first_from_other_node<T>(
+    attempts: impl Iterator<Item = impl Future<Output = Result<(String, T), InvitationError>>>,
+    own_name: &str,
+) -> Result<T, InvitationError> {
+    let (mut attempts, mut fallback) = (attempts.collect::<FuturesUnordered<_>>(), Err(InvitationError::Timeout));
+    while let Some(result) = attempts.next().await {
+        match result {
+            Ok((name, invitation)) if name != own_name => return Ok(invitation),
+            Ok((_, invitation)) => fallback = Ok(invitation),
+            // A node that waits for a seed does not respond, so any other error says more.
+            Err(InvitationError::Timeout) => {}
+            Err(error) => fallback = fallback.or(Err(error)),
+        }
+    }
+    fallback
 }
 
 /// Returns the encoded invitation for the node named `name`. A node that is already waiting for admission keeps its id,
@@ -189,5 +229,21 @@ mod tests {
         for wrong in [wrong, u32::MAX.to_le_bytes().to_vec(), [&4u32.to_le_bytes()[..], b"nope"].concat()] {
             assert!(Invitation::decode(&mut BytesMut::from(&wrong[..])).is_err());
         }
+    }
+
+    #[test]
+    fn seed_name_may_include_this_node_and_silent_ones() {
+        let ask = |nodes: &[&'static str]| {
+            let attempt = async |node: &'static str| match node {
+                "silent" => std::future::pending().await,
+                "down" => Err(InvitationError::Greeting("refused".to_owned())),
+                name => Ok((name.to_owned(), name)),
+            };
+            let first = first_from_other_node(nodes.iter().copied().map(attempt), "n2");
+            futures::FutureExt::now_or_never(first).unwrap().map_err(|error| error.to_string())
+        };
+        assert_eq!(ask(&["silent", "n2", "down", "n1"]), Ok("n1"));
+        assert_eq!(ask(&["n2", "down"]), Ok("n2"));
+        assert_eq!(ask(&["down"]), Err("refused".to_owned()));
     }
 }

@@ -1,6 +1,7 @@
 //! The TCP sockets between peers: name resolution, connecting, and socket options.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -16,18 +17,32 @@ const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// Resolves `address`, and tries each result for at most `connect_timeout`.
 pub(super) async fn connect(address: &str, connect_timeout: Duration) -> io::Result<TcpStream> {
-    let timed_out =
-        |what: &str, time: Duration| io::Error::new(io::ErrorKind::TimedOut, format!("{what} after {time:?}"));
-    let resolved = timeout(RESOLVE_TIMEOUT, lookup_host(address)).await;
-    let mut last_error = io::Error::other("the name has no address");
-    for candidate in resolved.map_err(|_| timed_out("resolving the name timed out", RESOLVE_TIMEOUT))?? {
-        match timeout(connect_timeout, TcpStream::connect(candidate)).await {
-            Ok(Ok(socket)) => return configure(&socket).map(|()| socket),
-            Ok(Err(error)) => last_error = error,
-            Err(_) => last_error = timed_out("timed out", connect_timeout),
+    let mut last_error = None;
+    for candidate in resolve(address).await? {
+        match connect_to(candidate, connect_timeout).await {
+            Ok(socket) => return Ok(socket),
+            Err(error) => last_error = Some(error),
         }
     }
-    Err(last_error)
+    Err(last_error.expect("a resolved name has an address"))
+}
+
+/// Returns the addresses of a name, at least one.
+pub(super) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let resolved = timeout(RESOLVE_TIMEOUT, lookup_host(address)).await;
+    let addresses: Vec<_> =
+        resolved.map_err(|_| timed_out("resolving the name timed out", RESOLVE_TIMEOUT))??.collect();
+    if addresses.is_empty() { Err(io::Error::other("the name has no address")) } else { Ok(addresses) }
+}
+
+pub(super) async fn connect_to(address: SocketAddr, connect_timeout: Duration) -> io::Result<TcpStream> {
+    let connected = timeout(connect_timeout, TcpStream::connect(address)).await;
+    let socket = connected.map_err(|_| timed_out("timed out", connect_timeout))??;
+    configure(&socket).map(|()| socket)
+}
+
+fn timed_out(what: &str, time: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("{what} after {time:?}"))
 }
 
 /// Applies the socket options for peer connections.
