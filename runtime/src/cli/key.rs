@@ -15,6 +15,7 @@ use quorate_node::types::version::Version;
 use serde_json::{Value, json};
 
 use super::error_reply::{printable, reply_failure};
+use super::keys;
 use super::kv::NodeArgs;
 use super::same_cluster::identity_in;
 use crate::cli::console::{Console, Format, ResultFile};
@@ -208,7 +209,8 @@ fn local_version(replica: &ReplicaReport) -> Option<Version> {
 }
 
 fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas: &[ReplicaReport]) -> String {
-    let mut text = format!("{key}  keyspace {keyspace}; slot {slot}, partition {partition}, epoch {epoch}\n");
+    let key = keys::line(key.as_bytes());
+    let mut lines = vec![format!("{key}  keyspace {keyspace}; slot {slot}, partition {partition}, epoch {epoch}")];
     let width = replicas.iter().map(|replica| replica.name.len()).max().unwrap_or(0);
     for replica in replicas {
         let ReplicaReport { name, region, address, .. } = replica;
@@ -217,9 +219,10 @@ fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas:
             [] => String::new(),
             holders => format!("  hints held by: {}", holders.join(", ")),
         };
-        text += &format!("{name:<width$}  {region}  {address}  {}{version}{hints}\n", state(replica, newest(replicas)));
+        lines
+            .push(format!("{name:<width$}  {region}  {address}  {}{version}{hints}", state(replica, newest(replicas))));
     }
-    text
+    lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
 fn document(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas: &[ReplicaReport]) -> Value {
@@ -282,5 +285,11 @@ mod tests {
             ]
         );
         assert_eq!(document("k", "lin:", [1, 2, 3], &replicas)["homes"][4]["state"], "away");
+    }
+
+    #[test]
+    fn control_characters_in_the_key_and_in_replies_are_escaped() {
+        let output = text("k\x1b[31m\nmore", "\x1b", [1, 2, 3], &[]);
+        assert_eq!(output, "\"k\\u001b[31m\\nmore\"  keyspace \\u{1b}; slot 1, partition 2, epoch 3\n");
     }
 }

@@ -59,7 +59,7 @@ impl Keys {
 }
 
 /// Formats a key for one output line: verbatim, or JSON-encoded if it contains control characters or is not UTF-8.
-fn line(key: &[u8]) -> String {
+pub(super) fn line(key: &[u8]) -> String {
     let plain = std::str::from_utf8(key).ok().filter(|text| !text.contains(char::is_control));
     plain.map_or_else(|| text_or_base64(key).to_string(), str::to_owned)
 }
