@@ -11,6 +11,14 @@ groups:
           summary: Some keys cannot be read or written
           description: Even the best-connected node cannot reach a majority of replicas for {{ $value }} partitions. Run `quorate cluster status` to find the nodes that are down, and restart them on their data directories.
 
+      - alert: QuorateKeyspaceUnavailable
+        expr: min by (job) (quorate_cluster_unavailable_keyspaces) > 0 and min by (job) (quorate_cluster_partitions{health="lost"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: Some keys cannot be read or written at their keyspace's levels
+          description: Every partition has a majority, but {{ $value }} keyspaces need more, as with w = 3 or each_quorum. `quorate cluster status` names them and the nodes that are down.
+
       - alert: QuorateSilent
         expr: absent(quorate_build_info)
         for: 1m

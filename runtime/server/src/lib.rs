@@ -63,5 +63,6 @@ pub mod internal {
             GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, LogEntry, MemberStatus, NewcomerStatus,
             NodeDetails, PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats, StatusDocument,
         };
+        pub use crate::observe::availability::Availability;
     }
 }

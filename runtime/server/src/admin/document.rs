@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use quorate_node::cluster::ClusterVersion;
 use serde::{Deserialize, Serialize};
 
+use crate::observe::availability::Availability;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 
@@ -63,6 +64,9 @@ pub struct KeyspaceStatus {
     pub is_sloppy: bool,
     pub regions: BTreeMap<String, u8>,
     pub level: Option<String>,
+    /// `None` for a pending keyspace, from a node that is not serving, and in release 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub availability: Option<Availability>,
 }
 
 /// A keyspace whose prefix is reserved, but which is not in effect yet.

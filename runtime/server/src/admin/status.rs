@@ -45,6 +45,14 @@ fn document(status: &Status) -> StatusDocument {
         keyspace: keyspace(reservation.keyspace()),
         waits_for: state.unconfirmed_members().into_iter().map(|member| cluster.name_of(member)).collect(),
     });
+    let mut keyspaces: Vec<KeyspaceStatus> = state.keyspaces().iter().map(keyspace).collect();
+    // A node that is not serving knows little about the others.
+    if matches!(status.metrics.node_state(), NodeState::Ready | NodeState::Draining) {
+        let rated = status.metrics.keyspace_health();
+        for keyspace in &mut keyspaces {
+            keyspace.availability = rated.iter().find(|it| it.prefix == keyspace.prefix).map(|it| it.availability);
+        }
+    }
     StatusDocument {
         schema: StatusDocument::SCHEMA.to_owned(),
         cluster: cluster.name().to_owned(),
@@ -61,7 +69,7 @@ fn document(status: &Status) -> StatusDocument {
             failures_tolerated: partitions.failures_tolerated,
             weakest: partitions.weakest,
         },
-        keyspaces: state.keyspaces().iter().map(keyspace).collect(),
+        keyspaces,
         pending_keyspace,
         cluster_version: Some(state.version()),
         is_rebalancing_paused: state.is_rebalancing_paused(),
@@ -81,6 +89,7 @@ fn keyspace(Keyspace { prefix, mode, n, r, w, sloppy, regions, level }: &Keyspac
         is_sloppy: *sloppy,
         regions: regions.clone(),
         level: level.map(|level| level.name().to_owned()),
+        availability: None,
     }
 }
 

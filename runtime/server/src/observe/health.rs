@@ -3,6 +3,7 @@
 //! Health checks, `INFO`, metrics and the log all read this report, so they agree. The driver rewrites it on every
 //! change, and other threads take a copy. It is informational only: no decision depends on it.
 
+use super::availability::KeyspaceHealth;
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerLinkStats, PeerState};
 use quorate_console::format::format_elapsed;
@@ -114,6 +115,11 @@ impl Health {
     /// Summarizes the health for an operator: which members are unreachable and for how long, which keys are available,
     /// and how many more failures are tolerated.
     pub fn summary(&self, now: Instant) -> (Verdict, String) {
+        self.summary_with(&[], now)
+    }
+
+    /// Like [`Self::summary`], and names the keyspaces whose own levels need more than a majority gives.
+    pub(crate) fn summary_with(&self, keyspaces: &[KeyspaceHealth], now: Instant) -> (Verdict, String) {
         let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = self.partitions;
         let all = ok + quorum + lost;
         let unreachable = self.members.iter().filter(|member| member.way.state != PeerState::Up).map(|member| {
@@ -133,6 +139,17 @@ impl Health {
         }
         let mut text = parts.join(", ");
         let mut add = |more: String| text = if text.is_empty() { more } else { format!("{text}; {more}") };
+        let failing: Vec<_> = keyspaces.iter().filter(|keyspace| keyspace.fails_despite_majority).collect();
+        if !failing.is_empty() {
+            if lost > 0 {
+                add(format!("the keys in {lost} of {all} partitions have no quorum"));
+            }
+            for KeyspaceHealth { prefix, availability, .. } in failing {
+                let failures = availability.describe_failures(all).expect("a failing keyspace has such a partition");
+                add(format!("in keyspace \"{prefix}\" {failures}"));
+            }
+            return (Verdict::Fail, text);
+        }
         if lost == 0 {
             if !is_healthy {
                 add("every key can be read and written".to_owned());
@@ -145,6 +162,13 @@ impl Health {
             };
             let share = if weakest == all { format!("all {all}") } else { format!("{weakest} of {all}") };
             add(format!("in {share} partitions {tolerated} may fail"));
+            for KeyspaceHealth { prefix, availability, .. } in keyspaces {
+                match availability.failures_tolerated {
+                    own if own >= failures_tolerated => {}
+                    0 => add(format!("at the levels of keyspace \"{prefix}\" no {others}member may fail")),
+                    own => add(format!("at the levels of keyspace \"{prefix}\" only {own} may fail")),
+                }
+            }
         } else if lost == all {
             add("no quorum: requests that need a majority of all replicas fail".to_owned());
         } else {

@@ -4,6 +4,7 @@
 //! [`Cluster::set_stats`]. Endpoints read it to find a key's replicas, the reachable members and the state of this
 //! node. It lives in an `Rc` on the node's thread, contains no protocol code and makes no decisions.
 
+mod availability;
 mod cluster_clients;
 mod host_names;
 mod member_changes;
@@ -200,6 +201,7 @@ impl Cluster {
             let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
             self.metrics.set_members(up, view.members.len() - up);
             self.partitions.set(view.health(|member| self.is_reachable(member)));
+            self.metrics.set_keyspace_health(view.keyspace_health(|member| self.is_reachable(member)));
         }
         self.publish();
     }

@@ -1,6 +1,7 @@
 //! Tests of reachability and partition health as members fail, join and leave.
 
 use super::*;
+use crate::observe::health::Verdict;
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, Change};
 use quorate_node::types::config::{BootstrapConfig, Member};
@@ -218,4 +219,46 @@ fn every_master_lists_the_slots_that_a_map_gives_it() {
     }
     let listed = |me| in_regions(me, Regional::LocalQuorum, &[]).own_ranges().into_iter();
     assert_eq!(listed(1).chain(listed(3)).map(|(first, last)| last - first + 1).sum::<u16>(), 16_384);
+}
+
+/// Returns the verdict and the summary of n1 in a serving cluster with one keyspace. Odd members are in `us`.
+fn status_of(keyspace: Keyspace, members: u32, down: &[u32]) -> (Verdict, String) {
+    let region = |id: u32| if keyspace.regions.is_empty() { Member::REGION } else { ["eu", "us"][id as usize % 2] };
+    let domain = |id: u32| Member { region: region(id).to_owned(), ..Member::new(NodeId(id), "z", format!("r{id}")) };
+    let domains = (1..=members).map(domain).collect();
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), domains, 16, keyspace.n, vec![keyspace]).unwrap();
+    let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, (1..=members).map(member).collect());
+    let cluster = Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")));
+    let state = |id| (id, if down.contains(&id) { PeerState::Down } else { PeerState::Up });
+    report_peers(&cluster, &(2..=members).map(state).collect::<Vec<_>>());
+    cluster.metrics.health().summary_with(&cluster.metrics.keyspace_health(), std::time::Instant::now())
+}
+
+#[test]
+fn status_rates_each_keyspace_at_its_own_levels() {
+    use Verdict::{Degraded, Fail, Ok};
+    let counts = |counts| Keyspace::new("k:".into(), Mode::Lww, counts);
+    let regional = |level, replicas: u8| {
+        let regions = [("eu".to_owned(), replicas), ("us".to_owned(), replicas)].into();
+        Keyspace { regions, level: Some(level), ..counts([2 * replicas, replicas + 1, replicas + 1]) }
+    };
+    let chain = Keyspace::new("k:".into(), Mode::Chain, [3, 2, 2]);
+    let both_fail = "; in keyspace \"k:\" reads and writes fail in all 16 partitions";
+    for (keyspace, members, down, verdict, end) in [
+        (counts([3, 2, 2]), 3, &[][..], Ok, "partitions any one member may fail"),
+        (counts([3, 1, 3]), 3, &[], Ok, "; at the levels of keyspace \"k:\" no member may fail"),
+        (counts([3, 1, 3]), 3, &[3], Fail, "; in keyspace \"k:\" writes fail in all 16 partitions"),
+        (counts([3, 3, 1]), 3, &[3], Fail, "; in keyspace \"k:\" reads fail in all 16 partitions"),
+        (Keyspace { sloppy: true, ..counts([3, 1, 3]) }, 4, &[3], Degraded, "partitions no other member may fail"),
+        (regional(Regional::EachQuorum, 2), 4, &[2], Fail, both_fail),
+        (regional(Regional::LocalQuorum, 2), 4, &[2], Fail, both_fail),
+        (regional(Regional::LocalOne, 2), 4, &[2], Degraded, "partitions no other member may fail"),
+        (regional(Regional::LocalQuorum, 3), 6, &[2], Degraded, "keyspace \"k:\" no other member may fail"),
+        (chain.clone(), 3, &[3], Degraded, "partitions any one other member may fail"),
+        (chain, 3, &[2, 3], Fail, both_fail),
+    ] {
+        let (found, summary) = status_of(keyspace.clone(), members, down);
+        assert!(found == verdict && summary.ends_with(end), "{keyspace:?} without {down:?}: {found:?} {summary}");
+        assert!(found != Fail || !summary.contains("every key"), "{summary}");
+    }
 }

@@ -11,6 +11,10 @@ pub(super) fn lines(status: &StatusDocument) -> Vec<String> {
     let members = &status.members;
     let keyspaces: Vec<String> = status.keyspaces.iter().map(keyspace).collect();
     let mut lines = vec![format!("keyspaces  {}", keyspaces.join(", "))];
+    for KeyspaceStatus { prefix, availability, .. } in &status.keyspaces {
+        let failures = availability.and_then(|availability| availability.describe_failures(status.partitions.all));
+        lines.extend(failures.map(|failures| format!("failing    \"{prefix}\": {failures}")));
+    }
     if let Some(PendingKeyspace { keyspace: pending, waits_for }) = &status.pending_keyspace {
         let prefix = &pending.prefix;
         // A shell interprets escapes only in `$'...'`.
@@ -29,7 +33,7 @@ pub(super) fn lines(status: &StatusDocument) -> Vec<String> {
     lines
 }
 
-fn keyspace(KeyspaceStatus { prefix, mode, n, r, w, is_sloppy, regions, level }: &KeyspaceStatus) -> String {
+fn keyspace(KeyspaceStatus { prefix, mode, n, r, w, is_sloppy, regions, level, .. }: &KeyspaceStatus) -> String {
     let regions: String = regions.iter().map(|(region, replicas)| format!(" {region}={replicas}")).collect();
     let levels = level.clone().unwrap_or_else(|| format!("r={r} w={w}"));
     let sloppy = if *is_sloppy { " sloppy" } else { "" };

@@ -20,6 +20,10 @@ impl Received {
         set("/verdict", json!(merged.verdict));
         set("/summary", json!(merged.summary));
         set("/partitions/failures_tolerated", json!(merged.partitions.failures_tolerated));
+        for (at, keyspace) in merged.keyspaces.iter().enumerate() {
+            let tolerated = keyspace.availability.map(|availability| availability.failures_tolerated);
+            set(&format!("/keyspaces/{at}/availability/failures_tolerated"), json!(tolerated));
+        }
         for (at, member) in merged.members.iter().enumerate() {
             let mut entries = all.iter().flat_map(|document| document.list("members"));
             let own = entries.rfind(|entry| entry["name"] == member.name && entry["node"].is_object());

@@ -7,7 +7,7 @@ use quorate_console::format::{format_duration, format_elapsed, grouped, size};
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::operator::{Advice, Survey, advice};
 use quorate_server::internal::ClusterIdentity;
-use quorate_server::internal::status::{MemberStatus, NodeDetails, RequestStats, StatusDocument};
+use quorate_server::internal::status::{Availability, MemberStatus, NodeDetails, RequestStats, StatusDocument};
 use quorate_server::observe::health::Verdict;
 use quorate_server::observe::metrics::NodeState;
 use quorate_storage::alarms::AlarmKind;
@@ -128,18 +128,27 @@ pub(super) fn merge(reports: Vec<Report>) -> Report {
 /// their replicas do not count toward quorums.
 fn reduce_tolerance(status: &mut StatusDocument, names: &[String], reason: &str) {
     let remaining = status.partitions.failures_tolerated.checked_sub(names.len() as u64);
+    let mut exceeded = Vec::new();
+    for keyspace in &mut status.keyspaces {
+        let Some(Availability { failures_tolerated, .. }) = &mut keyspace.availability else { continue };
+        let left = failures_tolerated.checked_sub(names.len() as u64);
+        exceeded.extend(left.is_none().then(|| format!("\"{}\"", keyspace.prefix)));
+        *failures_tolerated = left.unwrap_or_default();
+    }
+    let is_available = remaining.is_some() && exceeded.is_empty();
     let still_applies =
-        |clause: &&str| !clause.ends_with("may fail") && (remaining.is_some() || !clause.starts_with("every key"));
+        |clause: &&str| !clause.ends_with("may fail") && (is_available || !clause.starts_with("every key"));
     let before = status.summary.split("; ").filter(still_applies).collect::<Vec<_>>().join("; ");
     let consequence = match remaining {
         None => "keys with too few remaining replicas cannot be read or written at a quorum",
+        Some(_) if !is_available => &format!("some keys in {} are unavailable at their levels", exceeded.join(", ")),
         Some(0) => "no other member may fail",
         Some(1) => "any one other member may fail",
         Some(_) => "some other members may fail",
     };
     status.summary = format!("{before}; {} {reason}: {consequence}", names.join(" and "));
     status.partitions.failures_tolerated = remaining.unwrap_or_default();
-    if remaining.is_none() {
+    if !is_available {
         status.verdict = Verdict::Fail.label().to_owned();
     }
 }
@@ -403,5 +412,19 @@ mod tests {
         let merged = merge(reports);
         assert_eq!(merged.status.summary.as_str(), "all 3 members are up; n2 is starting: no other member may fail");
         assert_eq!(merged.status.verdict.as_str(), "degraded");
+    }
+
+    #[test]
+    fn starting_member_fails_a_keyspace_that_needs_every_replica() {
+        let mut reports = vec![report("n1", "", 0, 5), report("n2", "", 0, 5)];
+        for one in &mut reports {
+            one.received.0["summary"] = "all 3 members are up; any one member may fail".into();
+            one.received.0["partitions"]["failures_tolerated"] = 1.into();
+            one.received.0["keyspaces"][0]["availability"] = json!({ "failures_tolerated": 0 });
+        }
+        reports[1].received.0["members"][1]["node"]["state"] = "starting".into();
+        let StatusDocument { verdict, summary, .. } = merge(reports).status;
+        let expected = "all 3 members are up; n2 is starting: some keys in \"lin:\" are unavailable at their levels";
+        assert_eq!((verdict.as_str(), summary.as_str()), ("fail", expected));
     }
 }

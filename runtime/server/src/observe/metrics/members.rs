@@ -2,6 +2,7 @@
 
 use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
 use super::{Metrics, NodeState};
+use crate::observe::availability::KeyspaceHealth;
 use crate::observe::health::{Health, PartitionHealth, ReplicationStatus, Verdict};
 use crate::peer::{PeerLinkStats, PeerState};
 use std::sync::PoisonError;
@@ -56,6 +57,16 @@ impl Metrics {
         *last = health;
     }
 
+    pub(crate) fn set_keyspace_health(&self, keyspaces: Vec<KeyspaceHealth>) {
+        let unavailable = keyspaces.iter().filter(|it| it.availability.unreadable + it.availability.unwritable > 0);
+        self.unavailable_keyspaces.set(unavailable.count() as i64);
+        *self.keyspace_health.lock().unwrap_or_else(PoisonError::into_inner) = keyspaces;
+    }
+
+    pub(crate) fn keyspace_health(&self) -> Vec<KeyspaceHealth> {
+        self.keyspace_health.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Returns the most recently recorded cluster health.
     pub fn health(&self) -> Health {
         let health = self.health.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -78,7 +89,7 @@ impl Metrics {
                 Some(condition) => (Verdict::Fail, format!("{name} is {condition}")),
                 None => (Verdict::Fail, format!("{name} is not serving")),
             },
-            NodeState::Ready | NodeState::Draining => health.summary(Instant::now()),
+            NodeState::Ready | NodeState::Draining => health.summary_with(&self.keyspace_health(), Instant::now()),
         }
     }
 

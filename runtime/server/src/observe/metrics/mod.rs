@@ -33,6 +33,7 @@ pub use labels::{
 use members::NotServing;
 pub use replicas::ReplicaStats;
 
+use crate::observe::availability::KeyspaceHealth;
 use crate::observe::epoch_history::EpochHistory;
 use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::Load;
@@ -114,6 +115,7 @@ macro_rules! metrics {
             /// The most recent configuration changes.
             pub epochs: EpochHistory,
             health: Mutex<Health>,
+            keyspace_health: Mutex<Vec<KeyspaceHealth>>,
             copies: Mutex<ReplicationStatus>,
             clock_doubt: Mutex<Option<String>>,
             $(#[doc = concat!("`", $name, "`: ", $help, ".")] $visible $field: $kind,)+
@@ -146,6 +148,7 @@ macro_rules! metrics {
                     bad_ends: FailureCounts::default(),
                     epochs: EpochHistory::default(),
                     health: Mutex::default(),
+                    keyspace_health: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
                     $($field),+
@@ -217,6 +220,8 @@ metrics! {
     partitions: Family<HealthLabel, Gauge>, "quorate_cluster_partitions", "Partitions by health, as seen by this node";
     failures_tolerated: Gauge, "quorate_cluster_failures_tolerated",
         "Number of additional node failures that every partition can tolerate without losing its majority";
+    unavailable_keyspaces: Gauge, "quorate_cluster_unavailable_keyspaces",
+        "Keyspaces in which some reads or writes fail at the default levels, as seen by this node";
     peer_states: Family<PeerStateLabels, Gauge>, "quorate_peer_state", "1 for a member's current state as seen by this node, otherwise 0";
     peer_round_trips: Family<PeerLabel, Gauge<f64, AtomicU64>>, "quorate_peer_round_trip_seconds",
         "Round-trip time to a member, measured by the latest heartbeat";
