@@ -45,16 +45,17 @@ fn wipe(machines: &mut ProcessCluster, at: usize, name: &str) {
 fn recover_works_on_the_restarted_survivor_that_status_names_twice() {
     let mut machines = ProcessCluster::start_small(&["n1", "n2", "n3"]);
     let keys = fill(&machines, "k");
-    for _ in 0..2 {
+    // With `cluster.bootstrap`, the empty nodes are fenced and do not ask to be admitted.
+    for arguments in [&["--set", "cluster.bootstrap=true"][..], &[]] {
         assert_eq!(cluster(&machines, &["repair"]).0, 0);
         machines.kill(0);
         wipe(&mut machines, 1, "n2");
         wipe(&mut machines, 2, "n3");
         for (at, name) in ["n1", "n2", "n3"].into_iter().enumerate() {
-            machines.serve_with(at, name, &[]);
+            machines.serve_with(at, name, arguments);
         }
         machines.wait_for_status("the status recommends recovery", |_, output| {
-            output.contains("quorate cluster recover n1")
+            output.contains("quorate cluster recover n1") && (arguments.is_empty() || output.contains("replace n2"))
         });
         let (code, output) = cluster(&machines, &["recover", "n2", "--accept-loss"]);
         assert!(code == 2 && output.contains("running with its own data"), "{output}");

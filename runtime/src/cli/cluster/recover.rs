@@ -22,7 +22,8 @@ const REPAIR_WITHIN: Duration = Duration::from_secs(10);
 ///
 /// Use this when the configuration can no longer be changed because a majority of the voters will not return. First
 /// start the lost members, or their replacements, on empty data directories. Then name a surviving member: it becomes
-/// the only voter, admits every node that asks to join, and streams its data to them.
+/// the only voter, admits every node that asks to join, and streams its data to them. A fenced member first sets its
+/// own data aside, as with `quorate cluster replace`.
 ///
 /// A member that has no replacement must be removed with `quorate cluster remove NAME --lost`, before or while this
 /// command runs. Its replicas then move to the survivors.
