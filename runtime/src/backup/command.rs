@@ -12,6 +12,7 @@ use super::jobs::Jobs;
 use super::manifest::{Level, Manifest};
 use super::restore::{Restoration, Restored};
 use super::session::{Cluster, Settings};
+use super::survivor;
 use super::verify::Source;
 use crate::cli::access::AccessArgs;
 use crate::cli::console::{Console, Format, ResultFile};
@@ -34,6 +35,11 @@ pub(crate) struct Backup {
     /// Replicas to read in lww and siblings keyspaces
     #[arg(long, value_enum, default_value_t = Level::All, value_name = "LEVEL")]
     level: Level,
+    /// Read the data directory of one stopped member instead of the cluster, if too few members are left
+    ///
+    /// The backup may miss acknowledged writes, and its manifest says so. The directory is not changed.
+    #[arg(long, conflicts_with_all = ["level", "addr"], value_name = "DATA_DIR")]
+    survivor: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -92,9 +98,15 @@ impl Backup {
     }
 
     fn create(&self, console: &Console, out: &Path) -> CommandResult {
-        let (started, cluster, jobs) = (Instant::now(), self.cluster.discover(console)?, Jobs::new()?);
-        let mut sessions = cluster.sessions(self.cluster.jobs.into(), &jobs)?;
-        let Created { manifest, resumed_files } = create(console, &jobs, &mut sessions, out, self.level)?;
+        let started = Instant::now();
+        let Created { manifest, resumed_files } = match &self.survivor {
+            Some(data_dir) => Created { manifest: survivor::create(console, data_dir, out)?, resumed_files: 0 },
+            None => {
+                let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
+                let mut sessions = cluster.sessions(self.cluster.jobs.into(), &jobs)?;
+                create(console, &jobs, &mut sessions, out, self.level)?
+            }
+        };
         let text = format!("saved {}", describe(&manifest));
         report(
             console,
@@ -162,13 +174,16 @@ fn describe(manifest: &Manifest) -> String {
 
 /// Prints the result: `text`, or `fields` together with the description of the backup.
 fn report(console: &Console, manifest: &Manifest, started: Instant, text: &str, mut fields: Value) -> CommandResult {
-    if let Some(risk) = manifest.level.risk() {
+    if let Some(survivor) = &manifest.survivor {
+        console.print_diagnostic("warning", survivor.risk(manifest.cluster.partitions));
+    } else if let Some(risk) = manifest.level.risk() {
         console.note(format_args!("this backup was read at level {}, so it {risk}", manifest.level.name()));
     }
     fields["elapsed_ms"] = json!(started.elapsed().as_millis() as u64);
     fields["backup"] = json!({
         "id": manifest.id, "cluster": manifest.cluster.name, "started_ms": manifest.started_ms,
         "level": manifest.level, "files": manifest.files.len(), "keys": manifest.keys(), "bytes": manifest.bytes(),
+        "survivor": manifest.survivor,
     });
     let line = match console.format {
         Format::Text => console.color_verdict(&format!("OK  {text}; {}", format_duration(started.elapsed()))),

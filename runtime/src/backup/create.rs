@@ -45,6 +45,7 @@ pub(super) fn create(
             cluster: cluster.layout.summary.clone(),
             incarnations: cluster.incarnations.clone(),
             pages_checked: true,
+            survivor: None,
             keyspaces: Vec::new(),
             files: Vec::new(),
         },
@@ -77,6 +78,12 @@ fn resume(
     unfinished: Manifest,
 ) -> Result<Manifest, Failure> {
     let path = &directory.path;
+    if unfinished.survivor.is_some() {
+        return Err(Failure::usage(format!(
+            "{}: it holds an unfinished backup with --survivor; nothing was written; choose another --out",
+            path.display()
+        )));
+    }
     let shares_member = cluster.incarnations.iter().any(|member| unfinished.incarnations.contains(member));
     if unfinished.cluster != cluster.layout.summary || !shares_member {
         return Err(Failure::usage(format!(
@@ -151,6 +158,14 @@ fn explain(cause: Failure, session: &Session<'_>, level: Level) -> Failure {
             advise(cause, advice)
         }
         None => cause,
+    };
+    let cause = match cause.exit {
+        Exit::Temporary if level < Level::All => advise(
+            cause,
+            "Register and chain keyspaces need a majority at every level. If none will return, stop a surviving node and \
+             save its keys with --survivor DATA_DIR and another --out",
+        ),
+        _ => cause,
     };
     advise(cause, "The backup is unfinished; run the command again to resume it")
 }

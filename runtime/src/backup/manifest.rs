@@ -38,9 +38,20 @@ pub(super) struct Manifest {
     /// Whether each page was checked to be complete and from that cluster. Release 0.2.0 checks only each connection.
     #[serde(default)]
     pub(super) pages_checked: bool,
+    /// Set if the backup was read from one member's data directory, and not from the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) survivor: Option<Survivor>,
     pub(super) keyspaces: Vec<KeyspaceSummary>,
     /// One file for each partition, in order.
     pub(super) files: Vec<FileSummary>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Survivor {
+    /// The member's id.
+    pub(super) node: u32,
+    /// The partitions of which it had no readable, in-sync replica in some keyspace.
+    pub(super) incomplete_partitions: Vec<u16>,
 }
 
 /// The properties of a cluster that never change.
@@ -148,6 +159,24 @@ impl Manifest {
 
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
+    }
+}
+
+impl Survivor {
+    /// Describes what a backup with this number of `partitions` may lack.
+    pub(super) fn risk(&self, partitions: u16) -> String {
+        let risk = format!(
+            "this backup was read from the disk of member {} alone, so in any keyspace it may miss acknowledged writes \
+             and deletes, or have writes that were never acknowledged",
+            self.node
+        );
+        match self.incomplete_partitions.len() {
+            0 => risk,
+            count => format!(
+                "{risk}; {count} of {partitions} partitions are incomplete, because the member had no readable, \
+                 in-sync replica of them"
+            ),
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `jobs` | worker threads, progress and interruption |
 //! | `layout`, `link`, `session`, `scan`, `writes` | checked requests to the cluster, with retries and failover |
 //! | `create`, `verify`, `restore`, `target`, `progress` | the operations |
+//! | `survivor` | a backup from the data directory of one stopped member, without a cluster |
 //! | `command` | flags and output |
 
 mod command;
@@ -25,6 +26,7 @@ mod progress;
 mod restore;
 mod scan;
 mod session;
+mod survivor;
 mod target;
 mod verify;
 mod writes;

@@ -48,6 +48,8 @@ pub(super) struct Cluster {
     pub(super) incarnations: Vec<String>,
     /// Whether one of the members that answered runs release 0.2.0.
     pub(super) has_old_release: bool,
+    /// The address that described the cluster, and so is known to have accepted the user.
+    first_address: String,
     /// Whether advertised addresses lead to the members from here. Through a tunnel, they may lead elsewhere.
     uses_advertised: bool,
 }
@@ -84,13 +86,17 @@ impl Settings {
 
     /// Returns the first address that answers, and its layout.
     async fn first_reachable(&self) -> Result<(&String, Layout), Failure> {
-        let mut errors = Vec::new();
+        let (mut errors, mut refusal) = (Vec::new(), None);
         for address in &self.addresses {
             match self.connect(address).await.map_err(|cause| with_address(address, cause)) {
                 Ok((_, layout)) => return Ok((address, layout)),
                 Err(cause) if is_transient(&cause) => errors.push(cause.error.to_string()),
-                Err(cause) => return Err(cause),
+                // Each node has its own users and certificate, so another may accept the user.
+                Err(cause) => refusal = refusal.or(Some(cause)),
             }
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
         }
         let cause = failure(Exit::Unreachable, format!("no node could be reached; {}", errors.join("; ")));
         Err(advise(cause, "Start the node, or name a running one with --addr HOST:PORT"))
@@ -107,7 +113,7 @@ impl Settings {
 impl Cluster {
     /// Contacts the first reachable address, and then all members.
     pub(super) fn discover(settings: Settings) -> Result<Self, Failure> {
-        let (first, mut answers, uses_advertised) = runtime()?.block_on(async {
+        let (first_address, first, mut answers, uses_advertised) = runtime()?.block_on(async {
             let (address, first) = settings.first_reachable().await?;
             let own = first.members.iter().filter(|member| member.name == first.node).map(|member| &member.address);
             let uses_advertised = own.clone().any(|own| own == address)
@@ -116,7 +122,7 @@ impl Cluster {
                 true => settings.survey(&first, first.members.iter().map(|member| &member.address)).await,
                 false => settings.survey(&first, settings.addresses.iter()).await,
             };
-            Ok((first, answers, uses_advertised))
+            Ok((address.clone(), first, answers, uses_advertised))
         })?;
         // A node that has never been a member cannot say which cluster is meant, except by naming the members.
         let is_member = |layout: &&Layout| !layout.identity.as_ref().is_some_and(ClusterIdentity::is_empty);
@@ -129,7 +135,8 @@ impl Cluster {
             has_old_release |= member.identity.is_none();
             layout.value_bytes_max = layout.value_bytes_max.min(member.value_bytes_max);
         }
-        Ok(Self { settings, layout, incarnations: trusted.into_iter().collect(), has_old_release, uses_advertised })
+        let incarnations = trusted.into_iter().collect();
+        Ok(Self { settings, layout, incarnations, has_old_release, first_address, uses_advertised })
     }
 
     /// Creates sessions, which connect when they are first used.
@@ -249,8 +256,10 @@ impl Session<'_> {
     fn connect(&mut self) -> Result<Link, Failure> {
         let (connection, layout) = match self.runtime.block_on(self.cluster.settings.connect(self.address())) {
             Ok(connected) => connected,
-            Err(cause) if cause.exit == Exit::Permission => return Err(with_address(self.address(), cause)),
-            // Another member may have room for the connection, or a newer release.
+            Err(cause) if cause.exit == Exit::Permission && self.address() == self.cluster.first_address => {
+                return Err(with_address(self.address(), cause));
+            }
+            // Another member may have room for the connection, a newer release, a valid certificate or this user.
             Err(cause) => return Err(Failure { exit: Exit::Unreachable, ..cause }),
         };
         let expected = &self.cluster.layout;

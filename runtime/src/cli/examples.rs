@@ -148,6 +148,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("quorate backup --addr 10.0.0.1:6379 --out monday", "run it again to resume"),
             ("quorate backup --out monday --level quorum", "while a node is down"),
+            ("quorate backup --out monday --survivor n1.data", "from the last node, once it is stopped"),
         ],
     ),
     ("backup verify", &[("quorate backup verify monday", "")]),

@@ -55,6 +55,11 @@ impl DiskEngine {
         self.expect(found.or_else(|| has_segments().then_some(LSM)), data_dir)
     }
 
+    /// Returns the engine of a data directory, or an error if this build lacks it.
+    pub(crate) fn of(data_dir: &Path) -> Result<Self, DirectoryError> {
+        Self::Lsm.check(data_dir).map(|()| Self::Lsm).or_else(|error| Self::from_name(ROCKSDB).ok_or(error))
+    }
+
     /// Like [`Self::check`], and durably records the engine. The caller has opened the log, and so holds its lock.
     pub fn record(self, data_dir: &Path) -> Result<(), DirectoryError> {
         self.check(data_dir)?;

@@ -130,7 +130,7 @@ fn inspect_current(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -
     Ok(contents(opened, has_keys, Some(StartupTask::RepairTree(fault))))
 }
 
-fn check_last_segment(log: &Path) -> Result<(), StartError> {
+pub(super) fn check_last_segment(log: &Path) -> Result<(), StartError> {
     let Some(number) = LastSegmentMarker::read(log).number() else { return Ok(()) };
     let mut view = LogView::new(log);
     let segments = view.list().map_err(|error| view.explain(OpenError::Log(error.into())))?;
@@ -147,11 +147,18 @@ fn read_tree(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeO
 
 #[cfg(feature = "rocksdb")]
 fn read_rocksdb(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeOpenError> {
-    match crate::rocks::Rocks::open_read_only(folder)? {
-        Some(backend) => {
-            metadata_of(&LsmTree::with_backend(std::sync::Arc::new(backend), &options.tree, &Alarms::default())?)
-        }
+    match open_rocksdb(folder, &options.tree)? {
+        Some(tree) => metadata_of(&tree),
         None => Ok(MetadataTree::new(Vec::new(), LogPosition::ZERO, false)),
+    }
+}
+
+/// Opens a RocksDB tree read-only. Returns `None` if there is none.
+#[cfg(feature = "rocksdb")]
+pub(super) fn open_rocksdb(folder: &Path, options: &crate::LsmOptions) -> Result<Option<LsmTree>, TreeOpenError> {
+    match crate::rocks::Rocks::open_read_only(folder)? {
+        Some(backend) => LsmTree::with_backend(std::sync::Arc::new(backend), options, &Alarms::default()).map(Some),
+        None => Ok(None),
     }
 }
 

@@ -34,6 +34,7 @@
 //! | `format_1`         | the records, facts and files of release 303aaef                            |
 //! | `migration`        | crash-safe migration from format 1 to the current formats                  |
 //! | `inspect`          | examines a data directory without changing it                              |
+//! | `stored_replicas`  | reads the keys in the data directory of a stopped node                     |
 //! | `read_only`        | read-only views of a log and a tree                                        |
 //! | `atomic_file`      | small checksummed files that are replaced atomically                       |
 //! | `mirrored_file`    | the server's records, each with a second copy                              |
@@ -88,6 +89,7 @@ mod scrub;
 mod segments;
 pub mod sizing;
 mod small_files;
+mod stored_replicas;
 mod table_index;
 mod table_trailer;
 mod tables;
@@ -105,12 +107,13 @@ pub use recovery::{DiskOptions, StartError};
 pub use reserve::Space;
 pub use worker::Wake;
 
-/// Items for `quorate-server`. They are not part of the API.
+/// Items for `quorate-server` and the `quorate` binary. They are not part of the API.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::mirrored_file::MirroredFile;
     pub use crate::operations::{Operations, open_store};
     pub use crate::small_files::describe_damage;
+    pub use crate::stored_replicas::StoredReplicas;
 }
 
 use quorate_node::storage::wal::Disk;

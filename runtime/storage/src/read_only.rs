@@ -138,6 +138,8 @@ impl Drop for TreeView {
     fn drop(&mut self) {
         // A failure leaves only a few links in the system's temporary directory.
         let _ = fs::remove_dir_all(&self.folder);
+        // A failed read leaves this marker next to the directory.
+        crate::table_index::clear_corruption_marker(&self.folder);
     }
 }
 

@@ -235,6 +235,73 @@ fn backup_with_a_node_down_names_it_and_resumes_at_a_lower_level() {
 }
 
 #[test]
+fn member_that_refuses_the_user_does_not_stop_a_backup() {
+    let mut source = start(&["n1", "n2"], |file| file);
+    put(&source, b"k", b"v", &[]);
+    source.kill(1);
+    let folder = source.folder.path().to_owned();
+    fs::write(folder.join("password"), "a long enough password").unwrap();
+    fs::set_permissions(folder.join("password"), fs::Permissions::from_mode(0o600)).unwrap();
+    source.serve_with(1, "n2", &["--set", "auth.password_file=password"]);
+    eventually(&source, &[b"Q.SCAN", b"0", b"LEVEL", b"all"]);
+    let line = format!("backup --addr {} --out", source.clients[1]);
+    expect(&source, &line, &folder.join("backup"), 0, &["saved 1 keys"]);
+}
+
+#[test]
+fn stopped_survivor_gives_a_marked_backup_of_every_mode() {
+    let mut source = start(&["n1"], |file| file);
+    let folder = source.folder.path().to_owned();
+    for round in ["flushed", "logged"] {
+        for prefix in ["", "sib:", "lin:", "cas:"] {
+            let key = |name: &str| format!("{prefix}{name}").into_bytes();
+            put(&source, &key(round), b"v", &[]);
+            put(&source, &key("twice"), round.as_bytes(), &[]);
+            put(&source, &key("deleted"), b"v", &[]);
+            if round == "logged" {
+                eventually(&source, &[b"DEL", &key("deleted")]);
+            }
+            if prefix != "lin:" {
+                put(&source, &key("expiring"), b"v", &[b"PXAT", FAR_FUTURE]);
+            }
+        }
+        if round == "flushed" {
+            source.signal(0, "TERM");
+            wait_until("n1 has stopped", || {
+                !quorate_storage::disk::DirectoryLock::is_held(&folder.join("n1.data/log"))
+            });
+            source.kill(0);
+            source.serve(0, "n1");
+            source.wait_for_status("n1 is back", |code, _| code == 0);
+        }
+    }
+    let back_up = || quorate(&folder, &["backup", "--survivor", "n1.data", "--out", "backup"]);
+    let (code, output) = back_up();
+    assert!(code == 75 && output.contains("stop the node"), "{output}");
+    source.kill(0);
+    let (code, output) = back_up();
+    assert!(code == 0 && output.contains("saved 15 keys") && !output.contains("incomplete"), "{output}");
+
+    let target = start(&["n1"], |file| file);
+    expect(&target, "restore", &folder.join("backup"), 0, &["restored 15 of 15", "from the disk of member 1 alone"]);
+    source.serve(0, "n1");
+    source.wait_for_status("n1 is back", |code, _| code == 0);
+    assert_same_contents(&source, &target);
+}
+
+#[test]
+fn survivor_backup_lists_the_partitions_that_the_member_lacks() {
+    let mut source = start(&["n1", "n2"], |file| file.replace("rf = 2", "rf = 1"));
+    source.kill(0);
+    let arguments = ["backup", "--survivor", "n1.data", "--out", "backup"];
+    let (code, output) = quorate(source.folder.path(), &arguments);
+    assert!(code == 0 && output.contains(" of 16 partitions are incomplete"), "{output}");
+    let manifest = fs::read(source.folder.path().join("backup/manifest.json")).unwrap();
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest).unwrap();
+    assert!(manifest["survivor"]["incomplete_partitions"].as_array().unwrap().len() >= 8, "{manifest}");
+}
+
+#[test]
 fn target_that_cannot_hold_a_key_is_refused_before_anything_is_written() {
     let source = start(&["n1"], |file| file);
     put(&source, b"fits", b"v", &[]);
