@@ -61,6 +61,9 @@ impl Hosts {
         if matches!(message.body, Body::Repair(RepairMessage::List { .. })) {
             cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::KeysListed });
         }
+        if matches!(message.body, Body::Hint(HintMessage::Keep { .. })) {
+            cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::HintPassedOn { holder: to as usize } });
+        }
         if let Body::Chain(ChainMessage::Append { of, update }) = &message.body {
             let event = ServiceEvent::UpdateSent { from: node, chain: *of, sequence: update.sequence() };
             cx.observe(Observation::Service { at: cx.now, event });

@@ -59,6 +59,8 @@ pub(crate) enum ServiceEvent<'a> {
     LargeMessage { from: usize, to: usize },
     /// A chain member sends an update to its successor.
     UpdateSent { from: usize, chain: ChainId, sequence: u64 },
+    /// A node asks `holder` to keep a hint.
+    HintPassedOn { holder: usize },
     /// A node has stored a write, in a run with old disks. It knows these positions of its peers.
     Stored { node: usize, known: Vec<NodePosition> },
     /// A node starts to serve its region from an old disk, which no running peer could have detected from memory.
@@ -123,6 +125,7 @@ impl Oracles {
             ServiceEvent::ServesFromOldDisk(start) => {
                 found.record(None, None, oracle.positions.check_old_disk(&oracle.conditions, start));
             }
+            ServiceEvent::HintPassedOn { holder } => oracle.progress.on_new_hint(holder),
             ServiceEvent::KeysListed => oracle.costs.on_keys_listed(),
             ServiceEvent::UpdateSent { from, chain, sequence } => {
                 // A large value on a thin link holds up the updates behind it.

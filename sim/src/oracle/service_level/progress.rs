@@ -77,6 +77,11 @@ impl Progress {
         overdue.map_or(Ok(()), |(work, since)| report(*work, at - since))
     }
 
+    /// Restarts the deadlines of a node's hints, because those that it holds next may all be new.
+    pub(super) fn on_new_hint(&mut self, node: usize) {
+        self.outstanding.retain(|work, _| !matches!(work, Work::Hints { holder, .. } if *holder == node));
+    }
+
     fn bound(&self, conditions: &Conditions, work: Work) -> u64 {
         let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
