@@ -20,8 +20,10 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         }
     }
     if rng.one_in(6) && plan.shape.service.as_ref().is_none_or(|service| service.proposes) {
-        // Start close to the limit, because a run has few elections.
-        plan.shape.epochs_from = just_below_power_of_two(rng, 10);
+        // Start close to the limit, because a run has few elections. A partition's row has 63 bits for the epoch of a
+        // forced recovery, which takes thousands of recoveries to exceed.
+        let start = just_below_power_of_two(rng, 10);
+        plan.shape.epochs_from = if start > 1 << 62 { start - (1 << 62) } else { start };
     }
 }
 

@@ -86,7 +86,12 @@ impl Progress {
         let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
-            Work::Hints { .. } => QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer,
+            Work::Hints { .. } => {
+                // The backlog of a finished rebuild stays until anti-entropy has found the two nodes equal.
+                let rounds =
+                    if conditions.replicas_since > conditions.since { 2 * conditions.timeouts.repair } else { 0 };
+                QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + rounds
+            }
             Work::Rebuild { .. } => rebuild + self.readmission_delay(conditions),
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,

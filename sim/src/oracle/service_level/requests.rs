@@ -114,7 +114,12 @@ impl Assessment<'_> {
         };
         let mut assigners = self.replicas().replicas().map(|slot| index(slot.node)).filter(may_assign_dot);
         has_quorum_from(via)
-            && assigners.all(|node| conditions.is_fast(node) && self.is_clock_trusted(node) && has_quorum_from(node))
+            && assigners.all(|node| {
+                self.role(node) >= Service::Region
+                    && conditions.is_fast(node)
+                    && self.is_clock_trusted(node)
+                    && has_quorum_from(node)
+            })
     }
 
     /// Returns whether the replicas that `counts` accepts satisfy the level, in both sets of a move.
@@ -191,8 +196,11 @@ impl Assessment<'_> {
         if 2 * members(cluster).filter(agrees).count() > cluster.members_len() {
             return true;
         }
-        let may_be_overruled =
-            2 * members(cluster).filter(|&peer| step(peer) != step(node)).count() > cluster.members_len();
+        // The last reading of an unreachable peer may be from before a common step.
+        let is_stale =
+            |peer: usize| step(node) != 0 && !conditions.are_linked(node, peer) && self.stable_for() <= READING_TTL;
+        let may_disagree = |&peer: &usize| step(peer) != step(node) || is_stale(peer);
+        let may_be_overruled = 2 * members(cluster).filter(may_disagree).count() > cluster.members_len();
         let region = || members(cluster).filter(|&peer| conditions.region(peer) == conditions.region(node));
         let agreeing = region().filter(agrees).count();
         let has_regional_majority = agreeing > 1 && 2 * agreeing > region().count();

@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct RefusalOracle {
-    /// The peers that the transport has lost or SWIM has declared dead, and that have been silent since.
+    /// The peers that the transport has lost or SWIM has declared dead, and that have been silent since. A rumour that
+    /// one is alive says nothing about the link to it.
     unreachable: BTreeSet<NodeId>,
 }
 
@@ -30,9 +31,6 @@ impl RefusalOracle {
             match effect {
                 Effect::Notice(Notice::Membership(MembershipNotice::Down { node })) => {
                     self.unreachable.insert(*node);
-                }
-                Effect::Notice(Notice::Membership(MembershipNotice::Alive { node })) => {
-                    self.unreachable.remove(node);
                 }
                 Effect::Reply { response, .. } => self.check_outcome(check, &response.outcome),
                 _ => {}
