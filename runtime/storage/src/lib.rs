@@ -18,7 +18,7 @@
 //! | `merge_control`    | stops a merge of all tables                                                |
 //! | `scrub`            | verifies the checksums of tables                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
-//! | `sizing`           | the default size of the block cache                                        |
+//! | `sizing`           | the default size of the block cache, within `memory_limit`                 |
 //! | `write_stall`      | slows writes down while flushes fall behind                                |
 //! | `incremental_sync` | syncs tables while they are written                                        |
 //! | `recovery`         | opens a tree that is damaged, replaced or missing                          |
@@ -69,6 +69,7 @@ mod loss;
 mod lsm;
 pub mod marker;
 mod memory;
+mod memory_limit;
 mod memtable;
 mod merge_control;
 mod metadata_backup;
@@ -110,6 +111,7 @@ pub use worker::Wake;
 /// Items for `quorate-server` and the `quorate` binary. They are not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::memory_limit::memory_limit;
     pub use crate::mirrored_file::MirroredFile;
     pub use crate::operations::{Operations, open_store};
     pub use crate::small_files::describe_damage;

@@ -16,6 +16,7 @@ use quorate_node::storage::wal;
 use quorate_node::types::config::{BootstrapConfig, Config as NodeConfig, ConfigError, Member};
 use quorate_node::types::id::{ClusterId, Key, NodeId};
 use quorate_node::types::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
+use quorate_storage::internal::memory_limit;
 use quorate_storage::{DiskEngine, DiskOptions, LsmOptions, sizing};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -83,7 +84,7 @@ impl Config {
     #[doc(hidden)]
     pub fn check_for_reload(&self) -> Result<Settings, Problems> {
         let mut problems = Vec::new();
-        let settings = self.fitted_to(sizing::memory_limit()).settings(&mut problems);
+        let settings = self.fitted_to(memory_limit()).settings(&mut problems);
         match settings {
             Some(settings) if problems.is_empty() => Ok(settings.with_regional_defaults()),
             Some(_) | None => Err(Problems(problems)),
