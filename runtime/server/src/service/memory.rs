@@ -32,7 +32,7 @@ pub(crate) const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a call waits for memory.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long a request's body may stall while memory is not short.
+/// How long the next part of a request's body may take. Any rate is accepted while memory is not short.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The use of the budget, as seen by the RESP sessions or by the other calls.
@@ -199,7 +199,7 @@ impl Reservation {
         (began, received): (Instant, usize),
         part: impl Future<Output = T>,
     ) -> Result<T, ServiceError> {
-        let mut part = std::pin::pin!(part);
+        let (mut part, waiting_since) = (std::pin::pin!(part), Instant::now());
         let allowance = Duration::from_millis(received as u64 * 1_000 / SLOWEST_BYTES_PER_SECOND);
         loop {
             if let Ok(part) = tokio::time::timeout(STALL_TIME_MAX / 4, part.as_mut()).await {
@@ -209,7 +209,7 @@ impl Reservation {
             if delay > STALL_TIME_MAX && self.bytes > SMALL_BYTES && self.budget().usage().is_exhausted() {
                 return Err(no_memory());
             }
-            if delay > BODY_TIMEOUT {
+            if waiting_since.elapsed() > BODY_TIMEOUT {
                 return Err(ServiceError::invalid("the body is incomplete; nothing was done"));
             }
         }
@@ -313,7 +313,7 @@ mod tests {
     async fn stalled_body_is_given_up_only_while_memory_is_short() {
         let (budget, account) = (budget(MIB), Arc::<Account>::default());
         let reservation = account.reserve(&budget, (MIB, 0), None).await.unwrap();
-        let began = Instant::now() - 2 * STALL_TIME_MAX;
+        let began = Instant::now() - 2 * BODY_TIMEOUT;
         assert!(reservation.receive((began, 0), std::future::pending::<()>()).await.is_err());
         budget.limit.store(8 * MIB, Relaxed);
         assert!(reservation.receive((began, 0), tokio::time::sleep(STALL_TIME_MAX / 2)).await.is_ok());
