@@ -33,6 +33,7 @@ use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::context::{Context, NodeState};
+use crate::state::full_disks::FullDisks;
 use crate::state::history::Recoveries;
 use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
@@ -99,6 +100,8 @@ struct InitializedNode {
     down_after: Duration,
     #[serde(default, deserialize_with = "codec::if_present")]
     stream_windows: StreamWindows,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    full_disks: FullDisks,
 }
 
 impl Node {
@@ -264,6 +267,7 @@ impl Node {
                 restart: Restart::recover(durable),
                 down_after: Duration::ZERO,
                 stream_windows: StreamWindows::new(),
+                full_disks: FullDisks::default(),
             })),
         }
     }
@@ -354,6 +358,22 @@ impl Node {
     pub fn unconfirmed_members(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Initialized(node) => node.protocols.identity.unconfirmed_members(&node.shared).collect(),
+            Role::Fenced { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns the members that are known to have a full disk, including this node.
+    pub fn full_disks(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Initialized(node) => node.full_disks.members().collect(),
+            Role::Fenced { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns the storage reads whose request has timed out. The host may fail them instead of executing them.
+    pub fn expired_reads(&self) -> Vec<StoreToken> {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.replica.expired_reads(self.now).collect(),
             Role::Fenced { .. } => Vec::new(),
         }
     }
@@ -658,6 +678,7 @@ impl InitializedNode {
             restart,
             down_after,
             stream_windows,
+            full_disks,
         } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
@@ -674,6 +695,7 @@ impl InitializedNode {
             restart,
             down_after: *down_after,
             stream_windows,
+            full_disks,
             effects,
         };
         protocols.on_input(cx, input);

@@ -7,8 +7,8 @@ use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::input::{Input, Request};
 use crate::io::message::scan::RowsReply;
 use crate::io::message::{
-    Body, ConfigLogMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ScanMessage,
-    Sender,
+    Body, ConfigLogMessage, DiskMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message,
+    ScanMessage, Sender,
 };
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
@@ -19,6 +19,7 @@ use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
 use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::DataLoss;
+use crate::protocol::disk_space;
 use crate::protocol::gc::Gc;
 use crate::protocol::hints::{self, Hints};
 use crate::protocol::identity::{Identity, IdentityStatus};
@@ -119,6 +120,10 @@ impl Protocols {
             }
             Input::Propose { change } => self.on_propose(cx, change),
             Input::DiskVersionRaised(version) => self.version_gate.on_disk_raised(version),
+            Input::DiskFull(is_full) => {
+                disk_space::on_report(cx, cx.shared.me, is_full);
+                self.chain.on_disk_changed(cx);
+            }
             Input::ClientGone { call } => {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
@@ -306,7 +311,10 @@ impl Protocols {
             Body::Forward(ForwardMessage::Write { .. }) if cx.shared.cluster.has_outdated_replica_counts(sender.1) => {
                 self.config_log.on_fetch(cx, from, sender.1)
             }
-            Body::Forward(message) => self.coordinator.on_forward(cx, from, message),
+            Body::Forward(message) => {
+                let is_serving = self.identity.accepts_forwarded_writes(cx, from);
+                self.coordinator.on_forward(cx, from, message, is_serving)
+            }
             Body::Repair(message) => self.repair.on_message(cx, from, message),
             Body::Membership(message) => self.membership.on_message(cx, from, message),
             Body::Scan(ScanMessage::Request(request)) => self.scan_replica.on_request(cx, &self.chain, from, request),
@@ -316,6 +324,8 @@ impl Protocols {
             }
             Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
             Body::Stream(message) => self.streams.on_message(cx, from, message),
+            Body::Disk(DiskMessage::Space { is_full }) => disk_space::on_report(cx, from, is_full),
+            Body::Disk(DiskMessage::Discard { of, key }) => self.chain.on_discard(cx, of, key),
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
@@ -498,6 +508,7 @@ impl Protocols {
             Timer::Membership(timer) => {
                 self.membership.on_timeout(cx, timer, is_serving);
                 self.identity.save_positions(cx);
+                disk_space::refresh(cx);
             }
             Timer::ConfigLog(timer) => {
                 self.config_log.on_timeout(cx, timer, is_serving);

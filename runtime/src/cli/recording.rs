@@ -71,7 +71,7 @@ fn opened_input(recorded: &Value) -> Option<Value> {
     let input = Input::from(serde_json::from_value::<quorate_core::Input>(recorded.clone()).ok()?);
     match &input {
         Input::Message { message, .. } if is_carried(&message.body) => serde_json::to_value(&input).ok(),
-        Input::Client { request: Request::Scan(_), .. } | Input::DiskVersionRaised(_) => {
+        Input::Client { request: Request::Scan(_), .. } | Input::DiskVersionRaised(_) | Input::DiskFull(_) => {
             serde_json::to_value(&input).ok()
         }
         Input::Propose { change } if change.min_version() > ClusterVersion::INITIAL => {

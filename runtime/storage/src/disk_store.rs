@@ -276,6 +276,16 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         None
     }
 
+    pub(crate) fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        if let Some(pool) = self.read_pool.as_mut().filter(|_| !reads.is_empty()) {
+            pool.abandon(self.store.tree_mut(), reads, completions);
+        }
+    }
+
+    pub(crate) fn rejects_values(&self) -> bool {
+        self.store.is_full()
+    }
+
     /// Commits the pending writes as one batch.
     ///
     /// With `inline`, a small batch is written and synced immediately, and its completions are appended to

@@ -26,6 +26,12 @@ pub trait Operations {
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
     fn collect_completions(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure>;
+
+    /// Fails those of these point reads that still wait for a thread.
+    fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>);
+
+    /// Returns whether writes that need space are rejected.
+    fn is_disk_full(&self) -> bool;
 }
 
 impl<D: Disk + Send + 'static> Operations for Engine<D> {
@@ -52,6 +58,16 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
             Self::Disk(store) => store.collect_completions(completions),
             Self::Memory(_) => Ok(()),
         }
+    }
+
+    fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        if let Self::Disk(store) = self {
+            store.abandon_reads(reads, completions);
+        }
+    }
+
+    fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Disk(store) if store.rejects_values())
     }
 }
 

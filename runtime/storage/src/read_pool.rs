@@ -5,10 +5,12 @@
 //! cannot be out of date. Prefetching is best effort: the driver itself reads what is missing.
 //!
 //! Prefetches go first, so that writes do not wait for a backlog of reads. A read joins a queued read of the same row,
-//! which has not started and so sees every earlier write. Resent requests therefore add no work.
+//! which has not started and so sees every earlier write. Resent requests therefore add no work. A queued read
+//! whose requests have all timed out is dropped.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -64,6 +66,20 @@ impl Queue {
         readers.len() == 1
     }
 
+    /// Removes the reads for which only `abandoned` tokens wait.
+    fn remove_reads(&mut self, abandoned: &HashSet<StoreToken>) -> Vec<(Row, Vec<StoreToken>)> {
+        let mut removed = Vec::new();
+        for row in std::mem::take(&mut self.rows) {
+            match self.readers.entry(row.encode().to_vec()) {
+                Entry::Occupied(readers) if readers.get().iter().all(|token| abandoned.contains(token)) => {
+                    removed.push((row, readers.remove()));
+                }
+                _ => self.rows.push_back(row),
+            }
+        }
+        removed
+    }
+
     fn take(&mut self) -> Option<Job> {
         self.prefetches.pop_front().or_else(|| {
             let row = self.rows.pop_front()?;
@@ -117,6 +133,21 @@ impl ReadPool {
         found.map(to_outcome)
     }
 
+    /// Fails those of these reads that have not started, unless another read has joined them.
+    pub(crate) fn abandon(
+        &mut self,
+        tree: &mut LsmTree,
+        reads: &[StoreToken],
+        completions: &mut Vec<(StoreToken, StoreOutcome)>,
+    ) {
+        let removed = Queue::lock(&self.queue).remove_reads(&reads.iter().copied().collect());
+        for (row, tokens) in removed {
+            self.reads -= 1;
+            tree.end_fill(&row, tokens[0], None);
+            completions.extend(tokens.into_iter().map(|token| (token, to_outcome(Err(StoreError::Io)))));
+        }
+    }
+
     /// Starts to read what the steps of a sealed batch will need.
     pub(crate) fn prefetch<'a>(&mut self, tree: &LsmTree, steps: impl Iterator<Item = &'a Step>) {
         if !tree.has_tables() {
@@ -161,7 +192,9 @@ impl ReadPool {
 
     /// Passes the threads' results to the tree, and appends the completed point reads to `completions`.
     pub(crate) fn collect(&mut self, tree: &mut LsmTree, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
-        while let Some(Some(done)) = self.worker.take() {
+        while let Some(result) = self.worker.take() {
+            // The job of an abandoned read finds the queue empty.
+            let Some(done) = result else { continue };
             match done {
                 Done::Read(tokens, row, found) => {
                     (self.reads, self.completed) = (self.reads - 1, self.completed + 1);

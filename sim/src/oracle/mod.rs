@@ -95,7 +95,7 @@ pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordC
 pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use property::{Invariant, PendingViolation, node_id_at};
 pub(crate) use scans::AnsweredPage;
-pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, ServiceEvent};
+pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent};
 pub(crate) use traffic::MessageCounts;
 
 use crate::history::{Ending, OpRecord};

@@ -235,7 +235,7 @@ guarantees! {
 
     // Service under stable conditions
     /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
-    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "HC06", "HS01"],
+    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H18", "H19", "HC06", "HS01", "FD01", "FD02", "FD03"],
     /// A level whose replicas have long been unreachable fails at once.
     FailFast "fail-fast" Available ["H02"],
     /// A level that spans the cluster counts no replica that only its region has confirmed.
@@ -244,18 +244,26 @@ guarantees! {
     SavedPositions "saved-positions" NothingVanishes ["H13"],
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
     HintDeadline "hint-deadline" HintsArrive ["HT01"],
-    /// Lost and dead replicas are restored in such a time.
-    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16"],
+    /// Lost and dead replicas are restored in such a time, and those of a leaving member move.
+    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "FD04", "FD05"],
     /// Voters spread over the regions, and a dead one is replaced.
     VoterPlacement "voter-placement" Liveness ["H05", "H06"],
     /// The members that a chain has in one region become adjacent.
     ChainPlacement "chain-placement" Liveness ["HC10"],
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
-    StableLayout "stable-layout" NoFlapping ["HC03", "HC07", "HC08"],
+    StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08"],
     /// Without faults, a value is sent to each other region once, and a chain update to each successor once.
     OneCopy "one-copy" NoStorm ["H17", "HC01", "HC02"],
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.
     LocalLatency "local-latency" Available ["H03", "H04"],
+    /// Transfers between regions keep their queues short, stream data once, and do not idle between replicas or partitions.
+    TransferPace "transfer-pace" NoStorm ["HT03", "HT04", "HT05", "HT06"],
+    /// A write to a chain that spans regions takes a relay after one try across a cut link.
+    EarlyRelay "early-relay" Available ["HC13"],
+    /// A chain member that is excluded again and again waits longer before it asks to rejoin.
+    RejoinBackoff "rejoin-backoff" NoFlapping ["HC09"],
+    /// A node's refutation is not displaced by other rumours.
+    RefutationFirst "refutation-first" NoFlapping ["H01"],
 
     // Node identity and elections
     /// A node with an intact disk never reuses a boot number.

@@ -6,13 +6,12 @@ use super::machine::hosts::Hosts;
 use super::network::{DeliveryOutcome, MessageId, kind_of};
 use crate::action::{Action, describe_fields, request_of};
 use crate::message_text;
-use crate::oracle::{LARGE_BYTES_MIN, Observation, ServiceEvent};
+use crate::oracle::{Observation, SentMessage, ServiceEvent};
 use bytes::{Bytes, BytesMut};
 use quorate_node::Input;
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::message::{
-    Body, ChainMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, RepairMessage,
-    ReplicaReply, ReplicaRequest, Route,
+    Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaReply, ReplicaRequest, Route,
 };
 use quorate_node::types::id::{ClusterId, Epoch, NodeId};
 use quorate_node::wire;
@@ -58,22 +57,13 @@ impl Hosts {
             }
             _ => {}
         }
-        if matches!(message.body, Body::Repair(RepairMessage::List { .. })) {
-            cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::KeysListed });
-        }
-        if matches!(message.body, Body::Hint(HintMessage::Keep { .. })) {
-            cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::HintPassedOn { holder: to as usize } });
-        }
-        if let Body::Chain(ChainMessage::Append { of, update }) = &message.body {
-            let event = ServiceEvent::UpdateSent { from: node, chain: *of, sequence: update.sequence() };
-            cx.observe(Observation::Service { at: cx.now, event });
-        }
-        if bytes.len() as u64 >= LARGE_BYTES_MIN {
-            let event = ServiceEvent::LargeMessage { from: node, to: to as usize };
-            cx.observe(Observation::Service { at: cx.now, event });
-        }
         let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, (bytes.len(), priority));
         let latency = fate.first.map_or(0, |at| at - cx.now);
+        if cx.oracles.has_service_level() {
+            let sent =
+                SentMessage { from: node, to: to as usize, body: &message.body, bytes: bytes.len() as u64, latency };
+            cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Sent(sent) });
+        }
         self.sent.add(message.body.kind(), bytes.len(), latency, &cx.plan.shape.patience);
         if let (Some(dropped_queries), Body::Replica(ReplicaRequest::Query { round, .. })) =
             (&mut self.dropped_queries, &message.body)

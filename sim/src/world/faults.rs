@@ -130,7 +130,7 @@ impl Faults {
                     down,
                 );
             }
-            Fault::DiskFull { n, .. } => hosts.all[index(n)].disk.set_capacity(0),
+            Fault::DiskFull { n, .. } => hosts.fill_disk(cx, index(n)),
             Fault::TreeRot { n, first, more } => {
                 if !hosts.is_bootstrapped() {
                     return;

@@ -40,7 +40,9 @@ impl Hosts {
     /// Hands an input to a node and carries out its effects, including the results of reads that complete immediately.
     pub(crate) fn feed_input(&mut self, cx: &mut Context, node: usize, input: Input) {
         let mut completed = CompletedOps::new();
-        let mut is_alive = self.step_node(cx, node, input, &mut completed);
+        let mut is_alive =
+            self.unreported_disk_state(node).is_none_or(|it| self.step_node(cx, node, it, &mut completed))
+                && self.step_node(cx, node, input, &mut completed);
         loop {
             let Some(running) = self.all[node].running().filter(|_| is_alive) else { return };
             let Some((token, outcome)) = completed.pop_front() else { break };
@@ -391,7 +393,10 @@ impl Hosts {
                 let cluster = self.all[node].cluster();
                 let cluster = cluster.expect("a node that applied a change has a cluster state").without_learned();
                 cx.observe(Observation::ConfigApplied { node, cluster: &cluster });
-                cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Configured(&cluster) });
+                cx.observe(Observation::Service {
+                    at: cx.now,
+                    event: ServiceEvent::Configured { node, cluster: &cluster },
+                });
                 if let Some(last) = self.all[node].running().and_then(|running| running.node.last_entry()) {
                     cx.observe(Observation::RaftLogEnd { node, read: cluster.last_applied(), last });
                 }

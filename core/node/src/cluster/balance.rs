@@ -35,17 +35,19 @@ impl ClusterState {
     /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
     /// cluster. Only members that are up receive replicas.
     pub(crate) fn plan_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        self.next_moves_with_grace(moves_max, is_up, |_| false, &[])
+        self.next_moves_with_grace(moves_max, is_up, |_| false, &[], &[])
     }
 
     /// Like [`Self::next_moves`], but keeps the moves to a target that `may_return`, if requests can do without it.
-    /// The replicas of `abandoned` members, which have been down for too long, are restored on other members.
+    /// The replicas of `abandoned` members, which have been down for too long, are restored on other members. Members
+    /// with a `full` disk receive none.
     pub(crate) fn next_moves_with_grace(
         &self,
         moves_max: usize,
         is_up: impl Fn(NodeId) -> bool,
         may_return: impl Fn(NodeId) -> bool,
         abandoned: &[NodeId],
+        full: &[NodeId],
     ) -> Option<Change> {
         if moves_max == 0 {
             return None;
@@ -72,11 +74,12 @@ impl ClusterState {
                 in_progress += 1;
                 slots.take(config.replicas().replicas().map(|replica| replica.node));
             }
-            // Abort a move whose target is gone or down, since quorums depend on it. Another target will be chosen.
+            // Abort a move whose target is gone, full or down, since quorums depend on it. Another target will be chosen.
             let is_gone = |replica: ReplicaSlot| {
                 let is_awaited = || may_return(replica.node) && self.has_quorums_without(config, replica.node, &is_up);
                 !self.is_member(replica.node)
                     || self.is_draining(replica.node)
+                    || full.contains(&replica.node)
                     || !(is_up(replica.node) || is_awaited())
             };
             // A smaller set may have no quorum without one of its replicas, while the old set still has.
@@ -98,7 +101,10 @@ impl ClusterState {
         let steps_max = if is_per_node { moves_max } else { moves_max.saturating_sub(in_progress) };
         let mut steps = Vec::new();
         for (group, _) in self.groups().filter(|_| !self.is_rebalancing_paused()) {
-            Planner::new(self, group, &is_up).without(abandoned).plan(steps_max, &mut slots, &mut steps);
+            Planner::new(self, group, &is_up)
+                .without(abandoned)
+                .with_full_disks(full)
+                .plan(steps_max, &mut slots, &mut steps);
         }
         if !steps.is_empty() {
             return Some(Change::Partitions(steps));

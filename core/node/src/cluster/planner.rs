@@ -26,6 +26,8 @@ struct Candidate<'a> {
     is_leaving: bool,
     /// Whether it must give up all its replicas, because it is leaving or has weight 0.
     is_draining: bool,
+    /// Whether its disk is full.
+    is_full: bool,
     weight: u64,
     /// Number of the group's replicas that it holds, or will hold once the current moves complete.
     load: u64,
@@ -34,7 +36,7 @@ struct Candidate<'a> {
 impl Candidate<'_> {
     /// Returns whether the member can take more replicas.
     fn can_accept(&self) -> bool {
-        self.is_up && !self.is_draining
+        self.is_up && !self.is_draining && !self.is_full
     }
 
     /// Returns what the member's `nth` replica adds to load² / weight, in fixed point.
@@ -79,6 +81,7 @@ impl<'a> Planner<'a> {
             is_up: is_up(member.id),
             is_leaving: cluster.is_leaving(member.id),
             is_draining: cluster.is_draining(member.id),
+            is_full: false,
             weight: cluster.weight(member.id).into(),
             load: 0,
         };
@@ -103,6 +106,14 @@ impl<'a> Planner<'a> {
     pub(super) fn without(mut self, abandoned: &[NodeId]) -> Self {
         for node in abandoned {
             self.candidates.entry(*node).and_modify(|it| (it.is_leaving, it.is_draining) = (true, true));
+        }
+        self
+    }
+
+    /// Gives no replicas to members whose disk is full.
+    pub(super) fn with_full_disks(mut self, full: &[NodeId]) -> Self {
+        for node in full {
+            self.candidates.entry(*node).and_modify(|it| it.is_full = true);
         }
         self
     }
@@ -207,14 +218,19 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns whether a partition can start a move. Every in-sync replica must be up, because it is a source. A
-    /// rebuild in progress must finish first, unless its member is leaving.
+    /// rebuild in progress must finish first, unless it is pointless.
     fn can_move(&self, partition: PartitionId) -> bool {
         let is_ready = |replica: ReplicaSlot| {
             let entry = self.candidates.get(&replica.node);
-            entry.is_some_and(|candidate| if replica.counted { candidate.is_up } else { candidate.is_leaving })
+            entry.is_some_and(|candidate| if replica.counted { candidate.is_up } else { self.skips_rebuild(candidate) })
         };
         let replicas = self.replicas(partition);
         self.ignores_rebuilds || replicas.stage() == Stage::Settled && replicas.old_replicas().all(is_ready)
+    }
+
+    /// Returns whether a member's rebuild is not waited for: it gives up the replica, or has no space to rejoin a chain.
+    fn skips_rebuild(&self, candidate: &Candidate<'_>) -> bool {
+        candidate.is_draining || candidate.is_full && self.cluster.is_chain(self.group)
     }
 
     /// Returns whether a lost replica can be replaced from its own region, although other replicas are not ready.
@@ -256,7 +272,7 @@ impl<'a> Planner<'a> {
             let target = self.acceptors().filter(is_eligible).min_by_key(rank)?;
             return Some(nodes.chain([target.member.id]).collect());
         }
-        let is_lost = |one: &Candidate<'_>| one.is_leaving && replicas.needs_rebuild(one.member.id);
+        let is_lost = |one: &Candidate<'_>| self.skips_rebuild(one) && replicas.needs_rebuild(one.member.id);
         let surplus = holders.iter().filter(|one| self.fill(&holders, one.member).is_gt());
         let dropped = surplus.max_by_key(|one| {
             (is_lost(one), one.is_draining, domain_conflicts(one.member, members()), one.last_cost(), one.member.id)

@@ -70,8 +70,13 @@ fn target_is_awaited_only_if_requests_can_do_without_it() {
         apply(&mut state, &admit(target.0, 1)).unwrap();
         assert_eq!(start_moves(&mut state), 4);
         let other = state.moves().flat_map(|config| &config.new).find(|it| it.node != target).unwrap().node;
-        let change =
-            state.next_moves_with_grace(4, |node| node != target && !(is_other_down && node == other), |_| true, &[]);
+        let change = state.next_moves_with_grace(
+            4,
+            |node| node != target && !(is_other_down && node == other),
+            |_| true,
+            &[],
+            &[],
+        );
         let aborts = matches!(change, Some(Change::Partitions(steps)) if steps[0].step == Step::Abort);
         assert_eq!(aborts, !is_awaited, "{mode:?} {quorums:?} {is_other_down}");
     }

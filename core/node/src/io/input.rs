@@ -90,6 +90,8 @@ pub enum Input {
     Compare,
     /// The host has durably raised the disk format. Builds below this version now refuse the disk.
     DiskVersionRaised(ClusterVersion),
+    /// The disk has begun (`true`) or ceased to reject values for lack of space. A node starts with space.
+    DiskFull(bool),
 }
 
 /// A client request.

@@ -20,6 +20,7 @@
 //! | `stream` | the bulk copy that precedes a rebuild |
 //! | `rebuild` | rebuilding a replica from the other replicas |
 //! | `data_loss` | recovery from the loss of local rows |
+//! | `disk_space` | reports of a full disk |
 //! | `cleanup` | dropping partitions that have moved away |
 //! | `ttl` | expiry of values |
 //! | `gc` | garbage collection of tombstones |
@@ -31,6 +32,7 @@ pub(crate) mod cleanup;
 pub(crate) mod config_apply;
 pub(crate) mod coordinator;
 pub(crate) mod data_loss;
+pub(crate) mod disk_space;
 pub(crate) mod gc;
 pub(crate) mod hints;
 pub(crate) mod identity;

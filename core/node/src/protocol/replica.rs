@@ -166,6 +166,12 @@ impl Replica {
         cx.send(from, if is_regional { Body::regional(reply) } else { Body::ReplicaReply(reply) });
     }
 
+    /// Returns the reads whose outcome will be ignored.
+    pub(crate) fn expired_reads(&self, now: Instant) -> impl Iterator<Item = StoreToken> {
+        let is_expired = move |it: &PendingRequest| matches!(it.kind, PendingKind::Query { .. }) && now > it.deadline;
+        self.pending.iter().filter(move |(_, request)| is_expired(request)).map(|(token, _)| *token)
+    }
+
     /// Removes a pending operation. Writes complete in order and most reads complete immediately, so it is usually the
     /// first or the last.
     fn take_pending(&mut self, token: StoreToken) -> PendingRequest {

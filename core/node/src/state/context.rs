@@ -6,6 +6,7 @@ use crate::io::message::{Body, Message, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::Timers;
 use crate::state::clock_skew::ClockSkew;
+use crate::state::full_disks::FullDisks;
 use crate::state::history::{History, Recoveries};
 use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
@@ -141,6 +142,7 @@ pub(crate) struct Context<'a> {
     /// See [`crate::Node::set_down_after`].
     pub(crate) down_after: Duration,
     pub(crate) stream_windows: &'a mut StreamWindows,
+    pub(crate) full_disks: &'a mut FullDisks,
     pub(crate) effects: &'a mut Effects,
 }
 

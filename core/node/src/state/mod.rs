@@ -3,6 +3,7 @@
 pub(crate) mod clock_skew;
 pub(crate) mod clocks;
 pub(crate) mod context;
+pub(crate) mod full_disks;
 pub(crate) mod history;
 pub(crate) mod lease_guard;
 pub(crate) mod local_partitions;

@@ -48,6 +48,11 @@ impl Update {
         self.version.hlc.as_ticks()
     }
 
+    /// Returns the epoch in which the update was sequenced.
+    pub(crate) fn epoch(&self) -> Epoch {
+        Epoch(self.version.dot.sequence)
+    }
+
     /// Returns the version of the update with a given sequence number.
     pub fn version_at(sequence: u64, actor: crate::types::version::Actor, epoch: Epoch) -> Version {
         let hlc = Hlc::from_ticks(sequence)

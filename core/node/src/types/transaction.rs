@@ -166,6 +166,11 @@ impl Transaction {
         is_overwrite && self.watched.is_none()
     }
 
+    /// Returns whether an operation may write a value, which needs disk space.
+    pub(crate) fn may_store_value(&self) -> bool {
+        !self.operations.iter().all(|it| matches!(it, Operation::Read | Operation::Write { then: Edit::Delete, .. }))
+    }
+
     /// Returns whether an operation may set an expiry time.
     pub(crate) fn needs_clock(&self) -> bool {
         self.operations.iter().any(|operation| operation.ttl().needs_clock())

@@ -168,6 +168,8 @@ pub(super) enum Extension {
     DiskRaised(ClusterVersion),
     /// A step of tombstone GC.
     Fence(Vec<Fence>),
+    /// The host reports whether the disk is full. An input only.
+    DiskFull(bool),
 }
 
 impl Extension {
@@ -184,7 +186,7 @@ impl Extension {
             Self::Amend { planned_at, amendment } => Some(new::Change::Amend { planned_at, amendment }),
             Self::Confirm { node, round, is_empty } => Some(new::Change::ConfirmPrefix { node, round, is_empty }),
             Self::Fence(fences) => Some(new::Change::RaiseFloors(fences)),
-            Self::DiskRaised(_) => None,
+            Self::DiskRaised(_) | Self::DiskFull(_) => None,
         }
     }
 }

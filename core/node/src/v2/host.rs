@@ -110,6 +110,7 @@ mirror! {
     to_released {
         New::Propose { change } => Old::Propose { change: change.into() },
         New::DiskVersionRaised(version) => Old::disk_version_raised(version),
+        New::DiskFull(is_full) => Old::Propose { change: Extension::DiskFull(is_full).seal() },
     }
 }
 
@@ -121,12 +122,14 @@ impl Input {
 }
 
 fn proposal(change: Change) -> input::Input {
-    if let Change::Partitions(steps) = &change
-        && let Some(Extension::DiskRaised(version)) = Extension::open(steps)
-    {
-        return input::Input::DiskVersionRaised(version);
+    let extension = if let Change::Partitions(steps) = &change { Extension::open(steps) } else { None };
+    match extension {
+        Some(Extension::DiskRaised(version)) => input::Input::DiskVersionRaised(version),
+        Some(Extension::DiskFull(is_full)) => input::Input::DiskFull(is_full),
+        Some(Extension::Amend { .. } | Extension::Confirm { .. } | Extension::Fence(_)) | None => {
+            input::Input::Propose { change: change.into() }
+        }
     }
-    input::Input::Propose { change: change.into() }
 }
 
 /// An action for the host to execute.

@@ -14,7 +14,7 @@
 //! | `error` | decoding errors |
 //! | `frame` | the frame header, its checksum, and splitting a message into frames |
 //! | `fields` | fields shared by all messages, and validation of untrusted fields |
-//! | `identity`, `configuration`, `replica`, `forward`, `hint`, `repair`, `config_log`, `membership`, `chain` | encoding and decoding of one protocol's messages |
+//! | `identity`, `configuration`, `replica`, `forward`, `hint`, `repair`, `config_log`, `membership`, `chain`, `disk` | encoding and decoding of one protocol's messages |
 //! | `body` | dispatch of a message to its protocol's codec |
 //! | `batch` | one frame for many small replica requests and replies |
 //! | `decoder` | reassembly of frames into messages, within [`Limits`] |
@@ -50,6 +50,7 @@ mod chain;
 mod config_log;
 mod configuration;
 mod decoder;
+mod disk;
 mod error;
 mod fields;
 mod format;

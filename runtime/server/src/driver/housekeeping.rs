@@ -7,6 +7,7 @@ use quorate_node::operator::Instruction;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Hlc;
 use quorate_node::{IdentityStatus, Service};
+use quorate_storage::internal::Operations;
 
 use super::Driver;
 use super::rebuild_progress::replicas_to_come;
@@ -138,6 +139,7 @@ impl Driver {
             facts.expiring_keys = self.engine.expiring_keys();
         });
         self.retry_upgrade();
+        self.engine.abandon_reads(&self.node.expired_reads(), &mut self.completions);
         self.publish_own_address();
         self.publish_cluster_identity();
         self.watch_peers();

@@ -210,6 +210,7 @@ impl Driver {
 
     fn finish_iteration(&mut self) -> Result<(), Failure> {
         self.engine.collect_completions(&mut self.completions)?;
+        self.exchange_disk_states();
         if self.node.next_deadline().is_some_and(|deadline| deadline <= self.now.monotonic) {
             self.feed(Input::Tick);
         }
@@ -252,6 +253,15 @@ impl Driver {
         self.write_commit_marker_if_idle();
         self.leadership.observe(self.node.leader(), &self.cluster);
         Ok(())
+    }
+
+    /// Tells the node when its disk fills up or has space again, and the endpoints which members' disks are full.
+    fn exchange_disk_states(&mut self) {
+        let is_full = self.engine.is_disk_full();
+        if self.node.sender().is_some() && self.node.full_disks().contains(&self.peers.me()) != is_full {
+            self.feed(Input::DiskFull(is_full));
+        }
+        self.cluster.set_full_disks(self.node.full_disks());
     }
 
     /// Records how late the timer set for `set_for` fired.

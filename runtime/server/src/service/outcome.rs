@@ -201,7 +201,7 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
             ServiceError::new(
                 ErrorKind::Indeterminate,
                 "QUORUM",
-                format!("have {have} need {need} (indeterminate){clock}"),
+                format!("have {have} need {need} (indeterminate){clock}{}", metrics.full_disk_note()),
             )
         }
     })
@@ -237,6 +237,9 @@ fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> Serv
         Unavailable::TimedOut { have, need } => ("QUORUM", format!("have {have} need {need} (timed out{write_note})")),
         Unavailable::Behind => {
             ("TRYAGAIN", "behind: no reachable replica has the version that this client has already seen".to_owned())
+        }
+        Unavailable::TooManyRefusals { have, need } if !metrics.full_disk_note().is_empty() => {
+            ("QUORUM", format!("have {have} need {need} (the others refused{write_note}){}", metrics.full_disk_note()))
         }
         // The node also gives this cause for a key whose prefix is being checked for a new keyspace.
         Unavailable::TooManyRefusals { have: 0, need: 1 } => {

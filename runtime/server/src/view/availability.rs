@@ -19,6 +19,7 @@ enum Quorum {
 }
 
 /// The members that one node can reach.
+#[derive(Clone)]
 struct Reachable<'a> {
     state: &'a ClusterState,
     members: BTreeSet<NodeId>,
@@ -27,8 +28,12 @@ struct Reachable<'a> {
 }
 
 impl ClusterView {
-    /// Rates every keyspace, given the reachable members.
-    pub(super) fn keyspace_health(&self, is_reachable: impl Fn(NodeId) -> bool) -> Vec<KeyspaceHealth> {
+    /// Rates every keyspace, given the reachable members and those that have no space for writes.
+    pub(super) fn keyspace_health(
+        &self,
+        is_reachable: impl Fn(NodeId) -> bool,
+        full_disks: &[NodeId],
+    ) -> Vec<KeyspaceHealth> {
         let state = &self.state;
         let members: BTreeSet<NodeId> =
             state.members().map(|member| member.id).filter(|id| is_reachable(*id)).collect();
@@ -38,18 +43,22 @@ impl ClusterView {
         }
         let has_voter_majority = 2 * members.iter().filter(|id| self.is_voter(**id)).count() > state.voters().len();
         let reachable = Reachable { state, members, count_by_region, has_voter_majority };
+        let mut writable = reachable.clone();
+        writable.members.retain(|member| !full_disks.contains(member));
         let mut all = Vec::new();
         for (group, _) in state.groups() {
             // This runs on every change of the cluster, and most keyspaces of a group share one quorum.
-            let mut known: Vec<(Quorum, Vec<usize>)> = Vec::new();
+            let mut known: Vec<((Quorum, bool), Vec<usize>)> = Vec::new();
             for keyspace in state.keyspaces_of(group) {
-                let [reads, writes] = [keyspace.r, keyspace.w].map(|count| {
-                    let quorum = if state.is_chain(group) { Quorum::Chain } else { Quorum::of(keyspace, count) };
-                    known.iter().position(|(other, _)| *other == quorum).unwrap_or_else(|| {
-                        known.push((quorum, reachable.margins(group, quorum)));
-                        known.len() - 1
-                    })
-                });
+                let [reads, writes] =
+                    [(keyspace.r, false), (keyspace.w, !full_disks.is_empty())].map(|(count, needs_space)| {
+                        let quorum = if state.is_chain(group) { Quorum::Chain } else { Quorum::of(keyspace, count) };
+                        known.iter().position(|(other, _)| *other == (quorum, needs_space)).unwrap_or_else(|| {
+                            let members = if needs_space { &writable } else { &reachable };
+                            known.push(((quorum, needs_space), members.margins(group, quorum)));
+                            known.len() - 1
+                        })
+                    });
                 all.push(reachable.rate(keyspace, [&known[reads].1, &known[writes].1]));
             }
         }

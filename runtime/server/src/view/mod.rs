@@ -53,6 +53,7 @@ pub struct Cluster {
     peer_stats: RefCell<BTreeMap<NodeId, PeerLinkStats>>,
     /// The members that bootstrap is still waiting for.
     awaited: RefCell<Vec<NodeId>>,
+    full_disks: RefCell<Vec<NodeId>>,
     /// Pending join and rejoin requests.
     pending_joins: RefCell<BTreeMap<NodeId, PendingJoin>>,
     /// This node's membership state, which determines whether it may serve requests.
@@ -93,6 +94,7 @@ impl Cluster {
             supported_versions: RefCell::default(),
             cluster_ports: RefCell::default(),
             requested_disk_version: Cell::new(ClusterVersion::INITIAL),
+            full_disks: RefCell::default(),
             partitions: Cell::default(),
             stats: Cell::default(),
             allows_non_atomic_multi: Cell::new(false),
@@ -194,6 +196,15 @@ impl Cluster {
         }
     }
 
+    /// Sets the members whose disk rejects values.
+    pub(crate) fn set_full_disks(&self, members: Vec<NodeId>) {
+        if *self.full_disks.borrow() != members {
+            self.metrics.set_full_disks(members.iter().map(|member| self.view().name_of(*member)).collect());
+            self.full_disks.replace(members);
+            self.update_health();
+        }
+    }
+
     /// Recomputes the member counts and partition health after a change in reachability.
     fn update_health(&self) {
         {
@@ -201,7 +212,9 @@ impl Cluster {
             let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
             self.metrics.set_members(up, view.members.len() - up);
             self.partitions.set(view.health(|member| self.is_reachable(member)));
-            self.metrics.set_keyspace_health(view.keyspace_health(|member| self.is_reachable(member)));
+            self.metrics.set_keyspace_health(
+                view.keyspace_health(|member| self.is_reachable(member), &self.full_disks.borrow()),
+            );
         }
         self.publish();
     }

@@ -52,6 +52,13 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     };
     let target = if down.contains(&other) { NodeId(one.0 % cluster.nodes + 1) } else { other };
     let target = if theme == Theme::LoneSurvivor { one } else { target };
+    let target = match theme {
+        Theme::CutNeighbours => {
+            select(&|node| node != one && region_of(node) == region_of(one)).pop().unwrap_or(target)
+        }
+        Theme::CutDelegate => NodeId(one.0 % cluster.nodes + 1),
+        _ => target,
+    };
     let neighbours = select(&|node| region_of(node) == region_of(target) && !down.contains(&node));
 
     let mut incidents = choose_incidents(theme, rng);
@@ -82,6 +89,10 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
         Theme::RegionCut | Theme::RegionDown if incidents.is_empty() => 36,
         Theme::Quiet => 16,
         Theme::Growth | Theme::CutLink => 22,
+        Theme::Transfer => 40,
+        Theme::FullDisks => 32,
+        Theme::CutDelegate | Theme::Flapping => 15,
+        Theme::CutNeighbours | Theme::Crowd => 5,
         _ => 12,
     };
     let until = (at + 3 * SECOND).max(START + length * SECOND);
@@ -91,8 +102,22 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
         Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor => {
             down.iter().map(|&n| crash(n, until - START, rng)).collect()
         }
-        Theme::CutLink if one == target => Vec::new(),
-        Theme::CutLink => vec![Fault::Partition { a: vec![one], b: vec![target], until }],
+        Theme::Transfer | Theme::Flapping => Vec::new(),
+        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate if one == target => Vec::new(),
+        Theme::Crowd => {
+            let (a, b) = all.split_at(all.len() / 2);
+            vec![Fault::Partition { a: a.into(), b: b.into(), until }]
+        }
+        Theme::SlowMember => vec![Fault::SlowDisk { n: one, by: SECOND, until }],
+        Theme::FullDisks => {
+            let mut full = all.clone();
+            rng.shuffle(&mut full);
+            full.truncate(rng.pick(&[1, 1, 2, 2, all.len()]));
+            full.into_iter().map(|n| Fault::DiskFull { n, until }).collect()
+        }
+        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => {
+            vec![Fault::Partition { a: vec![one], b: vec![target], until }]
+        }
         Theme::SlowDisks => {
             let (by, slow) = (slow_sync(rng), if rng.one_in(2) { &neighbours[..] } else { &[target][..] });
             slow.iter().map(|&n| Fault::SlowDisk { n, by, until }).collect()
@@ -101,19 +126,48 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     // In some runs the faults end long before the run heals, so that the recovery has deadlines too.
     let has_recovery = !long_faults.is_empty() && (theme == Theme::Backlog || rng.one_in(3));
     plan.shape.phases.heal_at = until + if has_recovery { rng.pick(&[12, 20, 20]) * SECOND } else { 0 };
+    if theme == Theme::Crowd {
+        plan.shape.phases.heal_at = until + 3 * SECOND;
+    }
+    if let (Theme::FullDisks, 5.., Some(service)) = (theme, cluster.nodes / cluster.regions, &mut plan.shape.service) {
+        (service.at, service.leaves) = (START + 4 * SECOND, one.0);
+    }
+    plan.faults.extend(later_faults(theme, (one, target), &all, rng));
     plan.faults.extend(long_faults.into_iter().map(|fault| FaultRecord { at: START, fault }));
     plan.faults.sort_by_key(|record| record.at);
     match theme {
-        Theme::CutLink => vec![one, target],
+        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => vec![one, target],
         Theme::Backlog => vec![one],
         _ if neighbours.is_empty() => all,
         _ => neighbours,
     }
 }
 
+/// Returns the faults that a theme has at fixed times after its start.
+fn later_faults(theme: Theme, (one, target): (NodeId, NodeId), all: &[NodeId], rng: &mut Stream) -> Vec<FaultRecord> {
+    match theme {
+        Theme::Transfer if all.len() >= 3 => {
+            vec![FaultRecord { at: START + 5 * SECOND, fault: Fault::Wipe { n: one, down: 100 * MS } }]
+        }
+        // Long enough to be suspected, and too short to be declared down.
+        Theme::CutDelegate => vec![FaultRecord { at: START + 4 * SECOND, fault: crash(target, 2 * SECOND, rng) }],
+        Theme::Flapping => {
+            let others: Vec<NodeId> = all.iter().copied().filter(|node| *node != one).collect();
+            let cut = |at| FaultRecord {
+                at,
+                fault: Fault::Partition { a: vec![one], b: others.clone(), until: at + SECOND },
+            };
+            (0..5).map(|round| cut(START + round * 3 * SECOND)).filter(|_| !others.is_empty()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
 fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
     let count = match theme {
         Theme::Quiet | Theme::Growth | Theme::Backlog => 0,
+        Theme::FullDisks | Theme::Transfer | Theme::CutNeighbours | Theme::CutDelegate => 0,
+        Theme::Flapping | Theme::SlowMember | Theme::Crowd => 0,
         Theme::LoneSurvivor => return vec![Incident::Restart],
         Theme::RegionCut => rng.pick(&[0, 1, 1, 1, 2, 2, 3]),
         Theme::RegionDown | Theme::DeadNode => rng.pick(&[0, 0, 1, 2]),

@@ -27,6 +27,10 @@ const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 /// 1 Gbit/s, in bytes per second.
 const LAN_BANDWIDTH: u64 = 125_000_000;
+/// 2 Mbit/s.
+const THIN_BANDWIDTH: u64 = 250_000;
+/// The transfer window of a run that needs data for many windows. With the default, that would be 40 MB.
+const SMALL_WINDOW_BYTES: u32 = 1 << 10;
 
 /// The subject of a run: its long fault, if it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,19 +47,40 @@ enum Theme {
     CutLink,
     LoneSurvivor,
     SlowDisks,
+    /// The disks of some or all members are full, and a member may leave meanwhile.
+    FullDisks,
+    /// A distant replica is rebuilt from data that fills many windows, or takes seconds on its link.
+    Transfer,
+    /// The link between two neighbours is cut, while chains span the regions.
+    CutNeighbours,
+    /// A link is cut, and its far end restarts before sibling writes are forwarded.
+    CutDelegate,
+    /// A chain member is cut off again after each return.
+    Flapping,
+    /// One chain member's disk takes longer than an election timeout.
+    SlowMember,
+    /// A cluster with more members than a message has rumours is split in two.
+    Crowd,
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
-const THEMES: [(Theme, usize, &[u32]); 9] = [
+const THEMES: [(Theme, usize, &[u32]); 16] = [
     (Theme::Quiet, 5, &[1, 2, 2, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
-    (Theme::Backlog, 1, &[2]),
+    (Theme::Backlog, 2, &[2]),
     (Theme::RegionDown, 2, &[2, 3]),
     (Theme::DeadNode, 4, &[1, 2, 2, 3]),
     (Theme::CutLink, 3, &[1, 2, 3]),
     (Theme::LoneSurvivor, 2, &[1, 1, 2]),
     (Theme::SlowDisks, 2, &[1, 2]),
+    (Theme::FullDisks, 4, &[1, 1, 1, 2]),
+    (Theme::Transfer, 2, &[3]),
+    (Theme::CutNeighbours, 1, &[2, 3]),
+    (Theme::CutDelegate, 1, &[1]),
+    (Theme::Flapping, 1, &[1]),
+    (Theme::SlowMember, 1, &[3]),
+    (Theme::Crowd, 1, &[1]),
 ];
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
@@ -64,7 +89,9 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     let shares: Vec<_> = THEMES.iter().flat_map(|theme| std::iter::repeat_n(theme, theme.1)).collect();
     let &(theme, _, regions) = rng.pick(&shares);
     let cluster = cluster(theme, rng.pick(regions), options, rng);
-    let region_bandwidth = rng.pick(&[250_000, 1_250_000, 12_500_000]);
+    let bandwidths: &[u64] =
+        if theme == Theme::Transfer { &[THIN_BANDWIDTH, 12_500_000] } else { &[THIN_BANDWIDTH, 1_250_000, 12_500_000] };
+    let region_bandwidth = rng.pick(bandwidths);
     let down_after = if theme == Theme::DeadNode && rng.one_in(2) { 10 * SECOND } else { 0 };
     let settings = RealisticPlan { region_bandwidth, down_after };
     let mut plan = Plan {
@@ -74,6 +101,12 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         faults: Vec::new(),
         directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version3 { at: 0 }.into()],
     };
+    if theme == Theme::Transfer && region_bandwidth > THIN_BANDWIDTH {
+        plan.shape.patience.hint_window_bytes = SMALL_WINDOW_BYTES;
+    } else if theme == Theme::Transfer {
+        // The pages of a join do not follow the bandwidth.
+        plan.shape.cluster.keyspaces.retain(|keyspace| keyspace.mode != Mode::Chain);
+    }
     let focus = faults::generate(theme, settings, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 2));
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
     workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
@@ -83,8 +116,11 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
 
 fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stream) -> Cluster {
     let usual = match (theme, regions) {
-        (Theme::Growth, _) => 3,
+        (Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::SlowMember, _) => 3,
         (Theme::Backlog, _) => 4,
+        (Theme::Crowd, _) => 20,
+        (Theme::CutDelegate, _) => 5,
+        (Theme::FullDisks, 1) => rng.pick(&[3, 5, 5]),
         (Theme::LoneSurvivor, _) => 2 + regions,
         (_, 1) => rng.pick(&[3, 4, 6]),
         (_, 2) => rng.pick(&[4, 6, 6, 6, 7, 8]),
@@ -113,25 +149,34 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
     };
     let per_region = rng.pick(&[Some(3), Some(3), Some(2), None]);
     let mut keyspaces = vec![keyspace("lww/", Mode::Lww, per_region)];
-    if theme != Theme::Backlog {
+    let needs_chain = matches!(
+        theme,
+        Theme::Quiet | Theme::CutLink | Theme::CutNeighbours | Theme::Transfer | Theme::Flapping | Theme::SlowMember
+    );
+    if !matches!(theme, Theme::Backlog | Theme::Crowd) {
         let optional = [
-            (rng.one_in(2), keyspace("sib/", Mode::Siblings, per_region)),
+            (theme == Theme::CutDelegate || rng.one_in(2), keyspace("sib/", Mode::Siblings, per_region)),
             (rng.one_in(3), keyspace("reg/", Mode::Register, None)),
             (
-                matches!(theme, Theme::Quiet | Theme::CutLink) || rng.one_in(3),
+                if theme == Theme::FullDisks { regions == 1 } else { needs_chain || rng.one_in(3) },
                 keyspace("cas/", Mode::Chain, rng.pick(&[None, Some(2)])),
             ),
         ];
         keyspaces.extend(optional.into_iter().filter(|(is_used, _)| *is_used).map(|(_, keyspace)| keyspace));
     }
     let rf = keyspaces.iter().map(|keyspace| keyspace.n).max().expect("there is an lww keyspace");
-    let partitions = if theme == Theme::Backlog { 64 } else { 4 };
+    let partitions = match theme {
+        Theme::Backlog => 64,
+        Theme::Transfer | Theme::Flapping => 1,
+        _ => 4,
+    };
     Cluster { nodes, rf, partitions, racks: 1, regions, keyspaces, joins }
 }
 
 fn shape(seed: u64, theme: Theme, cluster: Cluster, options: &GenerateOptions, rng: &mut Stream) -> Shape {
     let mut config = server_defaults(cluster.regions > 1);
-    let round_trip = rng.pick(&[20, 70, 120, 200, 300, 300]) * MS;
+    let is_distant = matches!(theme, Theme::Transfer | Theme::SlowMember);
+    let round_trip = if is_distant { 300 } else { rng.pick(&[20, 70, 120, 200, 300, 300]) } * MS;
     // The lease of a single region must also work up to the round trip that the manual gives for it.
     if round_trip <= 120 * MS && rng.one_in(3) {
         config.lease = server_defaults(false).lease;
@@ -158,7 +203,7 @@ fn shape(seed: u64, theme: Theme, cluster: Cluster, options: &GenerateOptions, r
     let clock = |_| ClockPlan { skew: rng.between(0, 2 * skew) as i64 - skew as i64, drift_ppm: 0, tick: 1 };
     let clocks = (0..cluster.machines()).map(clock).collect();
     let told_after = vec![0; cluster.machines() as usize];
-    let live_within = Some(if theme == Theme::Backlog { 600 } else { 300 } * SECOND);
+    let live_within = Some(if matches!(theme, Theme::Backlog | Theme::Transfer) { 600 } else { 300 } * SECOND);
     Shape {
         seed,
         cluster,

@@ -32,17 +32,52 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
     let mut at = START / 2;
     while at < heal_at {
         let keyspace = &cluster.keyspaces[rng.below(cluster.keyspaces.len() as u64) as usize];
-        let via = if rng.one_in(3) { any_node(rng) } else { rng.pick(focus) };
+        let via = match theme {
+            // A request across the cut link would show that it does not work.
+            Theme::CutDelegate => focus[1],
+            _ if rng.one_in(3) => any_node(rng),
+            _ => rng.pick(focus),
+        };
         let client = plan.ops.len() as u32 % CLIENTS;
         plan.ops.push(Op { client, ..random_op(at, via, keyspace, rng) });
         at += rng.below(SECOND);
     }
+    let window_bytes = plan.shape.patience.hint_window_bytes;
     let mut add = |op: Op| plan.ops.push(Op { client: CLIENTS + plan.ops.len() as u32, ..op });
     if theme == Theme::Backlog {
         for number in 0..80 {
             let put = put(START + 4 * SECOND + number * 50 * MS, focus[0], &format!("lww/b{number}"), Blob::text("v"));
             add(Op { level: Level::LocalOne, ..put });
         }
+    }
+    let has_chain = cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
+    let mut add_series = |prefix: &str, via: NodeId, (from, interval): (u64, u64), count: u64, value: Blob| {
+        for number in 0..count {
+            let value = Blob([format!("{number}-").as_bytes(), &value.0].concat().into());
+            add(put(from + number * interval, via, &format!("{prefix}{number}"), value));
+        }
+    };
+    let small = || Blob::text("v");
+    match theme {
+        Theme::Transfer => {
+            let value = Blob(vec![b'v'; window_bytes.min(6_000) as usize].into());
+            for prefix in ["lww/t", "cas/t"].into_iter().take(1 + usize::from(has_chain)) {
+                add_series(prefix, any_node(rng), (START / 2, 50 * MS), 140, value.clone());
+            }
+        }
+        Theme::CutNeighbours => {
+            add_series("cas/a", focus[0], (START + 200 * MS, 20 * MS), 6, small());
+            add_series("cas/b", focus[1], (START + 200 * MS, 20 * MS), 6, small());
+        }
+        Theme::CutDelegate => add_series("sib/d", focus[0], (START + 13 * SECOND, 20 * MS), 8, small()),
+        Theme::Flapping | Theme::SlowMember => add_series("cas/f", any_node(rng), (START, 400 * MS), 36, small()),
+        // These are sent before the coordinator has heard of the full disks, and read afterwards.
+        Theme::FullDisks => {
+            for key in cluster.keyspaces.iter().flat_map(|it| [0, 1].map(|number| format!("{}k{number}", it.prefix))) {
+                add(put(START, any_node(rng), &key, Blob::text("last")));
+            }
+        }
+        _ => {}
     }
     if theme == Theme::Quiet {
         // Reads of a key that is not written. Its chain may still be, through another key.
@@ -52,10 +87,9 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
             add(Op { what: OpKind::Get, value: None, ..put(at, via, "cas/steady", Blob::text("")) });
         }
     }
-    if theme == Theme::Quiet && rng.one_in(2) || theme != Theme::Backlog && rng.one_in(8) {
+    if theme == Theme::Quiet && rng.one_in(2) || !matches!(theme, Theme::Backlog | Theme::Transfer) && rng.one_in(8) {
         // Each value takes up to 40 % of a second on the link between regions.
         let bytes = (settings.region_bandwidth * 2 / 5).clamp(LARGE_BYTES_MIN, 100_000) as usize;
-        let has_chain = cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
         let key = if has_chain && rng.one_in(2) { "cas/large" } else { "lww/large" };
         for number in 0..3 {
             let value = Blob(vec![b'a' + number as u8; bytes].into());

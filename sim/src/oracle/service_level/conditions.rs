@@ -8,6 +8,7 @@ use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::types::id::NodeId;
 use quorate_traces::{Latency, Shape, Timeouts};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub(super) const SECOND: u64 = 1_000_000;
 /// The time for the transport to report a silent peer, and for a restarted node to be confirmed.
@@ -28,6 +29,8 @@ pub(crate) struct Machine {
     pub(crate) has_original_disk: bool,
     /// The longest time that it takes to write and sync one batch.
     pub(crate) sync: u64,
+    /// Whether its disk has no space for values.
+    pub(crate) is_full: bool,
     /// The sum of the steps of its wall clock.
     pub(crate) clock_step: i64,
     /// One bit for each running machine that it can exchange messages with.
@@ -51,6 +54,10 @@ pub(super) struct Conditions {
     pub(super) since: u64,
     /// The time of the last change of any partition's replicas.
     pub(super) replicas_since: u64,
+    /// The machines whose disk has been slow or full.
+    pub(super) were_slow: BTreeSet<usize>,
+    /// Whether a disk has been full, a process has stopped or a link has been cut.
+    pub(super) had_other_fault: bool,
 }
 
 impl Conditions {
@@ -70,7 +77,18 @@ impl Conditions {
             claims: Vec::new(),
             since: 0,
             replicas_since: 0,
+            were_slow: BTreeSet::new(),
+            had_other_fault: false,
         })
+    }
+
+    /// Adds the current state of the machines to the record of past faults.
+    pub(super) fn record_faults(&mut self) {
+        let up: Vec<usize> = (0..self.machines.len()).filter(|&node| self.is_up(node)).collect();
+        let slow: Vec<usize> = up.iter().copied().filter(|&node| !self.is_fast(node) || self.is_full(node)).collect();
+        self.were_slow.extend(slow);
+        self.had_other_fault |=
+            self.machines.iter().any(|it| it.process != Some(0) || it.is_full) || self.cut_links(&up) > 0;
     }
 
     pub(super) fn region(&self, node: usize) -> usize {
@@ -83,6 +101,15 @@ impl Conditions {
 
     pub(super) fn is_fast(&self, node: usize) -> bool {
         self.machines[node].sync <= FAST_SYNC_MAX
+    }
+
+    pub(super) fn is_full(&self, node: usize) -> bool {
+        self.machines[node].is_full
+    }
+
+    /// Returns whether a node serves all requests, and its disk is fast and has space.
+    pub(super) fn is_healthy(&self, node: usize) -> bool {
+        self.claims[node] == Service::Full && self.is_fast(node) && !self.is_full(node)
     }
 
     /// Returns whether both nodes run, and are the same or have a working link.

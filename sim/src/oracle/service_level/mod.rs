@@ -12,12 +12,18 @@
 //! | progress.rs | deadlines for hints, rebuilds and voter changes |
 //! | positions.rs | the log positions that a region must remember after a power failure |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
+//! | transfers.rs | the pace of streams, hint replay and anti-entropy, and their queues |
+//! | detours.rs | relays across a cut link, and the backoff of an unstable chain member |
+//! | refutations.rs | the place of a refutation in a full SWIM message |
 
 mod conditions;
 mod costs;
+mod detours;
 mod positions;
 mod progress;
+mod refutations;
 mod requests;
+mod transfers;
 
 pub(crate) use conditions::Machine;
 pub(crate) use costs::LARGE_BYTES_MIN;
@@ -25,20 +31,24 @@ pub(crate) use costs::LARGE_BYTES_MIN;
 use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
-use conditions::{Conditions, LOG_SETTLE_TIME, SECOND, members};
+use conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use costs::Costs;
+use detours::Detours;
 use positions::{NodePosition, SavedPositions};
 use progress::Progress;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata};
 use quorate_node::io::effect::Outcome;
-use quorate_node::io::message::ChainId;
+use quorate_node::io::message::{Body, ChainMessage, HintMessage, RepairMessage};
+use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::keyspace::Need;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler};
+use refutations::Refutations;
 use requests::{Assessment, ClockHistory, Duty, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use transfers::Transfers;
 
 /// The time by which a new cluster has been finalized and has ordered its chains.
 const FIRST_LAYOUT_TIME: u64 = 10 * SECOND;
@@ -54,19 +64,23 @@ pub(crate) enum ServiceEvent<'a> {
     /// A node with this configuration answers a call.
     Answered { call: usize, outcome: &'a Outcome, cluster: &'a ClusterState },
     /// A node has applied changes.
-    Configured(&'a ClusterState),
-    /// A message of at least [`LARGE_BYTES_MIN`] bytes is sent.
-    LargeMessage { from: usize, to: usize },
-    /// A chain member sends an update to its successor.
-    UpdateSent { from: usize, chain: ChainId, sequence: u64 },
-    /// A node asks `holder` to keep a hint.
-    HintPassedOn { holder: usize },
+    Configured { node: usize, cluster: &'a ClusterState },
+    /// A node sends a message.
+    Sent(SentMessage<'a>),
     /// A node has stored a write, in a run with old disks. It knows these positions of its peers.
     Stored { node: usize, known: Vec<NodePosition> },
     /// A node starts to serve its region from an old disk, which no running peer could have detected from memory.
     ServesFromOldDisk(NodePosition),
-    /// Anti-entropy has found a difference, and lists the keys that it may be in.
-    KeysListed,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct SentMessage<'a> {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    pub(crate) body: &'a Body,
+    pub(crate) bytes: u64,
+    /// The time until it arrives, or 0 if it is lost.
+    pub(crate) latency: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -86,6 +100,11 @@ pub(super) struct ServiceLevelOracle {
     progress: Progress,
     costs: Costs,
     positions: SavedPositions,
+    transfers: Transfers,
+    detours: Detours,
+    refutations: Refutations,
+    /// The end of the time in which a chain may be excluding a member that had no space for a value.
+    chains_stalled_until: u64,
 }
 
 impl Oracles {
@@ -104,7 +123,8 @@ impl Oracles {
                 let op = self.answers.op_of_call(call).expect("a call that arrives was sent");
                 let state = &self.ops[op as usize];
                 let (key, is_read) = (state.key as usize, state.what == Some(OpKind::Get));
-                let request = Request { op, key, via: node, need, is_read, at, transfer_time: 0 };
+                let is_delete = state.what == Some(OpKind::Delete);
+                let request = Request { op, key, via: node, need, is_read, is_delete, at, transfer_time: 0 };
                 oracle.on_arrived(keys, (call, request), bytes, cluster);
             }
             ServiceEvent::Answered { call, outcome, cluster } => {
@@ -120,25 +140,15 @@ impl Oracles {
                     }
                 }
             }
-            ServiceEvent::Configured(cluster) => found.record(None, None, oracle.on_configured(at, cluster)),
+            ServiceEvent::Configured { node, cluster } => {
+                oracle.detours.on_applied(at, &oracle.conditions, node, cluster);
+                found.record(None, None, oracle.on_configured(at, cluster));
+            }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
             ServiceEvent::ServesFromOldDisk(start) => {
                 found.record(None, None, oracle.positions.check_old_disk(&oracle.conditions, start));
             }
-            ServiceEvent::HintPassedOn { holder } => oracle.progress.on_new_hint(holder),
-            ServiceEvent::KeysListed => oracle.costs.on_keys_listed(),
-            ServiceEvent::UpdateSent { from, chain, sequence } => {
-                // A large value on a thin link holds up the updates behind it.
-                if oracle.is_fault_free && oracle.large_keys.is_empty() && at >= FIRST_LAYOUT_TIME {
-                    found.record(None, None, oracle.costs.check_update(from, chain, sequence));
-                }
-            }
-            ServiceEvent::LargeMessage { from, to } => {
-                let region = oracle.conditions.region(to);
-                if oracle.is_fault_free && region != oracle.conditions.region(from) {
-                    found.record(None, None, oracle.costs.check_copy(region));
-                }
-            }
+            ServiceEvent::Sent(sent) => oracle.on_sent(at, sent, found),
         }
     }
 }
@@ -166,16 +176,25 @@ impl ServiceLevelOracle {
             progress,
             costs: Costs::default(),
             positions: SavedPositions::default(),
+            transfers: Transfers::default(),
+            detours: Detours::default(),
+            refutations: Refutations::default(),
+            chains_stalled_until: 0,
         })
     }
 
     fn on_measured(&mut self, at: u64, machines: Vec<Machine>, claims: Vec<Service>) {
         let conditions = &mut self.conditions;
         conditions.claims = claims;
-        self.progress.had_slow_disk |=
-            (0..conditions.machines.len()).any(|node| conditions.is_up(node) && !conditions.is_fast(node));
         if machines == conditions.machines {
             return;
+        }
+        for (node, machine) in machines.iter().enumerate() {
+            let is_restarted = conditions.machines.get(node).is_some_and(|before| before.process != machine.process);
+            if is_restarted {
+                self.detours.on_restart(node);
+                self.refutations.on_restart(node);
+            }
         }
         for (node, machine) in machines.iter().enumerate().filter(|(_, machine)| machine.clock_step != 0) {
             self.clocks.has_stepped = true;
@@ -185,6 +204,8 @@ impl ServiceLevelOracle {
             }
         }
         (conditions.machines, conditions.since) = (machines, at);
+        conditions.record_faults();
+        self.transfers = Transfers::default();
         self.open.clear();
         self.positions.on_conditions_changed(at);
     }
@@ -209,6 +230,9 @@ impl ServiceLevelOracle {
         if keys[request.key].is_chained() {
             request.transfer_time = self.link_busy_until.saturating_sub(request.at);
         }
+        if Assessment::may_exclude_full_member(&self.conditions, cluster, &request, &keys[request.key]) {
+            self.chains_stalled_until = request.at + QUORUM_SETTLE_TIME;
+        }
         if let Some(duty) = self.duty(keys, &request, cluster) {
             self.open.insert(call, (request, duty));
         }
@@ -217,8 +241,42 @@ impl ServiceLevelOracle {
     /// Returns the duty on which the coordinator's configuration and the latest one agree.
     fn duty(&self, keys: &Keys, request: &Request, cluster: &ClusterState) -> Option<Duty> {
         let (conditions, clocks, info) = (&self.conditions, &self.clocks, &keys[request.key]);
+        if info.is_chained() && request.at < self.chains_stalled_until {
+            return None;
+        }
         let under = |cluster| Assessment { conditions, clocks, cluster, request, info }.duty();
         under(cluster).filter(|&duty| self.latest.as_ref().is_none_or(|latest| under(latest) == Some(duty)))
+    }
+
+    fn on_sent(&mut self, at: u64, sent: SentMessage<'_>, found: &mut ViolationSink) {
+        // Nodes start to send before the first measurement.
+        if self.conditions.machines.is_empty() {
+            return;
+        }
+        let (conditions, has_large_values) = (&self.conditions, !self.large_keys.is_empty());
+        match sent.body {
+            Body::Hint(HintMessage::Keep { .. }) => self.progress.on_new_hint(sent.to),
+            Body::Repair(RepairMessage::List { .. }) => self.costs.on_keys_listed(),
+            // A large value on a thin link holds up the updates behind it.
+            Body::Chain(ChainMessage::Append { of, update })
+                if self.is_fault_free && !has_large_values && at >= FIRST_LAYOUT_TIME =>
+            {
+                found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
+            }
+            Body::Chain(message) => {
+                let result = self.detours.check(at, conditions, self.latest.as_ref(), sent, message);
+                found.record(None, None, result);
+            }
+            Body::Membership(message) => found.record(None, None, self.refutations.check(sent.from, message)),
+            _ => {}
+        }
+        let region = conditions.region(sent.to);
+        if sent.bytes >= LARGE_BYTES_MIN && self.is_fault_free && region != conditions.region(sent.from) {
+            found.record(None, None, self.costs.check_copy(region));
+        }
+        if !has_large_values {
+            found.record(None, None, self.transfers.check(at, conditions, sent, self.progress.bytes));
+        }
     }
 
     fn check_deadlines(&mut self, at: u64, hints: &[(usize, usize)], found: &mut ViolationSink) {
@@ -229,6 +287,7 @@ impl ServiceLevelOracle {
         }
         if let Some(latest) = &self.latest {
             found.record(None, None, self.progress.check(at, &self.conditions, latest, hints));
+            found.record(None, None, self.transfers.check_waiting_replicas(at, &self.conditions, hints));
         }
     }
 
@@ -242,13 +301,15 @@ impl ServiceLevelOracle {
         let is_healthy = stable_for >= LOG_SETTLE_TIME + self.progress.readmission_delay(conditions)
             && members(cluster).all(|node| conditions.machines[node].has_original_disk)
             && conditions.log_quorum(0, cluster, stable_for).is_some_and(|it| it.len() == cluster.members_len())
-            && conditions.machines.iter().all(|machine| machine.process == Some(0))
+            && conditions.machines.iter().all(|machine| machine.process == Some(0) && !machine.is_full)
+            && !cluster.members().any(|member| cluster.is_leaving(member.id))
             && self.progress.down_after == 0;
         let changed = cluster.each_partition().find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch());
         if changed.is_some() {
             self.conditions.replicas_since = at;
         }
         let conditions = &self.conditions;
+        check_exclusions(conditions, &before, cluster)?;
         let what = match changed {
             _ if !is_healthy => return Ok(()),
             Some(partition) => format!("the replicas of {} {}", partition.group, partition.id),
@@ -264,6 +325,24 @@ impl ServiceLevelOracle {
     }
 }
 
+/// Checks that a chain excludes no member for another one's slow disk.
+fn check_exclusions(conditions: &Conditions, before: &ClusterState, after: &ClusterState) -> CheckResult {
+    if conditions.had_other_fault {
+        return Ok(());
+    }
+    for PartitionRef { group, id } in before.each_partition().filter(|partition| before.is_chain(partition.group)) {
+        let is_excluded = |node: &NodeId| after.replicas(group, id).replica_on(*node).is_some_and(|slot| !slot.counted);
+        let mut excluded = before.replicas(group, id).chain().serving.into_iter().filter(is_excluded);
+        if let Some(node) = excluded.find(|node| !conditions.were_slow.contains(&index(*node))) {
+            return fail_check(
+                Guarantee::StableLayout,
+                format!("{group} {id} excludes {node}, which has had no fault"),
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Returns whether [`Machine`] describes the whole effect of a fault.
 fn has_known_effect(fault: &Fault) -> bool {
     matches!(
@@ -272,6 +351,7 @@ fn has_known_effect(fault: &Fault) -> bool {
             | Fault::RegionCut { .. }
             | Fault::Crash { point: CrashPoint::Now, .. }
             | Fault::SlowDisk { .. }
+            | Fault::DiskFull { .. }
             | Fault::ClockStep { .. }
             | Fault::Wipe { .. }
             | Fault::Restore { .. }

@@ -28,6 +28,7 @@ enum Work {
     Hints { holder: usize, target: usize },
     Rebuild { node: usize, partition: PartitionRef },
     DeadReplica { node: usize, partition: PartitionRef },
+    LeavingReplica { node: usize, partition: PartitionRef },
     DeadVoter { node: usize },
     CrowdedVoters { region: usize },
     ScatteredChain { partition: PartitionRef },
@@ -41,8 +42,6 @@ pub(super) struct Progress {
     pub(super) bytes: u64,
     /// See `Node::set_down_after`; 0 if it is off.
     pub(super) down_after: u64,
-    /// Whether any disk has been slow. A chain that excludes a member for that does not readmit it soon.
-    pub(super) had_slow_disk: bool,
 }
 
 impl Progress {
@@ -56,7 +55,9 @@ impl Progress {
     ) -> CheckResult {
         let stable_for = at - conditions.since;
         let is_ready = |node| conditions.role(node, cluster, stable_for) == Service::Full && conditions.is_fast(node);
-        let possible = hints.iter().filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b));
+        let possible = hints
+            .iter()
+            .filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b) && !conditions.is_full(b));
         let mut work: Vec<Work> = possible.map(|&(holder, target)| Work::Hints { holder, target }).collect();
         let quorum = members(cluster).find_map(|node| conditions.log_quorum(node, cluster, stable_for));
         if let Some(nodes) = quorum.filter(|nodes| conditions.cut_links(nodes) == 0) {
@@ -65,6 +66,7 @@ impl Progress {
             for partition in cluster.each_partition() {
                 work.extend(rebuild_work(conditions, cluster, &nodes, partition));
                 work.extend(self.dead_replica(conditions, cluster, &nodes, partition));
+                work.extend(leaving_replica(conditions, cluster, &nodes, partition));
             }
         }
         // The target of hints drops records of another epoch, which are sent again after a timeout.
@@ -94,6 +96,7 @@ impl Progress {
             }
             Work::Rebuild { .. } => rebuild + self.readmission_delay(conditions),
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
+            Work::LeavingReplica { .. } => rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
             Work::CrowdedVoters { .. } | Work::ScatteredChain { .. } => LOG_SETTLE_TIME,
         }
@@ -101,7 +104,7 @@ impl Progress {
 
     /// Returns the time for which a chain may keep out a member whose disk was slow.
     pub(super) fn readmission_delay(&self, conditions: &Conditions) -> u64 {
-        if self.had_slow_disk { SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election } else { 0 }
+        if conditions.were_slow.is_empty() { 0 } else { SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election }
     }
 
     /// Returns the replica of the only member that is down, if another member of its region can take it.
@@ -133,7 +136,7 @@ fn rebuild_work(
 ) -> Option<Work> {
     let replicas = cluster.replicas(partition.group, partition.id);
     let node = index(replicas.old_replicas().find(|slot| !slot.counted)?.node);
-    if replicas.stage() != Stage::Settled || !nodes.contains(&node) {
+    if replicas.stage() != Stage::Settled || !nodes.contains(&node) || conditions.is_full(node) {
         return None;
     }
     let sources = || replicas.old_replicas().filter(|slot| index(slot.node) != node);
@@ -147,6 +150,24 @@ fn rebuild_work(
         && !cluster.is_in_sync_for_region(partition, node_id_at(node))
         && local().all(is_available);
     (sources().count() > 1 && sources().all(is_available) || is_regional).then_some(Work::Rebuild { node, partition })
+}
+
+/// Returns the replica of a leaving member, if all members are among `nodes` and one with space can take it.
+fn leaving_replica(
+    conditions: &Conditions,
+    cluster: &ClusterState,
+    nodes: &[usize],
+    partition: PartitionRef,
+) -> Option<Work> {
+    let replicas = cluster.replicas(partition.group, partition.id);
+    let node = index(replicas.old_replicas().find(|slot| cluster.is_leaving(slot.node))?.node);
+    let is_target = |&other: &usize| {
+        conditions.region(other) == conditions.region(node)
+            && !conditions.is_full(other)
+            && replicas.old_replicas().all(|slot| index(slot.node) != other)
+    };
+    (nodes.len() == cluster.members_len() && nodes.iter().any(is_target))
+        .then_some(Work::LeavingReplica { node, partition })
 }
 
 /// Returns a chain that enters a region twice, if every replica of the cluster is in sync and among `nodes`.
@@ -199,6 +220,10 @@ fn report(work: Work, waited: u64) -> CheckResult {
         Work::DeadReplica { node, partition } => {
             (Guarantee::RebuildDeadline, format!("{} has not moved off the dead {}", name(partition), node_id_at(node)))
         }
+        Work::LeavingReplica { node, partition } => (
+            Guarantee::RebuildDeadline,
+            format!("{} has not moved off the leaving {}", name(partition), node_id_at(node)),
+        ),
         Work::ScatteredChain { partition } => {
             (Guarantee::ChainPlacement, format!("the chain of {} still enters a region twice", name(partition)))
         }

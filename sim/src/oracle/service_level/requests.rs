@@ -18,6 +18,7 @@ pub(super) struct Request {
     pub(super) via: usize,
     pub(super) need: Need,
     pub(super) is_read: bool,
+    pub(super) is_delete: bool,
     pub(super) at: u64,
     /// The time that its value, and those queued before it, take to cross the slowest link.
     pub(super) transfer_time: u64,
@@ -72,6 +73,44 @@ impl Assessment<'_> {
         (is_checked && !self.has_quorum(|slot| is_full(index(slot.node)))).then_some(Duty::RefuseLevel)
     }
 
+    /// Returns whether a request brings a value to a chain in which only some members have space. The others leave then.
+    pub(super) fn may_exclude_full_member(
+        conditions: &Conditions,
+        cluster: &ClusterState,
+        request: &Request,
+        info: &KeyInfo,
+    ) -> bool {
+        let serving = || cluster.replicas(info.partition.group, info.partition.id).chain().serving;
+        let has = |is_full: bool| serving().into_iter().any(|node| conditions.is_full(index(node)) == is_full);
+        info.is_chained() && !request.is_read && !request.is_delete && has(true) && has(false)
+    }
+
+    /// Returns whether the request may fail on full disks. A delete of some siblings sends the remaining ones, and a read
+    /// may write its result back.
+    fn needs_space(&self) -> bool {
+        let Self { request, info, .. } = *self;
+        if info.versions == Versions::Home && !request.is_read {
+            return true;
+        }
+        let is_one = matches!(request.need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
+        // If two of three refuse a write-back, they are a quorum.
+        let can_ask_refusers = || {
+            let is_near = |slot: ReplicaSlot| {
+                let node = index(slot.node);
+                self.is_local(node) && self.conditions.are_linked(request.via, node) && self.is_counted(slot)
+            };
+            info.versions != Versions::Home
+                && request.need == Need::Homes(2)
+                && self.replicas().replicas().filter(|slot| is_near(*slot)).count() == 3
+                && self.replicas().replicas().count() == 3
+        };
+        !(request.is_delete || request.is_read && (info.is_chained() || is_one || can_ask_refusers()))
+    }
+
+    fn has_space(&self, node: usize) -> bool {
+        !self.conditions.is_full(node) || !self.needs_space()
+    }
+
     fn stable_for(&self) -> u64 {
         self.request.at.saturating_sub(self.conditions.since)
     }
@@ -99,27 +138,31 @@ impl Assessment<'_> {
         if !self.takes_part(via) || self.uses_clock() && !self.is_clock_trusted(via) {
             return false;
         }
+        // Any replica that it can reach may be chosen to assign the dot of a sibling, and then coordinates the write.
+        let may_assign_dot = |slot: &ReplicaSlot| {
+            info.versions == Versions::Home
+                && !request.is_read
+                && conditions.are_linked(via, index(slot.node))
+                && (self.is_local(index(slot.node)) || !request.need.is_local())
+        };
+        let assigners: Vec<ReplicaSlot> = self.replicas().replicas().filter(may_assign_dot).collect();
+        // One that does not serve the level declines, after the coordinator has introduced itself.
+        let declining = assigners.iter().filter(|slot| !self.takes_part(index(slot.node))).count();
+        let delay = declining as u64 * (2 * conditions.timeouts.resend + 3 * conditions.round_trip);
         let has_quorum_from = |coordinator: usize| {
             self.has_quorum(|slot| {
                 let node = index(slot.node);
-                conditions.are_linked(coordinator, node) && self.answers_in_time(node) && self.is_counted(slot)
+                conditions.are_linked(coordinator, node)
+                    && self.answers_in_time(node, delay)
+                    && self.is_counted(slot)
+                    && self.has_space(node)
             })
         };
-        // Any replica that it can reach may be chosen to assign the dot of a sibling, and then coordinates the write.
-        let may_assign_dot = |node: &usize| {
-            info.versions == Versions::Home
-                && !request.is_read
-                && conditions.are_linked(via, *node)
-                && (self.is_local(*node) || !request.need.is_local())
+        let is_ready = |slot: &ReplicaSlot| {
+            let node = index(slot.node);
+            conditions.is_fast(node) && self.is_clock_trusted(node) && has_quorum_from(node)
         };
-        let mut assigners = self.replicas().replicas().map(|slot| index(slot.node)).filter(may_assign_dot);
-        has_quorum_from(via)
-            && assigners.all(|node| {
-                self.role(node) >= Service::Region
-                    && conditions.is_fast(node)
-                    && self.is_clock_trusted(node)
-                    && has_quorum_from(node)
-            })
+        has_quorum_from(via) && assigners.iter().all(is_ready) && (assigners.is_empty() || declining < assigners.len())
     }
 
     /// Returns whether the replicas that `counts` accepts satisfy the level, in both sets of a move.
@@ -169,8 +212,8 @@ impl Assessment<'_> {
         (slot.counted || is_regional) && self.takes_part(index(slot.node))
     }
 
-    /// Returns whether a replica's link and disk leave time for every phase, and for one resend.
-    fn answers_in_time(&self, node: usize) -> bool {
+    /// Returns whether a replica's link and disk leave time for every phase, for one resend, and for `delay`.
+    fn answers_in_time(&self, node: usize, delay: u64) -> bool {
         let Self { conditions, request, info, .. } = *self;
         // A node stores a change of the replicas before it acts on it, which a slow disk leaves no time for.
         let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
@@ -183,7 +226,7 @@ impl Assessment<'_> {
         let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
         let phase = conditions.round_trip_between(request.via, node) + write_time(node) + request.transfer_time;
         // The coordinator may first have to renew its timestamp bound, after a renewal that began too early for it.
-        phases * phase + 2 * write_time(request.via) + conditions.timeouts.resend <= conditions.timeouts.request
+        phases * phase + 2 * write_time(request.via) + conditions.timeouts.resend + delay <= conditions.timeouts.request
     }
 
     fn is_clock_trusted(&self, node: usize) -> bool {
@@ -227,6 +270,6 @@ impl Assessment<'_> {
         let passes =
             if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 3 };
         passes * hops * hop <= conditions.timeouts.request
-            && serving.iter().any(|&member| nodes.contains(&index(member)))
+            && serving.iter().any(|&member| nodes.contains(&index(member)) && self.has_space(index(member)))
     }
 }

@@ -15,7 +15,7 @@ use quorate_node::io::storage_op::{StepOutcome, StoreError, StoreOutcome};
 use quorate_node::storage::store::OpenError;
 use quorate_node::storage::wal::{self, DiskError};
 use quorate_node::types::config::Config;
-use quorate_node::types::id::StoreToken;
+use quorate_node::types::id::{NodeId, StoreToken};
 use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::version::{Record, Summary};
 use quorate_traces::{CrashPoint, DiskFate, FaultKind};
@@ -182,6 +182,21 @@ impl Hosts {
         let position = running.store.tree().applied();
         let at = cx.now + plan.flush + slow_by;
         cx.schedule_at(at, node, Event::Flushed { node: node as u32, generation, position });
+    }
+
+    /// Returns the input that tells a node whether its disk is full, if it does not know yet.
+    pub(in crate::world) fn unreported_disk_state(&self, node: usize) -> Option<Input> {
+        let running = self.all[node].running().filter(|running| running.node.sender().is_some())?;
+        let (is_full, me) = (running.store.is_full(), NodeId(node as u32 + 1));
+        (running.node.full_disks().contains(&me) != is_full).then_some(Input::DiskFull(is_full))
+    }
+
+    /// Takes away the disk's free space. A server soon notices that, and other runs only when they need space.
+    pub(crate) fn fill_disk(&mut self, cx: &Context, node: usize) {
+        self.all[node].disk.set_capacity(0);
+        if let Some(running) = self.all[node].running_mut().filter(|_| cx.oracles.has_service_level()) {
+            running.store.set_full(true);
+        }
     }
 
     /// Frees the disk's space, and tells the store that it can write again.

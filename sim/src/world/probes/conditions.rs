@@ -22,6 +22,7 @@ impl Hosts {
             process: host.running().map(|_| host.generation),
             has_original_disk: node < shape.cluster.nodes as usize && !host.is_disk_damaged,
             sync: longest(shape.disk.write) + longest(shape.disk.sync) + 2 * host.extra_disk_latency,
+            is_full: host.disk.is_full(),
             clock_step: host.clock.lead(cx.now) - shape.clocks[node].skew,
             links: (0..self.len()).filter(|&peer| self.are_connected(node, peer)).map(|peer| 1 << peer).sum(),
         };

@@ -10,6 +10,7 @@
 mod chain;
 mod config_log;
 mod configuration;
+mod disk;
 mod forward;
 pub mod gc;
 mod hint;
@@ -25,6 +26,7 @@ pub mod stream;
 pub use chain::{ChainAnswer, ChainId, ChainKind, ChainMessage, JoinBase, ObservedValue};
 pub use config_log::{ConfigLogKind, ConfigLogMessage};
 pub use configuration::{ConfigurationKind, ConfigurationMessage};
+pub use disk::{DiskKind, DiskMessage};
 pub use forward::{ForwardKind, ForwardMessage, ForwardOutcome};
 pub use gc::{GcKind, GcMessage};
 pub use hint::{HintKind, HintMessage};
@@ -100,6 +102,8 @@ protocols! {
     Stream(StreamMessage, StreamKind),
     /// A reply from a replica that serves only its region: see [`RegionalReply`].
     Region(RegionalReply, RegionalReplyKind),
+    /// Full disks: see [`DiskMessage`].
+    Disk(DiskMessage, DiskKind),
 }
 
 impl Body {
@@ -107,7 +111,7 @@ impl Body {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
-            Self::Region(_) => ClusterVersion(3),
+            Self::Region(_) | Self::Disk(_) => ClusterVersion(3),
             Self::Chain(message) => message.min_version(),
             Self::ConfigLog(message) => message.min_version(),
             Self::Configuration(ConfigurationMessage::Newer { config })

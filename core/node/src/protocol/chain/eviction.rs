@@ -8,6 +8,7 @@
 //! other cannot both succeed, and the minority side of a network partition cannot exclude any member.
 
 use super::Chain;
+use super::full_disk::is_full;
 use super::link::{Link, LinkState};
 use super::rejoin::Backoff;
 use super::timing::{SuccessorTimeouts, half, has_version_3};
@@ -79,6 +80,10 @@ impl Chain {
                 step => step,
             };
             match (&step, link.members.joins) {
+                // It has missed values, and has no space for them.
+                (Some(ClusterStep::Abort), Some(node)) if node == cx.shared.me => {
+                    backoffs.push((node, SLOW_BACKOFF_TIMEOUTS))
+                }
                 (Some(ClusterStep::Abort), Some(node)) => backoffs.push((node, 3)),
                 // If readmitted soon, it would be just as slow.
                 (Some(ClusterStep::Out { node }), _) if is_slow(cx, link) => {
@@ -113,11 +118,15 @@ impl Chain {
         let (now, me) = (cx.instant(), cx.shared.me);
         let ChainMembers { serving, joins } = &link.members;
         if !serving.contains(&me) {
+            // Every update waits for a joiner.
+            if is_full(cx) && link.failing_since.is_some() {
+                return Some(ClusterStep::Abort);
+            }
             return link.is_join_durable().then_some(ClusterStep::UseNew);
         }
         let exclude = |node| if *joins == Some(node) { ClusterStep::Abort } else { ClusterStep::Out { node } };
         let has_others = serving.len() > 1;
-        if link.failing_since.is_some_and(|since| now >= since + timeout)
+        if link.failing_since.is_some_and(|since| now >= since + timeout || is_full(cx))
             || cx.shared.damaged_partitions.contains_key(&partition)
         {
             return has_others.then_some(ClusterStep::Out { node: me });

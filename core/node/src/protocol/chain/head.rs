@@ -8,6 +8,7 @@
 //! request that is older than the retained stubs may have been applied, and is not applied again.
 
 use super::expiry::observe;
+use super::full_disk::{is_full, lacks_space};
 use super::link::{Link, LinkState, PendingUpdate, WriteRequest};
 use super::read::stored_state;
 use super::retries::RequestStatus;
@@ -52,7 +53,9 @@ impl Chain {
         let bytes = order.write.bytes() + key.bytes().len();
         let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
         let is_queue_full = link.flow.is_reordering && queued() >= REORDERING_QUEUE_MAX;
-        if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max || is_queue_full {
+        // Updates behind one that the disk has rejected would be withdrawn with it.
+        let is_blocked = link.failing_since.is_some() && is_full(cx);
+        if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max || is_queue_full || is_blocked {
             // The coordinator retries, and by then there may be space.
             return Self::send_keepalive(cx, partition, order.from);
         }
@@ -181,6 +184,11 @@ impl Chain {
             if transaction.needs_clock() && cx.wall_clock_trust() != Trust::Trusted {
                 // A refusal would not be final, since a duplicate may arrive later. The coordinator retries.
                 sometimes!(cx, "chain: a TTL waits for a trusted wall clock");
+                Self::send_keepalive(cx, partition, order.from);
+                continue;
+            }
+            if lacks_space(cx, partition) && transaction.may_store_value() {
+                // Likewise. A coordinator that has the members' reports sends no such request.
                 Self::send_keepalive(cx, partition, order.from);
                 continue;
             }

@@ -10,6 +10,7 @@
 //!
 //! Source: the order of steps is that for adding a tail in van Renesse and Schneider, section 3.3.
 
+use super::full_disk::is_full;
 use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
 use super::resend::asks_first;
 use super::timing::transit;
@@ -347,6 +348,9 @@ impl Chain {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         if let LinkState::Joining(joining) = &mut link.stage {
             joining.is_writing = false;
+            if link.stored == link.updates.keys().next_back().copied().unwrap_or(link.stored) {
+                link.failing_since = (failed.is_some() && is_full(cx)).then_some(cx.instant());
+            }
             if failed.is_some() {
                 // Fetch the same chunk again, after a delay, because the disk may be full.
                 (joining.requested_at, joining.backoff) = (Some(cx.instant()), cx.shared.config.resend_interval);
@@ -391,6 +395,7 @@ impl Chain {
     /// Does the pending work of one link.
     fn check_link(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let (now, resend) = (cx.instant(), self.fetch_timeout(cx, partition));
+        let is_withdrawing = self.withdraw_rejected(cx, partition);
         let link = self.links.get_mut(&partition).expect("the link exists");
         let chain = link.chain;
         let serves = link.members.serving.contains(&cx.shared.me);
@@ -425,7 +430,7 @@ impl Chain {
             _ => {}
         }
         let link = self.links.get_mut(&partition).expect("the link exists");
-        if matches!(link.stage, LinkState::Opening | LinkState::Damaged) {
+        if is_withdrawing || matches!(link.stage, LinkState::Opening | LinkState::Damaged) {
             return;
         }
         link.take_failed().into_iter().for_each(|at| self.write(cx, partition, at));

@@ -30,6 +30,7 @@
 //! | join | catch-up of a returning member |
 //! | fetch | the pages of rows that a member sends to a joiner |
 //! | resume | a joiner's cursor, and the rows that it keeps |
+//! | full_disk | reads and deletions on members without space |
 //! | mod | propagation of updates, and shared state |
 //!
 //! The cluster metadata defines the members, and they accept only messages of their current epoch. A successor's
@@ -45,6 +46,7 @@
 mod eviction;
 mod expiry;
 mod fetch;
+mod full_disk;
 mod head;
 mod join;
 mod link;
@@ -158,13 +160,20 @@ enum StorePurpose {
     Cursor,
     /// Deleting the data rows of a joiner that is behind the GC floor or a forced recovery.
     DropRows,
+    /// Deleting a row of an excluded replica. Nothing waits for it.
+    Discard,
 }
 
 impl StorePurpose {
     fn is_read(&self) -> bool {
         match self {
             Self::Open | Self::ReadForWrite(_) | Self::Read(_) | Self::Fetch(_) | Self::Cursor => true,
-            Self::Clear { .. } | Self::Update { .. } | Self::Checkpoint | Self::Rows { .. } | Self::DropRows => false,
+            Self::Clear { .. }
+            | Self::Update { .. }
+            | Self::Checkpoint
+            | Self::Rows { .. }
+            | Self::DropRows
+            | Self::Discard => false,
         }
     }
 }
@@ -429,6 +438,7 @@ impl Chain {
             }
             StorePurpose::Cursor => self.on_cursor_read(cx, partition, outcome),
             StorePurpose::DropRows => self.on_rows_dropped(cx, partition, outcome),
+            StorePurpose::Discard => unreachable!("an excluded replica has no link"),
             StorePurpose::Checkpoint => self.on_checkpoint_written(cx, partition, failed),
             StorePurpose::ReadForWrite(key) => self.on_key_read(cx, partition, key, outcome),
             StorePurpose::Read(reader) => self.on_read(cx, partition, reader, outcome),
@@ -518,6 +528,7 @@ impl Chain {
         for (_, entry) in link.updates.range_mut(from + 1..=up_to) {
             Self::reply_committed(cx, entry);
         }
+        self.announce_deletions(cx, partition, from);
         self.wake_readers(cx, partition);
     }
 

@@ -30,7 +30,8 @@ impl Chain {
             | StorePurpose::Update { .. }
             | StorePurpose::Checkpoint
             | StorePurpose::Rows { .. }
-            | StorePurpose::DropRows => unreachable!("the caller has checked that the operation is a read"),
+            | StorePurpose::DropRows
+            | StorePurpose::Discard => unreachable!("the caller has checked that the operation is a read"),
         }
     }
 

@@ -4,6 +4,7 @@
 //! link would be readmitted and excluded again without end, and stall the chain each time. If it is excluded again soon
 //! after a join anyway, it waits twice as long as before.
 
+use super::full_disk::{is_full, lacks_space};
 use super::timing::has_version_3;
 use super::{Chain, chain_id};
 use crate::cluster::Stage as Move;
@@ -60,6 +61,7 @@ impl Chain {
             round_robin_ranges(self.last_rejoin_partition).into_iter().flat_map(|range| self.excluded.range(range));
         let batch = batch
             .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
+            .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
             .copied()
             .take(REJOIN_REQUESTS_MAX);
         let batch: Vec<PartitionRef> = batch.collect();

@@ -8,6 +8,7 @@
 //!
 //! A read that finds a value past its expiry time continues as an empty transaction, so that the head decides.
 
+use super::full_disk::lacks_space;
 use super::link::{LinkState, WriteRequest};
 use super::probes::PROBE_ROUND;
 use super::retries::RequestStatus;
@@ -118,6 +119,7 @@ impl Chain {
         let location =
             cx.shared.cluster.locate(&key).expect("the router has checked that the key is in a chain keyspace");
         location.keyspace.need(consistency, true).map_err(|level| Outcome::Refused(level.into()))?;
+        let partition = PartitionRef::new(location.group, location.partition);
         let write = match command {
             Command::Get { .. } => None,
             // Chains recognize retries by client-chosen id only, not by version.
@@ -149,6 +151,13 @@ impl Chain {
         };
         if let Some(write) = &write {
             Self::validate_write(cx, &key, write)?;
+        }
+        // A retry is answered from the recorded result, which needs no space.
+        if named.is_none()
+            && lacks_space(cx, partition)
+            && write.as_ref().is_some_and(|it| it.to_transaction().may_store_value())
+        {
+            return Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }));
         }
         let (config, bytes) = (&cx.shared.config, write.as_ref().map_or(0, ChainWrite::bytes));
         let is_full = self.requests.len() >= config.in_flight_max;

@@ -129,9 +129,11 @@ impl Coordinator {
                 let &(incarnation, boot) = cx.shared.accepted_peers.get(&node)?;
                 Some(Delegate { replica: node, incarnation, boot, origin: request })
             });
-        // Prefer a responsive delegate, since no other may be tried while it is silent; then prefer the local region.
-        let rank =
-            |&Delegate { replica, .. }: &Delegate| (cx.shared.reachability.suspicion(replica), !is_local(&replica));
+        // Prefer a responsive delegate, since no other may be tried while it is silent; then one with space; then the
+        // local region.
+        let rank = |&Delegate { replica, .. }: &Delegate| {
+            (cx.shared.reachability.suspicion(replica), cx.full_disks.contains(replica), !is_local(&replica))
+        };
         delegates.min_by_key(rank)
     }
 
@@ -169,7 +171,7 @@ impl Coordinator {
         cx.send(replica, Body::Forward(message));
     }
 
-    pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, from: NodeId, message: ForwardMessage) {
+    pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, from: NodeId, message: ForwardMessage, is_serving: bool) {
         match message {
             ForwardMessage::Write {
                 request,
@@ -203,7 +205,8 @@ impl Coordinator {
                         let consistency = need.consistency(is_sloppy);
                         let timeout = Some(within);
                         let client_request = KeyRequest { id: None, key, timeout, consistency, command };
-                        self.start(cx, Caller::Node { node: from, origin }, client_request);
+                        let allowed = if is_serving { Ok(()) } else { Err(Unavailable::Starting) };
+                        self.on_client(cx, Caller::Node { node: from, origin }, client_request, allowed);
                     }
                     ForwardStatus::InProgress => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
                     ForwardStatus::Finished(end) => {

@@ -35,6 +35,7 @@ mod dots;
 mod expire;
 mod forward;
 mod forwarded;
+mod full_disks;
 mod future_versions;
 mod hedging;
 mod late_acks;
@@ -164,6 +165,11 @@ impl Coordinator {
             RetryAction::Attempted(attempt) => Some(attempt),
             RetryAction::Handled => return,
         };
+        // A retry needs no space on the replicas that its first attempt has reached.
+        if attempt.is_none() && full_disks::lacks_space(cx, &admitted) {
+            let reason = Unavailable::TooManyRefusals { have: 0, need: admitted.need.at_least() };
+            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
+        }
         let (partition, need, scaling) =
             (PartitionRef::new(admitted.group, admitted.partition), admitted.need, admitted.scaling);
         let NodeState { cluster, reachability, me, .. } = &mut *cx.shared;
@@ -353,6 +359,9 @@ impl Coordinator {
         }
         if self.replace_silent(cx, request) {
             return self.send_phase(cx, request, Recipients::Silent);
+        }
+        if self.read_from_refusers(cx, request) {
+            return;
         }
         let pending = self.pending(request).expect("checked above");
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &pending.phase else { return };

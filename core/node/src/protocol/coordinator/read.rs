@@ -100,7 +100,7 @@ impl Coordinator {
         }
     }
 
-    fn begin_query_with(
+    pub(super) fn begin_query_with(
         &mut self,
         cx: &mut Context<'_>,
         request: RequestId,

@@ -149,6 +149,7 @@ impl Identity {
             Input::Committed { .. }
             | Input::Propose { .. }
             | Input::DiskVersionRaised(_)
+            | Input::DiskFull(_)
             | Input::Client { .. }
             | Input::ClientGone { .. } => false,
             Input::PeerLost { .. } | Input::PeerBack { .. } | Input::PeerWallClock { .. } => false,

@@ -2,7 +2,9 @@
 
 use super::{Identity, IdentityStatus, PendingWrite, has_left, is_current};
 use crate::io::effect::IdentityNotice;
-use crate::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
+use crate::io::message::{
+    Body, ConfigLogMessage, ForwardMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message,
+};
 use crate::io::storage_op::PeerPosition;
 use crate::io::storage_op::{Fact, KnownPeer};
 use crate::state::context::Context;
@@ -83,8 +85,7 @@ impl Identity {
         // not serving advertises no position.
         let about_identity = matches!(message.body, Body::Identity(_));
         let is_accepted_boot = !about_identity && self.observe_sender(cx, from, message);
-        if is_accepted_boot && (self.status == IdentityStatus::Member || self.admits_in_region(cx, from, &message.body))
-        {
+        if is_accepted_boot && (self.status == IdentityStatus::Member || self.admits_in_region(cx, &message.body)) {
             cx.observe_peer_hlc(from, message.clock);
             return true;
         }
@@ -108,6 +109,7 @@ impl Identity {
             }
             return is_admitted;
         }
+        let is_forwarded_write = matches!(message.body, Body::Forward(ForwardMessage::Write { .. }));
         match self.status {
             IdentityStatus::Starting => {
                 sometimes!(cx, "identity: message before the boot is durable");
@@ -137,9 +139,11 @@ impl Identity {
                 false
             }
             IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member if about_identity => true,
+            // A forwarded write is declined, because its sender may ask no other node until then.
+            IdentityStatus::Returning if is_forwarded_write && is_accepted_boot => true,
             IdentityStatus::Returning => {
                 sometimes!(cx, "identity: data message before a restart is confirmed");
-                if !is_accepted_boot && self.serves_region(cx) {
+                if !is_accepted_boot && (self.serves_region(cx) || is_forwarded_write) {
                     cx.send(from, Body::Identity(IdentityMessage::Stranger { boot: message.sender.boot }));
                 }
                 false

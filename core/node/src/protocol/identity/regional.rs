@@ -19,7 +19,7 @@
 
 use super::{Identity, IdentityStatus, PendingWrite};
 use crate::cluster::ClusterVersion;
-use crate::io::message::{Body, ForwardMessage, HintMessage};
+use crate::io::message::{Body, HintMessage};
 use crate::io::storage_op::{Fact, Lineage};
 use crate::state::context::{Context, NodeState};
 use crate::state::restart::Service;
@@ -35,6 +35,11 @@ impl Identity {
     /// Returns whether this node serves its region while it waits for a majority.
     pub(crate) fn serves_region(&self, cx: &Context<'_>) -> bool {
         self.status == IdentityStatus::Returning && cx.restart.limited == Service::Region
+    }
+
+    /// Returns whether this node may coordinate a write for a peer.
+    pub(crate) fn accepts_forwarded_writes(&self, cx: &Context<'_>, from: NodeId) -> bool {
+        self.status == IdentityStatus::Member || self.serves_region(cx) && cx.shared.is_in_region(from)
     }
 
     /// Returns the members whose confirmation a restarted node still waits for.
@@ -75,12 +80,11 @@ impl Identity {
     }
 
     /// Returns whether this node, while it serves only its region, handles a message from an accepted peer.
-    pub(super) fn admits_in_region(&self, cx: &Context<'_>, from: NodeId, body: &Body) -> bool {
+    pub(super) fn admits_in_region(&self, cx: &Context<'_>, body: &Body) -> bool {
         self.serves_region(cx)
             && match body {
                 Body::Replica(_) | Body::ReplicaReply(_) | Body::Region(_) | Body::Configuration(_) => true,
-                Body::Forward(ForwardMessage::Write { .. }) => cx.shared.is_in_region(from),
-                Body::Forward(ForwardMessage::Ended { .. }) => true,
+                Body::Forward(_) => true,
                 Body::Hint(message) => matches!(
                     message,
                     HintMessage::Keep { .. }
@@ -96,7 +100,8 @@ impl Identity {
                 | Body::Chain(_)
                 | Body::Scan(_)
                 | Body::Gc(_)
-                | Body::Stream(_) => false,
+                | Body::Stream(_)
+                | Body::Disk(_) => false,
             }
     }
 

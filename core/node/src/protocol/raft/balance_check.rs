@@ -44,7 +44,9 @@ impl BalanceCheck {
         let awaited: BTreeMap<_, _> = down.map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
         let may_return = |node| awaited.get(&node).is_some_and(|since| now < *since + grace);
         let abandoned: Vec<NodeId> = dead.into_iter().filter(|node| now >= awaited[node] + cx.down_after).collect();
-        let change = cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &abandoned);
+        let full: Vec<NodeId> = cx.full_disks.members().collect();
+        let change =
+            cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &abandoned, &full);
         let change = change.or_else(|| cluster.plan_chain_order(is_up));
         // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
         let may_wait = change.as_ref().is_some_and(|change| !cluster.excluded_by(change).is_empty());

@@ -63,6 +63,19 @@ impl Metrics {
         *self.keyspace_health.lock().unwrap_or_else(PoisonError::into_inner) = keyspaces;
     }
 
+    pub(crate) fn set_full_disks(&self, members: Vec<String>) {
+        *self.full_disks.lock().unwrap_or_else(PoisonError::into_inner) = members;
+    }
+
+    /// Returns a clause that names the members with a full disk, or an empty string.
+    pub(crate) fn full_disk_note(&self) -> String {
+        let members = self.full_disks.lock().unwrap_or_else(PoisonError::into_inner);
+        if members.is_empty() {
+            return String::new();
+        }
+        format!("; disk full on {}: delete keys, enlarge the disk or add a member", members.join(", "))
+    }
+
     pub(crate) fn keyspace_health(&self) -> Vec<KeyspaceHealth> {
         self.keyspace_health.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -89,7 +102,11 @@ impl Metrics {
                 Some(condition) => (Verdict::Fail, format!("{name} is {condition}")),
                 None => (Verdict::Fail, format!("{name} is not serving")),
             },
-            NodeState::Ready | NodeState::Draining => health.summary_with(&self.keyspace_health(), Instant::now()),
+            NodeState::Ready | NodeState::Draining => {
+                let (verdict, text) = health.summary_with(&self.keyspace_health(), Instant::now());
+                let note = self.full_disk_note();
+                (if note.is_empty() { verdict } else { verdict.max(Verdict::Degraded) }, text + &note)
+            }
         }
     }
 

@@ -116,6 +116,7 @@ macro_rules! metrics {
             pub epochs: EpochHistory,
             health: Mutex<Health>,
             keyspace_health: Mutex<Vec<KeyspaceHealth>>,
+            full_disks: Mutex<Vec<String>>,
             copies: Mutex<ReplicationStatus>,
             clock_doubt: Mutex<Option<String>>,
             $(#[doc = concat!("`", $name, "`: ", $help, ".")] $visible $field: $kind,)+
@@ -149,6 +150,7 @@ macro_rules! metrics {
                     epochs: EpochHistory::default(),
                     health: Mutex::default(),
                     keyspace_health: Mutex::default(),
+                    full_disks: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
                     $($field),+

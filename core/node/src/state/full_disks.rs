@@ -1,0 +1,27 @@
+//! The members whose disk is full, as last reported; see `protocol/disk_space.rs`.
+
+use crate::types::id::NodeId;
+use crate::types::time::Instant;
+use alloc::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+
+/// A wrong entry costs a refusal that correctly says that nothing was done. A missing one costs a write that fails later.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FullDisks {
+    /// The time of each member's last report. For this node, the time at which it last told the others.
+    pub(crate) reported_at: BTreeMap<NodeId, Instant>,
+}
+
+impl FullDisks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reported_at.is_empty()
+    }
+
+    pub(crate) fn contains(&self, member: NodeId) -> bool {
+        self.reported_at.contains_key(&member)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.reported_at.keys().copied()
+    }
+}

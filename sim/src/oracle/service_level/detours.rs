@@ -1,0 +1,109 @@
+//! How chains cope with bad links: a write takes a relay in time, and a member whose link flaps stays out for longer.
+
+use super::SentMessage;
+use super::conditions::{Conditions, SECOND, index};
+use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
+use quorate_node::cluster::{ClusterState, Metadata};
+use quorate_node::io::message::{ChainId, ChainMessage};
+use quorate_node::types::id::RequestId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The time after which no answer from before a cut can still arrive within a region.
+const CUT_SETTLE_TIME: u64 = SECOND / 10;
+/// An exclusion is repeated if it follows the one before within this many election timeouts.
+const REPEAT_TIMEOUTS: u64 = 16;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Detours {
+    /// The direct tries of each write across the only cut link. `None` once it is not checked any further.
+    tries: BTreeMap<RequestId, Option<u32>>,
+    /// What each node has seen of its own membership, in a cluster with one chain.
+    members: BTreeMap<usize, Membership>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Membership {
+    serves: bool,
+    excluded_at: u64,
+    /// The number of exclusions in a row that each soon followed the one before.
+    exclusions: u32,
+}
+
+impl Detours {
+    pub(super) fn on_restart(&mut self, node: usize) {
+        self.members.remove(&node);
+    }
+
+    /// Notes the configuration that a node has applied.
+    pub(super) fn on_applied(&mut self, at: u64, conditions: &Conditions, node: usize, cluster: &ClusterState) {
+        let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
+        let (Some(chain), None) = (chains.next(), chains.next()) else { return };
+        let serves = cluster.replicas(chain.group, chain.id).chain().serving.contains(&node_id_at(node));
+        let member = self.members.entry(node).or_default();
+        if std::mem::replace(&mut member.serves, serves) && !serves {
+            let is_repeated = at < member.excluded_at + REPEAT_TIMEOUTS * conditions.timeouts.election;
+            (member.excluded_at, member.exclusions) = (at, if is_repeated { member.exclusions + 1 } else { 1 });
+        }
+    }
+
+    pub(super) fn check(
+        &mut self,
+        at: u64,
+        conditions: &Conditions,
+        cluster: Option<&ClusterState>,
+        sent: SentMessage<'_>,
+        message: &ChainMessage,
+    ) -> CheckResult {
+        match (message, cluster) {
+            (ChainMessage::Knock { .. }, _) => self.check_backoff(at, conditions, sent.from),
+            (ChainMessage::Order { of, request_id, .. }, Some(cluster)) => {
+                let is_checked = needs_early_relay(at, conditions, cluster, sent, *of);
+                let tries = self.tries.entry(*request_id).or_insert(Some(0));
+                *tries = tries.filter(|_| is_checked).map(|tries| tries + 1);
+                if *tries < Some(3) {
+                    return Ok(());
+                }
+                let message = format!("{} has tried a cut link twice without a relay", node_id_at(sent.from));
+                fail_check(Guarantee::EarlyRelay, message)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the third exclusion in a row has doubled the wait, which begins at one election timeout.
+    fn check_backoff(&self, at: u64, conditions: &Conditions, node: usize) -> CheckResult {
+        match self.members.get(&node) {
+            Some(&Membership { serves: false, excluded_at, exclusions: exclusions @ 3.. })
+                if at < excluded_at + 3 * conditions.timeouts.election / 2 =>
+            {
+                let message = format!(
+                    "{} asks to rejoin {} µs after {exclusions} exclusions in a row",
+                    node_id_at(node),
+                    at - excluded_at
+                );
+                fail_check(Guarantee::RejoinBackoff, message)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns whether a write to a head in the sender's region meets the only fault, a cut link, and will pass other regions.
+fn needs_early_relay(
+    at: u64,
+    conditions: &Conditions,
+    cluster: &ClusterState,
+    sent: SentMessage<'_>,
+    of: ChainId,
+) -> bool {
+    let all: Vec<usize> = (0..conditions.machines.len()).collect();
+    let is_local = |node: usize| conditions.region(node) == conditions.region(sent.from);
+    !conditions.are_linked(sent.from, sent.to)
+        && is_local(sent.to)
+        && at >= conditions.since + CUT_SETTLE_TIME
+        && conditions.replicas_since < conditions.since
+        && conditions.cut_links(&all) == 1
+        && all.iter().all(|&node| conditions.machines[node].process == Some(0) && conditions.is_healthy(node))
+        && cluster.replicas(of.group, of.partition).chain().serving.iter().any(|&node| !is_local(index(node)))
+}
