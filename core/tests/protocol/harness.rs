@@ -10,13 +10,14 @@ use quorate_node::io::input::Request;
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
 use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::{self, MapTree};
+use quorate_node::storage::store::{self, MapTree, Tree};
+use quorate_node::types::chain_update::Update;
 use quorate_node::types::config::{BootstrapConfig, Config, Member};
 use quorate_node::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
 use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_node::types::row::{Row, RowKind};
+use quorate_node::types::row::{Row, RowKind, RowValue};
 use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::types::version::{CausalContext, Hlc, Record, Version};
+use quorate_node::types::version::{CausalContext, Content, Hlc, Record, Version};
 use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -35,6 +36,8 @@ pub(crate) struct Host {
     pub(crate) fails_hint_deletes: bool,
     /// The deletion of a partition that has moved away fails with a full-disk error.
     pub(crate) fails_cleanup: bool,
+    /// Steps that store a value fail with a full-disk error.
+    pub(crate) is_full: bool,
     /// Reads and scans of this kind of row fail with this error.
     pub(crate) failing_reads: Option<(RowKind, StoreError)>,
     /// The number of records that were merged into the disk.
@@ -60,6 +63,7 @@ impl Host {
             is_slow: false,
             fails_hint_deletes: false,
             fails_cleanup: false,
+            is_full: false,
             failing_reads: None,
             merges: 0,
             wall_clock_offset_micros: 0,
@@ -333,7 +337,8 @@ impl TestCluster {
         let deletes_hint = |step: &Step| matches!(step, Step::Delete { row } if row.range.kind == RowKind::Missed);
         let drops_data = |step: &Step| matches!(step, Step::DeleteRange { range, .. } if range.kind == RowKind::Data);
         let host = self.hosts.get_mut(&id).unwrap();
-        let is_rejected = host.fails_hint_deletes && count_steps(&op, deletes_hint) > 0
+        let is_rejected = host.is_full && count_steps(&op, |step| stores_value(&host.disk, step)) > 0
+            || host.fails_hint_deletes && count_steps(&op, deletes_hint) > 0
             || host.fails_cleanup && token.owner == Owner::Cleanup && count_steps(&op, drops_data) > 0;
         host.merges += count_steps(&op, is_merge);
         let outcome = if is_rejected { StoreOutcome::Failed { error: StoreError::Full } } else { host.execute(op) };
@@ -621,6 +626,20 @@ impl TestCluster {
 
 fn count_steps(op: &StoreOp, is_counted: impl Fn(&Step) -> bool) -> usize {
     if let StoreOp::Apply { steps } = op { steps.iter().filter(|step| is_counted(step)).count() } else { 0 }
+}
+
+fn stores_value(disk: &MapTree, step: &Step) -> bool {
+    match step {
+        Step::Merge { row, record } => {
+            let stored = disk.get(row).unwrap().and_then(RowValue::into_record);
+            !record.is_deleted() && stored.is_none_or(|stored| !stored.summary().covers(&record.summary()))
+        }
+        Step::AssignDot { put, .. } => put.content != Content::Tombstone,
+        Step::Put { value, .. } => {
+            Update::decode(value).is_some_and(|it| matches!(it.content, Some(Content::Value(_))))
+        }
+        _ => false,
+    }
 }
 
 fn is_merge(step: &Step) -> bool {

@@ -7,6 +7,7 @@ mod chain_ttl;
 mod clocks;
 mod dedup;
 mod forwarding;
+mod full_disks;
 mod gc;
 mod handshakes;
 mod harness;

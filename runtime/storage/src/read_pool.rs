@@ -297,4 +297,18 @@ mod tests {
         assert!(matches!(queue.take(), Some(Job::Read(tokens, _)) if tokens == [token(1), token(2)]));
         assert!(queue.take().is_none() && queue.add_read(token(3), &row));
     }
+
+    #[test]
+    fn read_is_dropped_only_if_all_its_requests_have_ended() {
+        let [first, second] =
+            ["a", "b"].map(|key| Row::data(GroupId(0), PartitionId(0), Key::new(key.into()).unwrap()));
+        let token = |number| StoreToken { owner: Owner::Host, number };
+        let mut queue = Queue::default();
+        for (number, row) in [(1, &first), (2, &first), (3, &second)] {
+            queue.add_read(token(number), row);
+        }
+        assert_eq!(queue.remove_reads(&[token(1), token(3)].into()), [(second, vec![token(3)])]);
+        assert!(matches!(queue.take(), Some(Job::Read(tokens, _)) if tokens == [token(1), token(2)]));
+        assert!(queue.take().is_none());
+    }
 }

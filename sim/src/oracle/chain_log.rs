@@ -195,8 +195,10 @@ impl ChainLogOracle {
         at: u64,
     ) {
         let id = (chain, new.update.version);
-        // A failed write is repeated later. Only a restarted head can give a version to a second update.
-        if self.sequenced.get(&id).is_some_and(|known| known.generation == new.generation || !is_current) {
+        // A failed write is repeated later. A head gives a version to a second update only after a restart, or after its
+        // full disk has rejected the first.
+        let is_repeated = |known: &Sequenced| known.generation == new.generation && known.update == new.update;
+        if self.sequenced.get(&id).is_some_and(|known| is_repeated(known) || !is_current) {
             return;
         }
         if !self.ops_by_request_id.contains_key(&new.update.request_id) {

@@ -40,9 +40,9 @@ impl Hosts {
     /// Hands an input to a node and carries out its effects, including the results of reads that complete immediately.
     pub(crate) fn feed_input(&mut self, cx: &mut Context, node: usize, input: Input) {
         let mut completed = CompletedOps::new();
-        let mut is_alive =
-            self.unreported_disk_state(node).is_none_or(|it| self.step_node(cx, node, it, &mut completed))
-                && self.step_node(cx, node, input, &mut completed);
+        // As on a server, the disk can reject a write before the node has heard that it is full.
+        let mut is_alive = self.step_node(cx, node, input, &mut completed)
+            && self.unreported_disk_state(node).is_none_or(|it| self.step_node(cx, node, it, &mut completed));
         loop {
             let Some(running) = self.all[node].running().filter(|_| is_alive) else { return };
             let Some((token, outcome)) = completed.pop_front() else { break };

@@ -52,6 +52,8 @@ pub enum Obstacle {
         /// Its reason.
         reason: String,
     },
+    /// These members can take no data, because their disks are full.
+    DiskFull(Vec<String>),
 }
 
 impl Obstacle {
@@ -60,6 +62,7 @@ impl Obstacle {
         Self::no_majority(survey)
             .or_else(|| Self::unavailable_member(survey, except))
             .or_else(|| Self::data_loss(survey))
+            .or_else(|| Self::full_disks(survey))
     }
 
     /// Returns what keeps partitions from moving.
@@ -91,6 +94,12 @@ impl Obstacle {
     pub(super) fn unavailable_member(survey: &Survey, except: Option<&str>) -> Option<Self> {
         let mut others = survey.members.iter().filter(|member| Some(member.name.as_str()) != except);
         others.find(|member| !member.is_up() && !member.is_lost).map(Self::waiting_for)
+    }
+
+    fn full_disks(survey: &Survey) -> Option<Self> {
+        let full = survey.members.iter().filter(|member| member.node.as_ref().is_some_and(|node| node.is_disk_full));
+        let names: Vec<String> = full.map(|member| member.name.clone()).collect();
+        (!names.is_empty()).then_some(Self::DiskFull(names))
     }
 
     /// Explains why a member has not done its part.
@@ -149,6 +158,12 @@ impl fmt::Display for Obstacle {
             Self::Paused => f.write_str("rebalancing is paused; to continue: quorate cluster rebalance resume"),
             Self::StaleSurvey => f.write_str("no member that responds reports the newest configuration"),
             Self::Rejected { by, reason } => write!(f, "{by}: {reason}"),
+            Self::DiskFull(names) => write!(
+                f,
+                "disk full on {}, so no replica can move there; if no other member can take it, delete keys, enlarge \
+                 the disk or add a member",
+                names.join(", ")
+            ),
         }
     }
 }

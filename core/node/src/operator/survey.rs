@@ -97,6 +97,9 @@ pub struct NodeReport {
     /// The connected members whose incarnation at `epoch` has proved that it serves; see [`super::ServingEvidence`].
     #[serde(default)]
     pub serving_peers: Vec<NodeId>,
+    /// Whether its disk has no space for values.
+    #[serde(default)]
+    pub is_disk_full: bool,
 }
 
 /// Whether a node serves, and if not, why.
@@ -364,6 +367,7 @@ impl NodeReport {
             supported_version,
             disk_version,
             serving_peers: Vec::new(),
+            is_disk_full: false,
         }
     }
 }

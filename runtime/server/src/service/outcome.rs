@@ -365,6 +365,17 @@ mod tests {
     }
 
     #[test]
+    fn failed_write_names_the_full_disks() {
+        let metrics = Metrics::new("", "", "");
+        metrics.set_full_disks(vec!["n2".to_owned(), "n3".to_owned()]);
+        let context = RequestContext::new(None, Consistency::Keyspace, false);
+        for outcome in [Outcome::Unknown, Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 })] {
+            let error = error(&ClientResponse::of(outcome, Version::ABSENT), &context, &metrics).unwrap();
+            assert!(error.to_string().contains("; disk full on n2, n3: delete keys"), "{error}");
+        }
+    }
+
+    #[test]
     fn each_failure_has_its_error_line() {
         const NONE: &str = "0.n0.i0.0";
         for (outcome, expected) in [

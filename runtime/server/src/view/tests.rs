@@ -222,7 +222,7 @@ fn every_master_lists_the_slots_that_a_map_gives_it() {
 }
 
 /// Returns the verdict and the summary of n1 in a serving cluster with one keyspace. Odd members are in `us`.
-fn status_of(keyspace: Keyspace, members: u32, down: &[u32]) -> (Verdict, String) {
+fn status_of(keyspace: Keyspace, members: u32, down: &[u32], full: &[u32]) -> (Verdict, String) {
     let region = |id: u32| if keyspace.regions.is_empty() { Member::REGION } else { ["eu", "us"][id as usize % 2] };
     let domain = |id: u32| Member { region: region(id).to_owned(), ..Member::new(NodeId(id), "z", format!("r{id}")) };
     let domains = (1..=members).map(domain).collect();
@@ -231,7 +231,25 @@ fn status_of(keyspace: Keyspace, members: u32, down: &[u32]) -> (Verdict, String
     let cluster = Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")));
     let state = |id| (id, if down.contains(&id) { PeerState::Down } else { PeerState::Up });
     report_peers(&cluster, &(2..=members).map(state).collect::<Vec<_>>());
+    cluster.set_full_disks(full.iter().copied().map(NodeId).collect());
     cluster.metrics.health().summary_with(&cluster.metrics.keyspace_health(), std::time::Instant::now())
+}
+
+#[test]
+fn status_fails_if_full_disks_stop_the_writes_of_a_keyspace() {
+    for (mode, full, fails) in [
+        (Mode::Lww, &[3][..], false),
+        (Mode::Lww, &[2, 3], true),
+        (Mode::Chain, &[2, 3], false),
+        (Mode::Chain, &[1, 2, 3], true),
+    ] {
+        let (verdict, summary) = status_of(Keyspace::new("k:".into(), mode, [3, 2, 2]), 3, &[], full);
+        assert_eq!(
+            (verdict == Verdict::Fail, summary.ends_with("\"k:\" writes fail in all 16 partitions")),
+            (fails, fails),
+            "{summary}"
+        );
+    }
 }
 
 #[test]
@@ -257,7 +275,7 @@ fn status_rates_each_keyspace_at_its_own_levels() {
         (chain.clone(), 3, &[3], Degraded, "partitions any one other member may fail"),
         (chain, 3, &[2, 3], Fail, both_fail),
     ] {
-        let (found, summary) = status_of(keyspace.clone(), members, down);
+        let (found, summary) = status_of(keyspace.clone(), members, down, &[]);
         assert!(found == verdict && summary.ends_with(end), "{keyspace:?} without {down:?}: {found:?} {summary}");
         assert!(found != Fail || !summary.contains("every key"), "{summary}");
     }

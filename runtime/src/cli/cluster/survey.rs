@@ -9,6 +9,7 @@ use quorate_node::types::time::Duration;
 use quorate_server::internal::status::{MemberStatus, NodeDetails, StatusDocument};
 use quorate_server::observe::metrics::NodeState;
 use quorate_server::peer::PeerState;
+use quorate_storage::alarms::AlarmKind;
 use serde_json::Value;
 
 /// Reads one node's `/v1/status`.
@@ -81,6 +82,7 @@ fn read_node(entry: &NodeDetails, epoch: Epoch) -> Option<NodeReport> {
     node.pending_voters = entry.pending_voters.iter().copied().map(NodeId).collect();
     node.serving_peers = entry.serving_peers.iter().copied().map(NodeId).collect();
     node.rebuilding = entry.rebuilding;
+    node.is_disk_full = entry.problems.iter().any(|problem| problem.starts_with(AlarmKind::DiskFull.label()));
     node.uptime = Duration::from_micros(entry.uptime_us);
     node.supported_version = read_version(entry.supported_version);
     node.disk_version = read_version(entry.disk_version);

@@ -5,10 +5,52 @@ use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
-use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, Plan};
+use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, Plan};
 
 /// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.
 pub(super) const START: u64 = 8 * SECOND;
+/// The time at which disks fill up. No timer is due then, so a write can be the first to find out.
+pub(super) const FULL_AT: u64 = START + 37 * MS;
+
+/// The nodes that the faults of a run strike.
+struct Cast {
+    all: Vec<NodeId>,
+    /// The subject of the long fault, and its region.
+    one: NodeId,
+    region: u32,
+    /// The nodes that the long fault stops.
+    down: Vec<NodeId>,
+    /// The subject of the shorter faults, and the running members of its region.
+    target: NodeId,
+    neighbours: Vec<NodeId>,
+}
+
+impl Cast {
+    fn choose(theme: Theme, cluster: &Cluster, rng: &mut Stream) -> Self {
+        let all: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
+        let region_of = |node: NodeId| (node.0 - 1) % cluster.regions;
+        let (one, other) = (rng.pick(&all), rng.pick(&all));
+        let select = |keep: &dyn Fn(NodeId) -> bool| all.iter().copied().filter(|&node| keep(node)).collect::<Vec<_>>();
+        let down = match theme {
+            Theme::RegionDown => select(&|node| region_of(node) == region_of(one)),
+            Theme::DeadNode => vec![one],
+            Theme::LoneSurvivor => select(&|node| node != one),
+            _ => Vec::new(),
+        };
+        let target = match theme {
+            Theme::LoneSurvivor => one,
+            Theme::CutNeighbours => {
+                select(&|node| node != one && region_of(node) == region_of(one)).pop().unwrap_or(other)
+            }
+            _ if down.contains(&other) || theme == Theme::CutDelegate && other == one => {
+                NodeId(one.0 % cluster.nodes + 1)
+            }
+            _ => other,
+        };
+        let neighbours = select(&|node| region_of(node) == region_of(target) && !down.contains(&node));
+        Self { all, one, region: region_of(one), down, target, neighbours }
+    }
+}
 
 /// A fault inside the long one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,27 +82,8 @@ const INCIDENTS: [Incident; 10] = [
 /// Adds the faults and sets the time at which they heal. Returns the nodes that most clients should use.
 pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
     let cluster = plan.shape.cluster.clone();
-    let all: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
-    let region_of = |node: NodeId| (node.0 - 1) % cluster.regions;
-    let (one, other) = (rng.pick(&all), rng.pick(&all));
-    let select = |keep: &dyn Fn(NodeId) -> bool| all.iter().copied().filter(|&node| keep(node)).collect::<Vec<_>>();
-    let down = match theme {
-        Theme::RegionDown => select(&|node| region_of(node) == region_of(one)),
-        Theme::DeadNode => vec![one],
-        Theme::LoneSurvivor => select(&|node| node != one),
-        _ => Vec::new(),
-    };
-    let target = if down.contains(&other) { NodeId(one.0 % cluster.nodes + 1) } else { other };
-    let target = if theme == Theme::LoneSurvivor { one } else { target };
-    let target = match theme {
-        Theme::CutNeighbours => {
-            select(&|node| node != one && region_of(node) == region_of(one)).pop().unwrap_or(target)
-        }
-        Theme::CutDelegate => NodeId(one.0 % cluster.nodes + 1),
-        _ => target,
-    };
-    let neighbours = select(&|node| region_of(node) == region_of(target) && !down.contains(&node));
-
+    let cast = Cast::choose(theme, &cluster, rng);
+    let Cast { one, target, ref neighbours, .. } = cast;
     let mut incidents = choose_incidents(theme, rng);
     // Only a minority of each replica set may lose its disk.
     let loses_disk = |incident: &Incident| {
@@ -79,50 +102,12 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
                 Incident::OldDiskWithoutWitness => 14,
                 _ => rng.pick(&[2, 10, 14, 20]),
             };
-        let node = if incident == Incident::Restart && !neighbours.is_empty() { rng.pick(&neighbours) } else { target };
-        plan.faults.extend(incident_faults(incident, (node, &neighbours), (at, at + pause), rng));
+        let node = if incident == Incident::Restart && !neighbours.is_empty() { rng.pick(neighbours) } else { target };
+        plan.faults.extend(incident_faults(incident, (node, neighbours), (at, at + pause), rng));
         at += pause;
     }
-    let length = match theme {
-        Theme::DeadNode if settings.down_after > 0 => 70,
-        Theme::DeadNode if incidents.is_empty() => 50,
-        Theme::RegionCut | Theme::RegionDown if incidents.is_empty() => 36,
-        Theme::Quiet => 16,
-        Theme::Growth | Theme::CutLink => 22,
-        Theme::Transfer => 40,
-        Theme::FullDisks => 32,
-        Theme::CutDelegate | Theme::Flapping => 15,
-        Theme::CutNeighbours | Theme::Crowd => 5,
-        _ => 12,
-    };
-    let until = (at + 3 * SECOND).max(START + length * SECOND);
-    let long_faults = match theme {
-        Theme::Quiet | Theme::Growth => Vec::new(),
-        Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region: region_of(one), until }],
-        Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor => {
-            down.iter().map(|&n| crash(n, until - START, rng)).collect()
-        }
-        Theme::Transfer | Theme::Flapping => Vec::new(),
-        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate if one == target => Vec::new(),
-        Theme::Crowd => {
-            let (a, b) = all.split_at(all.len() / 2);
-            vec![Fault::Partition { a: a.into(), b: b.into(), until }]
-        }
-        Theme::SlowMember => vec![Fault::SlowDisk { n: one, by: SECOND, until }],
-        Theme::FullDisks => {
-            let mut full = all.clone();
-            rng.shuffle(&mut full);
-            full.truncate(rng.pick(&[1, 1, 2, 2, all.len()]));
-            full.into_iter().map(|n| Fault::DiskFull { n, until }).collect()
-        }
-        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => {
-            vec![Fault::Partition { a: vec![one], b: vec![target], until }]
-        }
-        Theme::SlowDisks => {
-            let (by, slow) = (slow_sync(rng), if rng.one_in(2) { &neighbours[..] } else { &[target][..] });
-            slow.iter().map(|&n| Fault::SlowDisk { n, by, until }).collect()
-        }
-    };
+    let until = (at + 3 * SECOND).max(START + seconds(theme, settings, !incidents.is_empty()) * SECOND);
+    let long_faults = long_faults(theme, &cast, until, rng);
     // In some runs the faults end long before the run heals, so that the recovery has deadlines too.
     let has_recovery = !long_faults.is_empty() && (theme == Theme::Backlog || rng.one_in(3));
     plan.shape.phases.heal_at = until + if has_recovery { rng.pick(&[12, 20, 20]) * SECOND } else { 0 };
@@ -132,19 +117,70 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     if let (Theme::FullDisks, 5.., Some(service)) = (theme, cluster.nodes / cluster.regions, &mut plan.shape.service) {
         (service.at, service.leaves) = (START + 4 * SECOND, one.0);
     }
-    plan.faults.extend(later_faults(theme, (one, target), &all, rng));
-    plan.faults.extend(long_faults.into_iter().map(|fault| FaultRecord { at: START, fault }));
+    plan.faults.extend(later_faults(theme, &cast, rng));
+    let at = if theme == Theme::FullDisks { FULL_AT } else { START };
+    plan.faults.extend(long_faults.into_iter().map(|fault| FaultRecord { at, fault }));
     plan.faults.sort_by_key(|record| record.at);
     match theme {
         Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => vec![one, target],
         Theme::Backlog => vec![one],
-        _ if neighbours.is_empty() => all,
-        _ => neighbours,
+        _ if neighbours.is_empty() => cast.all,
+        _ => cast.neighbours,
+    }
+}
+
+/// Returns the shortest duration of the long fault.
+fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
+    match theme {
+        Theme::DeadNode if settings.down_after > 0 => 70,
+        Theme::DeadNode if !has_incidents => 50,
+        Theme::Transfer => 40,
+        Theme::RegionCut | Theme::RegionDown if !has_incidents => 36,
+        Theme::FullDisks => 32,
+        Theme::Growth | Theme::CutLink => 22,
+        Theme::Quiet | Theme::CutDelegate | Theme::Flapping => 16,
+        Theme::CutNeighbours | Theme::Crowd => 5,
+        _ => 12,
+    }
+}
+
+fn long_faults(theme: Theme, cast: &Cast, until: u64, rng: &mut Stream) -> Vec<Fault> {
+    let Cast { ref all, one, region, ref down, target, ref neighbours } = *cast;
+    match theme {
+        Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping => Vec::new(),
+        Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
+        Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor => {
+            down.iter().map(|&n| crash(n, until - START, rng)).collect()
+        }
+        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate if one == target => Vec::new(),
+        Theme::CutDelegate if all.len() > 2 && rng.one_in(2) => {
+            let a = all.iter().copied().filter(|node| ![one, target].contains(node)).collect();
+            vec![Fault::Partition { a, b: vec![target], until }]
+        }
+        Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => {
+            vec![Fault::Partition { a: vec![one], b: vec![target], until }]
+        }
+        Theme::Crowd => {
+            let (a, b) = all.split_at(all.len() / 2);
+            vec![Fault::Partition { a: a.into(), b: b.into(), until }]
+        }
+        Theme::SlowMember => vec![Fault::SlowDisk { n: one, by: SECOND, until }],
+        Theme::SlowDisks => {
+            let (by, slow) = (slow_sync(rng), if rng.one_in(2) { &neighbours[..] } else { &[target][..] });
+            slow.iter().map(|&n| Fault::SlowDisk { n, by, until }).collect()
+        }
+        Theme::FullDisks => {
+            let mut full = all.clone();
+            rng.shuffle(&mut full);
+            full.truncate(rng.pick(&[1, 1, 2, 2, all.len()]));
+            full.into_iter().map(|n| Fault::DiskFull { n, until }).collect()
+        }
     }
 }
 
 /// Returns the faults that a theme has at fixed times after its start.
-fn later_faults(theme: Theme, (one, target): (NodeId, NodeId), all: &[NodeId], rng: &mut Stream) -> Vec<FaultRecord> {
+fn later_faults(theme: Theme, cast: &Cast, rng: &mut Stream) -> Vec<FaultRecord> {
+    let Cast { one, target, ref all, .. } = *cast;
     match theme {
         Theme::Transfer if all.len() >= 3 => {
             vec![FaultRecord { at: START + 5 * SECOND, fault: Fault::Wipe { n: one, down: 100 * MS } }]

@@ -53,7 +53,7 @@ enum Theme {
     Transfer,
     /// The link between two neighbours is cut, while chains span the regions.
     CutNeighbours,
-    /// A link is cut, and its far end restarts before sibling writes are forwarded.
+    /// A member restarts before sibling writes are forwarded. The coordinator cannot reach it, or no other member can.
     CutDelegate,
     /// A chain member is cut off again after each return.
     Flapping,
@@ -77,7 +77,7 @@ const THEMES: [(Theme, usize, &[u32]); 16] = [
     (Theme::FullDisks, 4, &[1, 1, 1, 2]),
     (Theme::Transfer, 2, &[3]),
     (Theme::CutNeighbours, 1, &[2, 3]),
-    (Theme::CutDelegate, 1, &[1]),
+    (Theme::CutDelegate, 2, &[1]),
     (Theme::Flapping, 1, &[1]),
     (Theme::SlowMember, 1, &[3]),
     (Theme::Crowd, 1, &[1]),
@@ -104,8 +104,9 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     if theme == Theme::Transfer && region_bandwidth > THIN_BANDWIDTH {
         plan.shape.patience.hint_window_bytes = SMALL_WINDOW_BYTES;
     } else if theme == Theme::Transfer {
-        // The pages of a join do not follow the bandwidth.
-        plan.shape.cluster.keyspaces.retain(|keyspace| keyspace.mode != Mode::Chain);
+        // Every stream has data, and together they can fill the link.
+        plan.shape.cluster.keyspaces.truncate(1);
+        plan.shape.cluster.partitions = 32;
     }
     let focus = faults::generate(theme, settings, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 2));
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
@@ -164,10 +165,16 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
         ];
         keyspaces.extend(optional.into_iter().filter(|(is_used, _)| *is_used).map(|(_, keyspace)| keyspace));
     }
+    if theme == Theme::FullDisks && rng.one_in(3) {
+        // The only member of a chain cannot leave it.
+        for chain in keyspaces.iter_mut().filter(|keyspace| keyspace.mode == Mode::Chain) {
+            (chain.n, chain.r, chain.w) = (1, 1, 1);
+        }
+    }
     let rf = keyspaces.iter().map(|keyspace| keyspace.n).max().expect("there is an lww keyspace");
     let partitions = match theme {
         Theme::Backlog => 64,
-        Theme::Transfer | Theme::Flapping => 1,
+        Theme::CutDelegate => 16,
         _ => 4,
     };
     Cluster { nodes, rf, partitions, racks: 1, regions, keyspaces, joins }

@@ -1,6 +1,6 @@
 //! Generates the requests of a realistic run: about two per second, at every level, and those that its theme needs.
 
-use super::faults::START;
+use super::faults::{FULL_AT, START};
 use super::{MS, SECOND, Theme};
 use crate::generate::sort_and_renumber_ops;
 use crate::oracle::LARGE_BYTES_MIN;
@@ -9,7 +9,7 @@ use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::{Levels, Mode};
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
-use quorate_traces::{KeyspacePlan, Level, Op, OpKind, Plan};
+use quorate_traces::{Cluster, KeyspacePlan, Level, Op, OpKind, Plan};
 
 /// Enough clients that one is rarely still waiting for a timeout when its next request is due.
 const CLIENTS: u32 = 8;
@@ -42,55 +42,13 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
         plan.ops.push(Op { client, ..random_op(at, via, keyspace, rng) });
         at += rng.below(SECOND);
     }
-    let window_bytes = plan.shape.patience.hint_window_bytes;
+    let aimed = aimed_ops(theme, focus, plan, rng);
     let mut add = |op: Op| plan.ops.push(Op { client: CLIENTS + plan.ops.len() as u32, ..op });
-    if theme == Theme::Backlog {
-        for number in 0..80 {
-            let put = put(START + 4 * SECOND + number * 50 * MS, focus[0], &format!("lww/b{number}"), Blob::text("v"));
-            add(Op { level: Level::LocalOne, ..put });
-        }
-    }
-    let has_chain = cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
-    let mut add_series = |prefix: &str, via: NodeId, (from, interval): (u64, u64), count: u64, value: Blob| {
-        for number in 0..count {
-            let value = Blob([format!("{number}-").as_bytes(), &value.0].concat().into());
-            add(put(from + number * interval, via, &format!("{prefix}{number}"), value));
-        }
-    };
-    let small = || Blob::text("v");
-    match theme {
-        Theme::Transfer => {
-            let value = Blob(vec![b'v'; window_bytes.min(6_000) as usize].into());
-            for prefix in ["lww/t", "cas/t"].into_iter().take(1 + usize::from(has_chain)) {
-                add_series(prefix, any_node(rng), (START / 2, 50 * MS), 140, value.clone());
-            }
-        }
-        Theme::CutNeighbours => {
-            add_series("cas/a", focus[0], (START + 200 * MS, 20 * MS), 6, small());
-            add_series("cas/b", focus[1], (START + 200 * MS, 20 * MS), 6, small());
-        }
-        Theme::CutDelegate => add_series("sib/d", focus[0], (START + 13 * SECOND, 20 * MS), 8, small()),
-        Theme::Flapping | Theme::SlowMember => add_series("cas/f", any_node(rng), (START, 400 * MS), 36, small()),
-        // These are sent before the coordinator has heard of the full disks, and read afterwards.
-        Theme::FullDisks => {
-            for key in cluster.keyspaces.iter().flat_map(|it| [0, 1].map(|number| format!("{}k{number}", it.prefix))) {
-                add(put(START, any_node(rng), &key, Blob::text("last")));
-            }
-        }
-        _ => {}
-    }
-    if theme == Theme::Quiet {
-        // Reads of a key that is not written. Its chain may still be, through another key.
-        let (via, interval) = (any_node(rng), (plan.shape.patience.lease / 4).max(50 * MS));
-        for number in 0..24 {
-            let at = heal_at - 7 * SECOND + number * interval;
-            add(Op { what: OpKind::Get, value: None, ..put(at, via, "cas/steady", Blob::text("")) });
-        }
-    }
+    aimed.into_iter().for_each(&mut add);
     if theme == Theme::Quiet && rng.one_in(2) || !matches!(theme, Theme::Backlog | Theme::Transfer) && rng.one_in(8) {
         // Each value takes up to 40 % of a second on the link between regions.
         let bytes = (settings.region_bandwidth * 2 / 5).clamp(LARGE_BYTES_MIN, 100_000) as usize;
-        let key = if has_chain && rng.one_in(2) { "cas/large" } else { "lww/large" };
+        let key = if has_chain(&cluster) && rng.one_in(2) { "cas/large" } else { "lww/large" };
         for number in 0..3 {
             let value = Blob(vec![b'a' + number as u8; bytes].into());
             let level = if key == "lww/large" { rng.pick(&LEVELS) } else { Level::Keyspace };
@@ -98,6 +56,61 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
         }
     }
     sort_and_renumber_ops(plan);
+}
+
+/// Returns the requests that a theme needs beyond the random ones.
+fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> Vec<Op> {
+    let (shape, small) = (&plan.shape, Blob::text("v"));
+    let via = NodeId(rng.below(shape.cluster.nodes.into()) as u32 + 1);
+    match theme {
+        Theme::Quiet => {
+            // Reads of a key that is not written. Its chain may still be, through another key.
+            let (from, interval) = (shape.phases.heal_at - 7 * SECOND, (shape.patience.lease / 4).max(50 * MS));
+            (0..24).map(|number| without_value(OpKind::Get, from + number * interval, via, "cas/steady")).collect()
+        }
+        Theme::Backlog => {
+            let puts = series("lww/b", focus[0], (START + 4 * SECOND, 50 * MS), 80, &small);
+            puts.into_iter().map(|put| Op { level: Level::LocalOne, ..put }).collect()
+        }
+        Theme::Transfer => {
+            let value = Blob(vec![b'v'; shape.patience.hint_window_bytes.min(9_000) as usize].into());
+            // With a small window, one partition has them all, so that only its window sets the pace.
+            let prefixes: &[&str] = if has_chain(&shape.cluster) { &["lww/{t}", "cas/{t}"] } else { &["lww/t"] };
+            prefixes.iter().flat_map(|prefix| series(prefix, via, (START / 2, 50 * MS), 140, &value)).collect()
+        }
+        Theme::CutNeighbours => focus
+            .iter()
+            .flat_map(|&via| series(&format!("cas/{via}-"), via, (START + 200 * MS, 20 * MS), 6, &small))
+            .collect(),
+        Theme::CutDelegate => series("sib/d", focus[0], (START + 13 * SECOND, 20 * MS), 16, &small),
+        Theme::Flapping | Theme::SlowMember => series("cas/f", via, (START, 400 * MS), 36, &small),
+        Theme::FullDisks => {
+            // These writes are sent before the coordinator has heard of the full disks.
+            let keyspaces = &shape.cluster.keyspaces;
+            let keyspace =
+                keyspaces.iter().find(|it| it.n == 1).unwrap_or(&keyspaces[rng.below(keyspaces.len() as u64) as usize]);
+            let steps = |key: String| {
+                let later = |what, seconds: u64| without_value(what, START + seconds * SECOND, via, &key);
+                [put(FULL_AT, via, &key, small.clone()), later(OpKind::Get, 24), later(OpKind::Delete, 27)]
+            };
+            (0..4).flat_map(|number| steps(format!("{}last{number}", keyspace.prefix))).collect()
+        }
+        Theme::Growth | Theme::RegionCut | Theme::RegionDown | Theme::DeadNode | Theme::CutLink => Vec::new(),
+        Theme::LoneSurvivor | Theme::SlowDisks | Theme::Crowd => Vec::new(),
+    }
+}
+
+fn has_chain(cluster: &Cluster) -> bool {
+    cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain)
+}
+
+/// Returns puts of `count` keys, at regular intervals.
+fn series(prefix: &str, via: NodeId, (from, interval): (u64, u64), count: u64, value: &Blob) -> Vec<Op> {
+    (0..count).map(|number| put(from + number * interval, via, &format!("{prefix}{number}"), value.clone())).collect()
+}
+
+fn without_value(what: OpKind, at: u64, via: NodeId, key: &str) -> Op {
+    Op { what, value: None, ..put(at, via, key, Blob::text("")) }
 }
 
 fn random_op(at: u64, via: NodeId, keyspace: &KeyspacePlan, rng: &mut Stream) -> Op {

@@ -54,8 +54,9 @@ pub(super) struct Conditions {
     pub(super) since: u64,
     /// The time of the last change of any partition's replicas.
     pub(super) replicas_since: u64,
-    /// The machines whose disk has been slow or full.
+    /// The machines whose disk has been slow, and those whose disk has been full.
     pub(super) were_slow: BTreeSet<usize>,
+    pub(super) were_full: BTreeSet<usize>,
     /// Whether a disk has been full, a process has stopped or a link has been cut.
     pub(super) had_other_fault: bool,
 }
@@ -78,6 +79,7 @@ impl Conditions {
             since: 0,
             replicas_since: 0,
             were_slow: BTreeSet::new(),
+            were_full: BTreeSet::new(),
             had_other_fault: false,
         })
     }
@@ -85,8 +87,9 @@ impl Conditions {
     /// Adds the current state of the machines to the record of past faults.
     pub(super) fn record_faults(&mut self) {
         let up: Vec<usize> = (0..self.machines.len()).filter(|&node| self.is_up(node)).collect();
-        let slow: Vec<usize> = up.iter().copied().filter(|&node| !self.is_fast(node) || self.is_full(node)).collect();
+        let slow: Vec<usize> = up.iter().copied().filter(|&node| !self.is_fast(node)).collect();
         self.were_slow.extend(slow);
+        self.were_full.extend(up.iter().filter(|&&node| self.machines[node].is_full));
         self.had_other_fault |=
             self.machines.iter().any(|it| it.process != Some(0) || it.is_full) || self.cut_links(&up) > 0;
     }

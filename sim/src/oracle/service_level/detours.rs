@@ -5,9 +5,9 @@ use super::conditions::{Conditions, SECOND, index};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 use quorate_node::cluster::{ClusterState, Metadata};
 use quorate_node::io::message::{ChainId, ChainMessage};
-use quorate_node::types::id::RequestId;
+use quorate_node::types::id::{PartitionRef, RequestId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time after which no answer from before a cut can still arrive within a region.
 const CUT_SETTLE_TIME: u64 = SECOND / 10;
@@ -18,13 +18,16 @@ const REPEAT_TIMEOUTS: u64 = 16;
 pub(super) struct Detours {
     /// The direct tries of each write across the only cut link. `None` once it is not checked any further.
     tries: BTreeMap<RequestId, Option<u32>>,
-    /// What each node has seen of its own membership, in a cluster with one chain.
+    /// What each node has seen of its own membership in chains.
     members: BTreeMap<usize, Membership>,
 }
 
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Membership {
+    /// Whether it serves in all its chains.
     serves: bool,
+    /// The chains that have excluded it since it last did.
+    excluded_from: BTreeSet<PartitionRef>,
     excluded_at: u64,
     /// The number of exclusions in a row that each soon followed the one before.
     exclusions: u32,
@@ -37,14 +40,20 @@ impl Detours {
 
     /// Notes the configuration that a node has applied.
     pub(super) fn on_applied(&mut self, at: u64, conditions: &Conditions, node: usize, cluster: &ClusterState) {
-        let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
-        let (Some(chain), None) = (chains.next(), chains.next()) else { return };
-        let serves = cluster.replicas(chain.group, chain.id).chain().serving.contains(&node_id_at(node));
+        let is_excluded = |chain: &PartitionRef| {
+            cluster.is_chain(chain.group) && cluster.replicas(chain.group, chain.id).needs_rebuild(node_id_at(node))
+        };
+        let excluded_from: Vec<PartitionRef> = cluster.each_partition().filter(is_excluded).collect();
         let member = self.members.entry(node).or_default();
-        if std::mem::replace(&mut member.serves, serves) && !serves {
-            let is_repeated = at < member.excluded_at + REPEAT_TIMEOUTS * conditions.timeouts.election;
-            (member.excluded_at, member.exclusions) = (at, if is_repeated { member.exclusions + 1 } else { 1 });
+        if std::mem::replace(&mut member.serves, excluded_from.is_empty()) && !member.serves {
+            let is_repeated = at < member.excluded_at + REPEAT_TIMEOUTS * conditions.timeouts.election
+                && excluded_from.iter().any(|chain| member.excluded_from.contains(chain))
+                && conditions.were_full.is_empty()
+                && conditions.were_slow.is_empty();
+            member.exclusions = if is_repeated { member.exclusions + 1 } else { 1 };
+            (member.excluded_at, member.excluded_from) = (at, BTreeSet::new());
         }
+        member.excluded_from.extend(excluded_from);
     }
 
     pub(super) fn check(
@@ -71,11 +80,11 @@ impl Detours {
         }
     }
 
-    /// Checks that the third exclusion in a row has doubled the wait, which begins at one election timeout.
+    /// Checks that the wait has grown by the fourth exclusion in a row. It is one election timeout after the second.
     fn check_backoff(&self, at: u64, conditions: &Conditions, node: usize) -> CheckResult {
         match self.members.get(&node) {
-            Some(&Membership { serves: false, excluded_at, exclusions: exclusions @ 3.. })
-                if at < excluded_at + 3 * conditions.timeouts.election / 2 =>
+            Some(&Membership { serves: false, excluded_at, exclusions: exclusions @ 4.., .. })
+                if at < excluded_at + 3 * conditions.timeouts.election =>
             {
                 let message = format!(
                     "{} asks to rejoin {} µs after {exclusions} exclusions in a row",

@@ -55,9 +55,11 @@ impl Progress {
     ) -> CheckResult {
         let stable_for = at - conditions.since;
         let is_ready = |node| conditions.role(node, cluster, stable_for) == Service::Full && conditions.is_fast(node);
+        // A full disk stores no hints, and leaves the missed writes to anti-entropy.
+        let has_space = |holder, target| !conditions.were_full.contains(&holder) && !conditions.is_full(target);
         let possible = hints
             .iter()
-            .filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b) && !conditions.is_full(b));
+            .filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b) && has_space(a, b));
         let mut work: Vec<Work> = possible.map(|&(holder, target)| Work::Hints { holder, target }).collect();
         let quorum = members(cluster).find_map(|node| conditions.log_quorum(node, cluster, stable_for));
         if let Some(nodes) = quorum.filter(|nodes| conditions.cut_links(nodes) == 0) {
@@ -102,9 +104,13 @@ impl Progress {
         }
     }
 
-    /// Returns the time for which a chain may keep out a member whose disk was slow.
+    /// Returns the time for which a chain may keep out a member whose disk was slow or full.
     pub(super) fn readmission_delay(&self, conditions: &Conditions) -> u64 {
-        if conditions.were_slow.is_empty() { 0 } else { SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election }
+        if conditions.were_slow.is_empty() && conditions.were_full.is_empty() {
+            0
+        } else {
+            SLOW_BACKOFF_TIMEOUTS * conditions.timeouts.election
+        }
     }
 
     /// Returns the replica of the only member that is down, if another member of its region can take it.
@@ -136,7 +142,8 @@ fn rebuild_work(
 ) -> Option<Work> {
     let replicas = cluster.replicas(partition.group, partition.id);
     let node = index(replicas.old_replicas().find(|slot| !slot.counted)?.node);
-    if replicas.stage() != Stage::Settled || !nodes.contains(&node) || conditions.is_full(node) {
+    let is_rejoining = cluster.is_chain(partition.group) && replicas.chain().joins == Some(node_id_at(node));
+    if replicas.stage() != Stage::Settled && !is_rejoining || !nodes.contains(&node) || conditions.is_full(node) {
         return None;
     }
     let sources = || replicas.old_replicas().filter(|slot| index(slot.node) != node);

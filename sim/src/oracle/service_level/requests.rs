@@ -160,7 +160,7 @@ impl Assessment<'_> {
         };
         let is_ready = |slot: &ReplicaSlot| {
             let node = index(slot.node);
-            conditions.is_fast(node) && self.is_clock_trusted(node) && has_quorum_from(node)
+            conditions.is_fast(node) && (!self.takes_part(node) || self.is_clock_trusted(node) && has_quorum_from(node))
         };
         has_quorum_from(via) && assigners.iter().all(is_ready) && (assigners.is_empty() || declining < assigners.len())
     }

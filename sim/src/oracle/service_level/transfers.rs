@@ -2,11 +2,11 @@
 //! send no data twice, and do not idle between replicas or partitions.
 
 use super::SentMessage;
-use super::conditions::{Conditions, SECOND};
+use super::conditions::{Conditions, SECOND, index};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 use quorate_node::io::message::{Body, HintMessage, RepairMessage, Route, StreamMessage};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest time for which a message may wait for its link.
 const QUEUE_TIME_MAX: u64 = 3 * SECOND / 2;
@@ -21,20 +21,18 @@ pub(super) struct Transfers {
     streamed: BTreeMap<usize, u64>,
     /// The time at which each node began its last comparison with a peer.
     comparisons: BTreeMap<(usize, usize), u64>,
-    /// The state of the hint replays from each node to each other region.
+    /// The last hint replay from each node to each other region, if it serves several replicas and is the only one.
     replays: BTreeMap<(usize, usize), Replay>,
+    /// The holder and the target of each replay that has been offered and has not ended.
+    offered: BTreeSet<(usize, usize)>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Replay {
-    /// Records are being sent for several replicas at once.
-    FanningOut {
-        target: usize,
-    },
-    Ended {
-        at: u64,
-        target: usize,
-    },
+struct Replay {
+    target: usize,
+    /// A replica to which the target passes records on.
+    waiting: usize,
+    ended_at: Option<u64>,
 }
 
 impl Transfers {
@@ -79,37 +77,49 @@ impl Transfers {
     }
 
     fn on_replay_message(&mut self, at: u64, replay: (usize, usize), to: usize, message: &HintMessage) {
-        match (message, self.replays.get(&replay)) {
-            (HintMessage::Bring { route: Route::HandOn(_), .. }, _) => {
-                drop(self.replays.insert(replay, Replay::FanningOut { target: to }))
+        let (holder, _) = replay;
+        match message {
+            HintMessage::Offer => {
+                self.offered.insert((holder, to));
+                self.replays.remove(&replay);
             }
-            (HintMessage::Done, Some(&Replay::FanningOut { target })) if target == to => {
-                self.replays.insert(replay, Replay::Ended { at, target });
+            HintMessage::Bring { route: Route::HandOn(others), .. } if self.offered.contains(&(holder, to)) => {
+                let waiting =
+                    others.iter().map(|&other| index(other)).find(|&other| !self.offered.contains(&(holder, other)));
+                self.replays.extend(waiting.map(|waiting| (replay, Replay { target: to, waiting, ended_at: None })));
             }
-            (HintMessage::Offer, _) => drop(self.replays.remove(&replay)),
+            HintMessage::Done => {
+                self.offered.remove(&(holder, to));
+                if let Some(replay) = self.replays.get_mut(&replay).filter(|replay| replay.target == to) {
+                    replay.ended_at = Some(at);
+                }
+            }
             _ => {}
         }
     }
 
-    /// Checks that the replicas that have waited for a replay to their region get their turn as soon as it has ended.
+    /// Checks that a replica that has waited for a replay to its region gets its turn soon after that has ended.
     pub(super) fn check_waiting_replicas(
         &mut self,
         at: u64,
         conditions: &Conditions,
         hints: &[(usize, usize)],
     ) -> CheckResult {
-        let is_due = |_: &(usize, usize), replay: &mut Replay| matches!(*replay, Replay::Ended { at: ended, .. } if at > ended + 2 * conditions.timeouts.resend);
-        for ((holder, region), replay) in self.replays.extract_if(.., is_due) {
-            let (Replay::Ended { target, .. } | Replay::FanningOut { target }) = replay;
-            let mut waiting = hints.iter().filter(|&&(from, to)| from == holder && conditions.region(to) == region);
-            let is_ready = |&(_, to): &(usize, usize)| {
-                to != target && conditions.are_linked(holder, to) && conditions.is_healthy(to)
-            };
-            if waiting.clone().all(is_ready)
-                && let Some(&(_, other)) = waiting.next()
-            {
-                let [holder, target, other] = [holder, target, other].map(node_id_at);
-                let message = format!("{holder} has ended its replay to {target}, and leaves {other} waiting");
+        let is_due = |_: &(usize, usize), it: &mut Replay| {
+            it.ended_at.is_some_and(|ended| at > ended + 2 * conditions.timeouts.resend)
+        };
+        // Other faults leave backlogs that wait for a rebuild or a comparison.
+        let is_plain = conditions.were_slow.is_empty()
+            && conditions.were_full.is_empty()
+            && conditions.machines.iter().all(|machine| machine.process == Some(0))
+            && conditions.cut_links(&(0..conditions.machines.len()).collect::<Vec<_>>()) == 0;
+        // A replay that began before its target was known to be back sends no offer, and has to time out.
+        let unblocked_at = conditions.since + SECOND + conditions.timeouts.request + 2 * conditions.round_trip;
+        for ((holder, region), Replay { target, waiting, ended_at }) in self.replays.extract_if(.., is_due) {
+            let is_busy = self.offered.iter().any(|&(from, to)| from == holder && conditions.region(to) == region);
+            if is_plain && !is_busy && ended_at >= Some(unblocked_at) && hints.contains(&(holder, waiting)) {
+                let [holder, target, waiting] = [holder, target, waiting].map(node_id_at);
+                let message = format!("{holder} has ended its replay to {target}, and leaves {waiting} waiting");
                 return fail_check(Guarantee::TransferPace, message);
             }
         }

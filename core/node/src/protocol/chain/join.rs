@@ -348,7 +348,8 @@ impl Chain {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         if let LinkState::Joining(joining) = &mut link.stage {
             joining.is_writing = false;
-            if link.stored == link.updates.keys().next_back().copied().unwrap_or(link.stored) {
+            // A joiner that has no space gives up, whether for a chunk or for an update.
+            if link.updates.range(link.stored + 1..).next().is_none() {
                 link.failing_since = (failed.is_some() && is_full(cx)).then_some(cx.instant());
             }
             if failed.is_some() {

@@ -1,11 +1,11 @@
 //! Golden bytes of the messages and rows of cluster version 3. Each also passes through the released types unchanged.
 
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
-use crate::io::message::{Body, ConfigLogMessage, Found, RegionalReply, Round};
+use crate::io::message::{Body, ChainId, ConfigLogMessage, DiskMessage, Found, RegionalReply, Round};
 use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
 use crate::tests::*;
 use crate::types::codec;
-use crate::types::id::{Epoch, Incarnation, LogPosition, NodeId, Term};
+use crate::types::id::{Epoch, Incarnation, Key, LogPosition, NodeId, Term};
 use crate::v2::{cluster as old, storage};
 use crate::wire;
 use alloc::boxed::Box;
@@ -28,6 +28,23 @@ fn regional_replies_have_golden_bytes() {
         ("stored", RegionalReply::Stored { round: ROUND, held: record().summary() }),
     ];
     assert_golden("region", replies.map(|(name, reply)| (name, frame(Body::Region(reply)))));
+}
+
+#[test]
+fn disk_messages_have_golden_bytes() {
+    let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
+    let messages = [
+        ("space", DiskMessage::Space { is_full: true }),
+        ("discard", DiskMessage::Discard { of, key: Key::new("k".into()).unwrap() }),
+    ];
+    assert_golden("disk", messages.map(|(name, message)| (name, frame(Body::Disk(message)))));
+}
+
+#[test]
+fn disk_report_passes_through_the_released_input() {
+    for input in [true, false].map(crate::Input::DiskFull) {
+        assert_eq!(crate::Input::from(crate::v2::host::Input::from(input.clone())), input);
+    }
 }
 
 #[test]
