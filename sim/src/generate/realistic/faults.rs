@@ -138,7 +138,7 @@ fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
         Theme::RegionCut | Theme::RegionDown if !has_incidents => 36,
         Theme::FullDisks => 32,
         Theme::Growth | Theme::CutLink => 22,
-        Theme::Quiet | Theme::CutDelegate | Theme::Flapping => 16,
+        Theme::Quiet | Theme::CutDelegate | Theme::Flapping | Theme::Reordering => 16,
         Theme::CutNeighbours | Theme::Crowd => 5,
         _ => 12,
     }
@@ -164,6 +164,7 @@ fn long_faults(theme: Theme, cast: &Cast, until: u64, rng: &mut Stream) -> Vec<F
             let (a, b) = all.split_at(all.len() / 2);
             vec![Fault::Partition { a: a.into(), b: b.into(), until }]
         }
+        Theme::Reordering => vec![crash(one, 4 * SECOND, rng), Fault::SlowDisk { n: one, by: 150 * MS, until }],
         Theme::SlowMember => vec![Fault::SlowDisk { n: one, by: SECOND, until }],
         Theme::SlowDisks => {
             let (by, slow) = (slow_sync(rng), if rng.one_in(2) { &neighbours[..] } else { &[target][..] });
@@ -203,7 +204,7 @@ fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
     let count = match theme {
         Theme::Quiet | Theme::Growth | Theme::Backlog => 0,
         Theme::FullDisks | Theme::Transfer | Theme::CutNeighbours | Theme::CutDelegate => 0,
-        Theme::Flapping | Theme::SlowMember | Theme::Crowd => 0,
+        Theme::Flapping | Theme::SlowMember | Theme::Crowd | Theme::Reordering => 0,
         Theme::LoneSurvivor => return vec![Incident::Restart],
         Theme::RegionCut => rng.pick(&[0, 1, 1, 1, 2, 2, 3]),
         Theme::RegionDown | Theme::DeadNode => rng.pick(&[0, 0, 1, 2]),

@@ -59,12 +59,14 @@ enum Theme {
     Flapping,
     /// One chain member's disk takes longer than an election timeout.
     SlowMember,
+    /// A chain member returns with a slow disk, and its chain is ordered by region again under load.
+    Reordering,
     /// A cluster with more members than a message has rumours is split in two.
     Crowd,
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
-const THEMES: [(Theme, usize, &[u32]); 16] = [
+const THEMES: [(Theme, usize, &[u32]); 17] = [
     (Theme::Quiet, 5, &[1, 2, 2, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
@@ -81,6 +83,7 @@ const THEMES: [(Theme, usize, &[u32]); 16] = [
     (Theme::Flapping, 1, &[1]),
     (Theme::SlowMember, 1, &[3]),
     (Theme::Crowd, 1, &[1]),
+    (Theme::Reordering, 2, &[2]),
 ];
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
@@ -118,7 +121,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
 fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stream) -> Cluster {
     let usual = match (theme, regions) {
         (Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::SlowMember, _) => 3,
-        (Theme::Backlog, _) => 4,
+        (Theme::Backlog | Theme::Reordering, _) => 4,
         (Theme::Crowd, _) => 20,
         (Theme::CutDelegate, _) => 5,
         (Theme::FullDisks, 1) => rng.pick(&[3, 5, 5]),
@@ -152,7 +155,13 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
     let mut keyspaces = vec![keyspace("lww/", Mode::Lww, per_region)];
     let needs_chain = matches!(
         theme,
-        Theme::Quiet | Theme::CutLink | Theme::CutNeighbours | Theme::Transfer | Theme::Flapping | Theme::SlowMember
+        Theme::Quiet
+            | Theme::CutLink
+            | Theme::CutNeighbours
+            | Theme::Transfer
+            | Theme::Flapping
+            | Theme::SlowMember
+            | Theme::Reordering
     );
     if !matches!(theme, Theme::Backlog | Theme::Crowd) {
         let optional = [
@@ -160,7 +169,7 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
             (rng.one_in(3), keyspace("reg/", Mode::Register, None)),
             (
                 if theme == Theme::FullDisks { regions == 1 } else { needs_chain || rng.one_in(3) },
-                keyspace("cas/", Mode::Chain, rng.pick(&[None, Some(2)])),
+                keyspace("cas/", Mode::Chain, rng.pick(&[None, Some(2)]).or((theme == Theme::Reordering).then_some(2))),
             ),
         ];
         keyspaces.extend(optional.into_iter().filter(|(is_used, _)| *is_used).map(|(_, keyspace)| keyspace));

@@ -84,6 +84,7 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             .collect(),
         Theme::CutDelegate => series("sib/d", focus[0], (START + 13 * SECOND, 20 * MS), 16, &small),
         Theme::Flapping | Theme::SlowMember => series("cas/f", via, (START, 400 * MS), 36, &small),
+        Theme::Reordering => series("cas/{r}", via, (START + 2 * SECOND, 150 * MS), 90, &small),
         Theme::FullDisks => {
             // These writes are sent before the coordinator has heard of the full disks.
             let keyspaces = &shape.cluster.keyspaces;

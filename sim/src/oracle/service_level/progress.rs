@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const HINT_ROUND_TRIPS: u64 = 12;
+/// Three batches of the slowest disk. A replay waits for twice its last acknowledgement's time before it starts again.
+const SLOW_ACK_TIME_MAX: u64 = 6 * SECOND;
 
 const REBUILD_ROUND_TRIPS: u64 = 30;
 /// The share of a link's bandwidth that a transfer must reach, as a divisor. A receiver gives it a quarter of its time.
@@ -90,11 +92,12 @@ impl Progress {
         let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
-            Work::Hints { .. } => {
+            Work::Hints { target, .. } => {
                 // The backlog of a finished rebuild stays until anti-entropy has found the two nodes equal.
                 let rounds =
                     if conditions.replicas_since > conditions.since { 2 * conditions.timeouts.repair } else { 0 };
-                QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + rounds
+                let patience = if conditions.were_slow.contains(&target) { 2 * SLOW_ACK_TIME_MAX } else { 0 };
+                QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + rounds + patience
             }
             Work::Rebuild { .. } => rebuild + self.readmission_delay(conditions),
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
