@@ -105,6 +105,13 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         ],
     ),
     (
+        "cluster can-stop",
+        &[
+            ("quorate cluster can-stop", "ask the node on this machine"),
+            ("quorate cluster can-stop --config n1.toml --within 5m", "wait until n1 can be stopped"),
+        ],
+    ),
+    (
         "cluster status",
         &[
             ("quorate cluster status", "query the node on this machine"),

@@ -4,7 +4,7 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 65] = [
+const COMMANDS: [&str; 66] = [
     "",
     "sim",
     "sim list",
@@ -40,6 +40,7 @@ const COMMANDS: [&str; 65] = [
     "cluster remove",
     "cluster ring",
     "cluster replace",
+    "cluster can-stop",
     "cluster merkle",
     "cluster hints",
     "cluster upgrade",

@@ -26,4 +26,5 @@ mod sloppy;
 mod stale_data;
 mod status;
 mod status_page;
+mod stop_check;
 mod versions;

@@ -19,6 +19,7 @@ fn requests() -> impl Iterator<Item = (String, Option<&'static serde_json::Value
 fn documented_operations_succeed_and_other_methods_get_405() {
     let cluster = scan::start(Setup::THREE);
     let port = cluster.first().admin;
+    wait_until("the node is safe to stop", || http(port, "GET /stopz", &[], b"").status == 200);
     for (line, operation) in requests() {
         let response = http(port, &line, &[], b"");
         if operation.is_some() {
@@ -30,7 +31,7 @@ fn documented_operations_succeed_and_other_methods_get_405() {
     let served: serde_json::Value = serde_json::from_slice(&http(port, "GET /openapi.json", &[], b"").body).unwrap();
     assert_eq!(served, *DOCUMENT);
     for (line, status) in [
-        ("GET /readyz?verbose&quorum", 200),
+        ("GET /readyz?verbose&quorum&synced", 200),
         ("GET /v1/events?of=node.", 200),
         ("GET /v1/events?since=1", 400),
         ("GET /v1/kv/", 404),
@@ -63,8 +64,11 @@ fn documented_security_is_enforced() {
             http(with_token.first().admin, &line, &[host], b"").status,
         ];
         let is_public = operation["security"].as_array().is_some_and(Vec::is_empty);
-        assert_eq!(statuses, if is_public { [200, 200] } else { [403, 401] }, "{line}");
-        assert!(http(with_token.first().admin, &line, &[host, ("Authorization", &bearer)], b"").status < 400, "{line}");
+        // The only node of a cluster is never safe to stop.
+        let public = if line.ends_with("/stopz") { 503 } else { 200 };
+        assert_eq!(statuses, if is_public { [public, public] } else { [403, 401] }, "{line}");
+        let status = http(with_token.first().admin, &line, &[host, ("Authorization", &bearer)], b"").status;
+        assert!(status < 400 || status == public, "{line}");
     }
 }
 

@@ -5,6 +5,8 @@
 //! | `/livez` | 200 while the event loop runs; 503 once it has been stalled for [`STANDSTILL_MAX`] |
 //! | `/readyz` | 200 while this node can take requests, otherwise 503; `?verbose` lists each check and member |
 //! | `/readyz?quorum` | like `/readyz`, but also 503 while any partition lacks a majority of its replicas |
+//! | `/readyz?synced` | like `/readyz`, but also 503 while any of this node's replicas is not in sync |
+//! | `/stopz` | 200 if the cluster keeps its quorums without this node, otherwise 503 (`stop_check`) |
 //! | `/metrics` | all metrics, as OpenMetrics or Prometheus text, depending on `Accept` |
 //! | `/openapi.json` | the OpenAPI description of these paths |
 //! | `/v1/status` | this node's view of the cluster and its own health, as JSON |
@@ -22,8 +24,8 @@
 //! missing quorum shows in the response body (`ok` or `degraded`) and in the metrics, and `?quorum` turns it into a
 //! 503.
 //!
-//! `/livez`, `/readyz`, `/metrics` and `/openapi.json` need no authentication. `auth` guards the other paths, and
-//! `connections` keeps them reachable however many connections are open.
+//! `/livez`, `/readyz`, `/stopz`, `/metrics` and `/openapi.json` need no authentication. `auth` guards the other paths,
+//! and `connections` keeps them reachable however many connections are open.
 //!
 //! State: [`Status`], shared with the code that runs the node. Only `/v1/kv/` modifies anything.
 
@@ -39,6 +41,7 @@ mod preconditions;
 mod process_stats;
 mod responses;
 mod status;
+mod stop_check;
 
 use crate::descriptors::Budget;
 use crate::observe::metrics::{Metrics, NodeState};
@@ -234,13 +237,14 @@ fn router(status: Arc<Status>) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
+        .route("/stopz", get(stop_check::stopz))
         .route("/metrics", get(metrics))
         .route("/openapi.json", get(|| async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) }))
         .merge(guarded)
         .merge(keys)
         .fallback(|| async {
-            let paths = "/ui/, /livez, /readyz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/metadata, /v1/epochs, \
-                 /v1/events, /v1/keys, /openapi.json";
+            let paths = "/ui/, /livez, /readyz, /stopz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/metadata, \
+                 /v1/epochs, /v1/events, /v1/keys, /openapi.json";
             (StatusCode::NOT_FOUND, format!("not found; the available paths are {paths} and /v1/kv/KEY\n"))
         })
         .layer(from_fn_with_state(Arc::clone(&status), check_connection))
@@ -264,7 +268,11 @@ async fn livez(State(status): State<Arc<Status>>) -> Response {
 }
 
 async fn readyz(State(status): State<Arc<Status>>, Query(query): Query<BTreeMap<String, String>>) -> Response {
-    let checks = status.checks();
+    let mut checks = status.checks().to_vec();
+    if query.contains_key("synced") {
+        let cluster = status.cluster();
+        checks.push(("replicas-in-sync", cluster.replicas_out_of_sync(cluster.members()[cluster.me()].id) == 0));
+    }
     let is_ready = checks.iter().all(|(_, passed)| *passed);
     let health = status.metrics.health();
     let is_ok = is_ready && (health.has_quorum() || !query.contains_key("quorum"));

@@ -282,7 +282,7 @@ fn load_history(seconds: &[LoadSample]) -> LoadHistory {
 }
 
 /// Returns the ids of the members whose current incarnation has proved to this node that it serves.
-fn serving_peers(status: &Status) -> Vec<u32> {
+pub(super) fn serving_peers(status: &Status) -> Vec<u32> {
     let cluster = status.cluster();
     let current = status.metrics.serving_peers().into_iter().filter(|&(peer, incarnation)| {
         let admitted = cluster.state().admitted_incarnation(peer);

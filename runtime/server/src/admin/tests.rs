@@ -2,6 +2,9 @@ use super::*;
 use crate::config::Config;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
 use crate::observe::metrics::RequestResult;
+use crate::view::Cluster;
+use quorate_node::cluster::{Change, Metadata};
+use quorate_node::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
 use std::sync::atomic::AtomicU64;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -76,6 +79,80 @@ fn node_is_ready_once_every_check_passes() {
     assert!(verbose.starts_with("[+]storage-open ok\n") && verbose.ends_with("[+]not-draining ok\nok\n"), "{verbose}");
     status.set_draining();
     assert_eq!(http_get(&status, "/readyz").1, "[-]not-draining failed\nnot ready\n");
+}
+
+/// Returns the status of a ready n1 that is connected to all members. `rebuilding` has just been readmitted.
+fn serving_node(keyspaces: &str, rebuilding: Option<u32>) -> Arc<Status> {
+    let Fixture { status, metrics, .. } = fixture();
+    let text = format!("{THREE_NODE_CONFIG}{keyspaces}");
+    let view = Config::load(Some(("q.toml", &text)), [], &[]).unwrap().check().unwrap().view();
+    let mut state = view.state().clone();
+    if let Some(id) = rebuilding {
+        let member = state.members().find(|member| member.id == NodeId(id)).unwrap().clone();
+        let change = Change::Admit { member, address: String::new(), incarnation: Incarnation(7) };
+        let entry = EntryId { term: Term(1), epoch: Epoch(state.epoch().0 + 1) };
+        state.rows_for(entry, state.epoch(), &change).0.into_iter().for_each(|row| state.merge_row(row));
+    }
+    let cluster = Cluster::new(view, Arc::clone(&metrics));
+    cluster.set_state(state);
+    status.follow(cluster.watch());
+    status.set_storage_open();
+    metrics.epoch.set(1);
+    metrics.set_node_state(NodeState::Ready);
+    metrics.set_serving_peers(vec![(NodeId(2), Incarnation(7)), (NodeId(3), Incarnation(7))]);
+    status
+}
+
+fn stop_check_after(status: &Status, seconds: u64) -> Result<String, String> {
+    let connected_at = status.metrics.health().members[0].since.unwrap();
+    stop_check::check(status, connected_at + Duration::from_secs(seconds))
+}
+
+#[test]
+fn rebuilding_node_is_ready_but_not_synced() {
+    let status = serving_node("", Some(1));
+    assert_eq!(http_get(&status, "/readyz").0, "HTTP/1.1 200 OK");
+    assert_eq!(http_get(&status, "/readyz?synced").1, "[-]replicas-in-sync failed\nnot ready\n");
+    assert_eq!(http_get(&serving_node("", Some(2)), "/readyz?synced").0, "HTTP/1.1 200 OK");
+}
+
+#[test]
+fn stopping_is_unsafe_beside_a_rebuilding_member() {
+    let status = serving_node("[[keyspace]]", Some(3));
+    let reason = "n3 has 16 replicas that are not in sync; without n1, in keyspace \"\" reads and writes fail in all 16 \
+         partitions; 1 of 3 Raft voters remain, which is no majority";
+    assert_eq!(stop_check_after(&status, 3), Err(reason.to_owned()));
+    assert!(stop_check_after(&serving_node("", Some(1)), 3).is_ok(), "the rebuilding node itself may stop");
+}
+
+#[test]
+fn stop_check_uses_the_levels_of_each_keyspace() {
+    let status = serving_node("[[keyspace]]\n[[keyspace]]\nprefix = \"all:\"\nw = 3", None);
+    let reason = "all other members serve; without n1, in keyspace \"all:\" writes fail in all 16 partitions";
+    assert_eq!(stop_check_after(&status, 3), Err(reason.to_owned()));
+}
+
+#[test]
+fn stop_check_needs_the_voters_even_if_no_keyspace_does() {
+    let status = serving_node("[[keyspace]]\nr = 1\nw = 1", None);
+    status.metrics.set_serving_peers(vec![(NodeId(2), Incarnation(7))]);
+    let reason = stop_check_after(&status, 3).unwrap_err();
+    assert!(reason.ends_with("; without n1, 1 of 3 Raft voters remain, which is no majority"), "{reason}");
+}
+
+#[test]
+fn new_connection_does_not_prove_that_a_member_serves() {
+    let status = serving_node("", None);
+    assert_eq!([1, 3].map(|seconds| stop_check_after(&status, seconds).is_ok()), [false, true]);
+    status.metrics.set_serving_peers(Vec::new());
+    assert_eq!([29, 31].map(|seconds| stop_check_after(&status, seconds).is_ok()), [false, true]);
+}
+
+#[test]
+fn node_that_is_not_serving_is_safe_to_stop() {
+    let (code, body) = http_get(&fixture().status, "/stopz");
+    assert_eq!(code, "HTTP/1.1 200 OK");
+    assert_eq!(body, "safe to stop: n1 is not serving, so no quorum depends on it\n");
 }
 
 #[test]

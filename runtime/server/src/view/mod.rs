@@ -10,6 +10,7 @@ mod host_names;
 mod member_changes;
 mod node_state;
 mod regions;
+mod stopping;
 mod topology;
 mod versions;
 

@@ -10,6 +10,7 @@
 //! | `table` | formats tables |
 //! | `settings` | finds the settings that differ between members |
 //! | `status` | `quorate cluster status` |
+//! | `can_stop` | `quorate cluster can-stop`: asks one node whether stopping it is safe |
 //! | `replica_status` | extracts the hint and anti-entropy state from the reports |
 //! | `replication` | `quorate cluster hints` and `merkle`: shows which replicas are behind |
 //! | `repair` | `quorate cluster repair`: runs anti-entropy until all replicas are equal |
@@ -22,6 +23,7 @@
 //! | `waiting` | shows the progress of a change, and what blocks it |
 //! | `lists` | `quorate cluster members`, `ring` and `events` |
 
+mod can_stop;
 mod change;
 mod keyspace;
 mod layout;
@@ -61,6 +63,7 @@ pub(crate) struct Cluster {
 #[derive(Subcommand, Debug)]
 enum Action {
     Status(status::Status),
+    CanStop(can_stop::CanStop),
     Repair(repair::Repair),
     Replace(replace::Replace),
     Add(replace::Add),
@@ -82,6 +85,7 @@ impl Cluster {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         match &self.action {
             Action::Status(status) => status.run(console),
+            Action::CanStop(can_stop) => can_stop.run(console),
             Action::Repair(repair) => repair.run(console),
             Action::Replace(replace) => replace.run(console),
             Action::Add(add) => add.run(console),

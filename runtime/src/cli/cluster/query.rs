@@ -139,6 +139,12 @@ enum QueryError {
     Refused(String),
 }
 
+impl From<std::io::Error> for QueryError {
+    fn from(error: std::io::Error) -> Self {
+        if is_tls_refusal(&error) { Self::Refused(error.to_string()) } else { Self::Unreachable(error.to_string()) }
+    }
+}
+
 impl AdminArgs {
     /// Reads the files that the flags name.
     pub(super) fn client(&self) -> Result<&AdminClient, Failure> {
@@ -216,6 +222,28 @@ impl AdminClient {
         Err(no_report_error(&failures, self.token.is_some()))
     }
 
+    /// Asks the only node in `--admin` whether stopping it is safe. Returns its verdict and the reason.
+    pub(super) async fn ask_to_stop(&self) -> Result<(bool, String), Failure> {
+        let [address] = &self.admin[..] else {
+            return Err(Failure::usage("--admin has several addresses; name only the node that you want to stop"));
+        };
+        let cause = match http::get(&self.access, address, "/stopz", None, self.timeout).await {
+            Err(error) => error.into(),
+            Ok(response) => match (response.code, response.message().split_once(": ")) {
+                (200, Some(("safe to stop", reason))) => return Ok((true, reason.to_owned())),
+                (503, Some(("not safe to stop", reason))) => return Ok((false, reason.to_owned())),
+                (401 | 403, _) => QueryError::Refused(response.message()),
+                _ => {
+                    return Err(Failure::usage(format!(
+                        "{address} does not offer /stopz; check that it is an admin port, and use quorate cluster \
+                         status for a node of release 0.2.0 or earlier"
+                    )));
+                }
+            },
+        };
+        Err(no_report_error(&[(address, cause)], false))
+    }
+
     /// Fetches the reports of all nodes that respond, including those that only the first reports name.
     pub(super) async fn fetch_reports(&self) -> Result<Vec<Report>, Failure> {
         let queried = self.admin.iter().map(|address| self.fetch_report(address));
@@ -277,8 +305,7 @@ impl AdminClient {
     /// Returns the body of a successful response.
     async fn get(&self, address: &str, path: &str) -> Result<Vec<u8>, QueryError> {
         match http::get(&self.access, address, path, self.token.as_deref(), self.timeout).await {
-            Err(error) if is_tls_refusal(&error) => Err(QueryError::Refused(error.to_string())),
-            Err(error) => Err(QueryError::Unreachable(error.to_string())),
+            Err(error) => Err(error.into()),
             Ok(response) => match response.code {
                 200 => Ok(response.body),
                 401 | 403 => Err(QueryError::Refused(response.message())),

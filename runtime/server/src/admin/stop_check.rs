@@ -1,0 +1,73 @@
+//! `/stopz`: whether every keyspace and the Raft voters keep their quorums if this node stops.
+//!
+//! The answer is this node's view at one moment, and reserves nothing: two nodes that are asked at once may both be
+//! safe to stop, but not together.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use quorate_node::types::id::NodeId;
+
+use super::Status;
+use super::status::serving_peers;
+use crate::observe::health::MemberHealth;
+use crate::observe::metrics::NodeState;
+use crate::peer::PeerState;
+
+/// The list of serving peers is renewed every second, so on a newer connection it may describe the previous process.
+const PROOF_VALID_AFTER: Duration = Duration::from_secs(2);
+/// A member that restarts in an idle cluster sends no proof that it serves. It has had ample time to start after this.
+const PRESUMED_SERVING_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) async fn stopz(State(status): State<Arc<Status>>) -> (StatusCode, String) {
+    match check(&status, Instant::now()) {
+        Ok(reason) => (StatusCode::OK, format!("safe to stop: {reason}\n")),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not safe to stop: {reason}\n")),
+    }
+}
+
+/// Returns the reason why it is safe to stop this node, or why it is not.
+pub(super) fn check(status: &Status, now: Instant) -> Result<String, String> {
+    let (cluster, metrics) = (status.cluster(), &status.metrics);
+    let name = cluster.own_name();
+    // A node that cannot start, or hangs, must remain stoppable.
+    if !status.is_alive(now) || !(metrics.is_ready_for_clients() || metrics.node_state() == NodeState::Draining) {
+        return Ok(format!("{name} is not serving, so no quorum depends on it"));
+    }
+    let (health, proven) = (metrics.health(), serving_peers(status));
+    let (mut serving, mut causes) = (BTreeSet::<NodeId>::new(), Vec::new());
+    for peer in &health.members {
+        let Some(member) = cluster.members().iter().find(|member| member.name == peer.name) else { continue };
+        if let Some(cause) = why_not_serving(peer, proven.contains(&member.id.0), now) {
+            causes.push(format!("{} {cause}", peer.name));
+            continue;
+        }
+        serving.insert(member.id);
+        if let count @ 1.. = cluster.replicas_out_of_sync(member.id) {
+            causes.push(format!("{} has {count} replicas that are not in sync", peer.name));
+        }
+    }
+    let failures = cluster.failures_without_me(|member| serving.contains(&member));
+    if failures.is_empty() {
+        return Ok(format!("without {name}, every keyspace and the Raft voters keep their quorums"));
+    }
+    if causes.is_empty() {
+        causes.push("all other members serve".to_owned());
+    }
+    Err(format!("{}; without {name}, {}", causes.join(", "), failures.join("; ")))
+}
+
+fn why_not_serving(peer: &MemberHealth, has_proof: bool, now: Instant) -> Option<&'static str> {
+    let connected_for = peer.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
+    let needed = if has_proof { PROOF_VALID_AFTER } else { PRESUMED_SERVING_AFTER };
+    match peer.way.state {
+        PeerState::Up if connected_for >= needed => None,
+        PeerState::Up => Some("has just connected and may not be serving yet"),
+        PeerState::Silent => Some("does not respond"),
+        PeerState::Blank => Some("has lost its data and awaits readmission"),
+        PeerState::Down => Some("is down"),
+    }
+}
