@@ -83,8 +83,12 @@ impl Config {
     /// invalid one blocks no other change.
     #[doc(hidden)]
     pub fn check_for_reload(&self) -> Result<Settings, Problems> {
-        let mut problems = Vec::new();
-        let settings = self.fitted_to(memory_limit()).settings(&mut problems);
+        let mut problems = self.check_replica_keys();
+        // The other checks would blame keys that the operator has not written.
+        if !problems.is_empty() {
+            return Err(Problems(problems));
+        }
+        let settings = self.expanded().fitted_to(memory_limit()).settings(&mut problems);
         match settings {
             Some(settings) if problems.is_empty() => Ok(settings.with_regional_defaults()),
             Some(_) | None => Err(Problems(problems)),
@@ -143,11 +147,12 @@ impl Config {
 
     /// Returns the address at which tools reach this node's admin port.
     pub fn admin_address(&self) -> String {
-        let members = self.all_members();
-        match self.own_member(&members).ok().filter(|me| !me.admin.is_empty()) {
+        let config = self.expanded();
+        let members = config.all_members();
+        match config.own_member(&members).ok().filter(|me| !me.admin.is_empty()) {
             Some(me) => me.admin.clone(),
             None => {
-                let [_, _, admin] = addresses::advertised(&self.sections);
+                let [_, _, admin] = addresses::advertised(&config.sections);
                 let wildcard = split_address(&admin).filter(|(host, _)| addresses::is_unspecified(host));
                 wildcard.map_or(admin, |(_, port)| format!("localhost:{port}"))
             }

@@ -40,6 +40,7 @@ impl JoiningNode {
     /// # Errors
     /// Returns the [`Problems`] that would keep the node from starting.
     pub fn new(member: &Config, name: &str, host: &str, flags: &[String]) -> Result<Self, Problems> {
+        let member = &member.expanded();
         let inherited = inherited_sections(member, name, host).print_changed_keys();
         let mut config = Config::load(Some(("the new file", &inherited)), [], flags)?;
         let listen = &mut config.sections.listen;
@@ -91,11 +92,12 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
     let Sections { listen, cluster, .. } = &member.sections;
     let grpc = if listen.grpc.is_empty() { String::new() } else { address(PORTS[2] + 1) };
     let cluster_client = if listen.cluster_client.is_empty() { String::new() } else { address(PORTS[0] + 1) };
-    let ClusterSection { partitions, rf, bootstrap, .. } = ClusterSection::default();
+    let ClusterSection { partitions, rf, bootstrap, dns_name, initial_members, .. } = ClusterSection::default();
+    let seeds = seeds.join(",");
     let mut sections = Sections {
         node: NodeSection { id: name.to_owned(), data_dir: format!("{name}.data"), ..NodeSection::default() },
         listen: ListenSection { client, cluster_client, peer, admin, grpc, ..ListenSection::default() },
-        cluster: ClusterSection { seeds: seeds.join(","), partitions, rf, bootstrap, ..cluster.clone() },
+        cluster: ClusterSection { seeds, partitions, rf, bootstrap, dns_name, initial_members, ..cluster.clone() },
         record: Sections::default().record,
         ..member.sections.clone()
     };

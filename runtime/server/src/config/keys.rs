@@ -124,7 +124,8 @@ const TIMEOUT_RANGE: std::ops::RangeInclusive<Span> = Span::millis(1)..=Span::mi
 sections! {
     /// `[node]`: identity and location of this node.
     node: NodeSection {
-        /// Name or id of this node's `[[member]]` entry. Optional if there is only one member.
+        /// Name or id of this node's `[[member]]` entry. Optional if there is only one member. With cluster.dns_name,
+        /// the name of this replica, which defaults to `$HOSTNAME` up to the first dot.
         id: String = String::new();
         /// Directory for all durable state of this node. A relative path in a configuration file is relative to that
         /// file's directory.
@@ -199,6 +200,12 @@ sections! {
         /// Comma-separated peer addresses of existing members. A node without `[[member]]` entries fetches the member
         /// list from them until it has joined. One reachable seed is enough.
         seeds: String = String::new();
+        /// DNS name that resolves to all of a set of identical replicas, such as a headless service. Replica `NAME` must be
+        /// at `NAME.DNS_NAME`. It replaces `[[member]]`, cluster.seeds and cluster.bootstrap.
+        dns_name: String = String::new();
+        /// Comma-separated names of the replicas that bootstrap the cluster, with cluster.dns_name. Any other replica asks
+        /// to join. Neither the names nor their order can be changed later.
+        initial_members: String = String::new();
         /// A member that lost its disk and restarts on an empty one is readmitted automatically once its previous
         /// incarnation has been unreachable for this long. Set the same value on all members. 0s disables this, so that
         /// an operator must run `quorate cluster replace`. At most 30 days.

@@ -9,6 +9,7 @@
 
 use super::compat::FileSections;
 use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
+use super::link_variables::is_link_variable;
 use super::value::{Setting, nearest};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -141,11 +142,18 @@ impl Config {
                 Err(error) => problems.push(format!("{name}: {}", error.to_string().trim_end())),
             }
         }
+        let mut host_name = None;
         for (name, value) in environment {
             config.apply_variable(&name, &value, &mut problems);
+            if name == "HOSTNAME" {
+                host_name = Some(value);
+            }
         }
         for flag in flags {
             config.apply_flag(flag, &mut problems);
+        }
+        if let Some(host_name) = host_name {
+            config.name_after_host(&host_name);
         }
         if problems.is_empty() { Ok(config) } else { Err(Problems(problems)) }
     }
@@ -239,6 +247,10 @@ impl Config {
     fn apply_variable(&mut self, name: &str, value: &str, problems: &mut Vec<String>) {
         let Some(path) = name.strip_prefix("QUORATE_") else { return };
         let path = path.to_ascii_lowercase();
+        let is_key = path.split_once('_').is_some_and(|(section, key)| self.sections.show(section, key).is_some());
+        if !is_key && is_link_variable(&path, value) {
+            return;
+        }
         // Other commands use the same prefix, so a variable is treated as a key only if it names a known section.
         let Some((section, key)) = path.split_once('_').filter(|(section, _)| is_section(section)) else {
             if !UNRELATED_VARIABLES.iter().any(|other| path == *other || path.starts_with(&format!("{other}_"))) {

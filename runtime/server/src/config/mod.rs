@@ -8,18 +8,21 @@
 //! between keys. Both report all problems at once, one per line, each with the key and the expected value. All keys are
 //! defined in one table (`keys.rs`), from which the printed configuration, the example file and the reference page are
 //! generated. `new.rs` generates the files for a new cluster, and `joining.rs` the file for a node that joins one.
+//! `replicas.rs` expands the configuration that identical replicas share.
 
 mod addresses;
 mod check;
 pub(crate) mod compat;
 mod joining;
 mod keys;
+mod link_variables;
 mod load;
 mod memory;
 mod metadata_size;
 mod new;
 mod print;
 mod regional;
+mod replicas;
 mod security;
 mod value;
 

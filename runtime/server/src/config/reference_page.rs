@@ -12,7 +12,8 @@ A node takes each value from the first of these sources that sets it:
 3. the TOML file named by `--config`, or else `./quorate.toml`: `request = "5s"` under `[timeouts]`
 4. the default
 
-An unknown key is an error. A relative path in the file is relative to the file's directory. `quorate serve --print-config`
+An unknown key is an error, except in the [link variables](containers.md#environment-and-volumes) of Kubernetes and Docker.
+A relative path in the file is relative to the file's directory. `quorate serve --print-config`
 shows each value and its source. SIGHUP [reloads some keys](deployment.md#systemd); the others need a restart.
 
 Durations, sizes and shares are a number and a unit, such as `250ms`, `1.5s` or `25%`. Quote them in the file.

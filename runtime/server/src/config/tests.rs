@@ -352,6 +352,24 @@ fn default_keyspaces_include_register_and_port_mismatch_warns() {
 
 #[cfg(unix)]
 #[test]
+fn secret_volume_may_be_readable_by_its_group() {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    std::fs::create_dir(path("..1")).unwrap();
+    std::fs::write(path("..1/password"), "pw").unwrap();
+    symlink("..1", path("..data")).unwrap();
+    symlink("..data/password", path("password")).unwrap();
+    let with_mode = |mode| {
+        std::fs::set_permissions(path("password"), std::fs::Permissions::from_mode(mode)).unwrap();
+        checked(&format!("auth.password_file = {:?}", path("password")))
+    };
+    assert!(with_mode(0o440).unwrap().password.unwrap().matches(b"pw"));
+    assert!(with_mode(0o644).unwrap_err().to_string().contains("set defaultMode: 0440"));
+}
+
+#[cfg(unix)]
+#[test]
 fn remote_client_port_requires_private_nonempty_password_file() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_node::operator::id_to_offer;
 use quorate_node::types::config::BootstrapConfig;
@@ -41,6 +42,15 @@ pub struct Invitation {
     pub members: Vec<(u32, String)>,
     /// A node id that has never been used.
     pub free: u32,
+}
+
+/// One node's response to a request for an invitation.
+#[derive(Debug)]
+pub(crate) struct SeedReply {
+    pub(crate) name: String,
+    /// Whether it announced a cluster identity, which it has from its first moment as a member.
+    pub(crate) was_member: bool,
+    pub(crate) invitation: Invitation,
 }
 
 /// A failure to fetch an invitation. It has no side effects.
@@ -128,18 +138,17 @@ impl Invitation {
     ) -> Result<Self, InvitationError> {
         let attempts = (0..).zip(socket::resolve(address).await?).map(|(number, address)| async move {
             tokio::time::sleep(ATTEMPT_DELAY * number).await;
-            Self::ask_at(security, address, cluster, names).await
+            Self::ask_at(security, address, cluster, names).await.map(|reply| (reply.name, reply.invitation))
         });
         first_from_other_node(attempts, &names.node).await
     }
 
-    /// Returns the name of the node at `address`, and its invitation.
     async fn ask_at(
         security: &Arc<Security>,
         address: SocketAddr,
         cluster: ClusterId,
         names: &Names,
-    ) -> Result<(String, Self), InvitationError> {
+    ) -> Result<SeedReply, InvitationError> {
         let socket = socket::connect_to(address, TIMEOUT).await?;
         let fetch = async {
             let mut handshake =
@@ -154,7 +163,8 @@ impl Invitation {
             let Established { mut stream, mut buffer, .. } = finished.await?;
             loop {
                 if let Some(invitation) = Self::decode(&mut buffer)? {
-                    return Ok((greeting.names.node.clone(), invitation));
+                    let was_member = !greeting.announcement().cluster_identity.is_empty();
+                    return Ok(SeedReply { name: greeting.names.node.clone(), was_member, invitation });
                 }
                 buffer.reserve(64 << 10);
                 if stream.read(&mut buffer).await? == 0 {
@@ -163,6 +173,25 @@ impl Invitation {
             }
         };
         tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or(Err(InvitationError::Timeout))
+    }
+}
+
+impl SeedReply {
+    /// Asks the node at each address of a name. The result is never empty.
+    pub(crate) async fn ask_all(
+        security: &Arc<Security>,
+        name: &str,
+        cluster: ClusterId,
+        names: &Names,
+    ) -> Vec<Result<Self, String>> {
+        let ask = async |address: SocketAddr| {
+            let reply = Invitation::ask_at(security, address, cluster, names).await;
+            reply.map_err(|error| format!("{error} (at {})", address.ip()))
+        };
+        match socket::resolve(name).await {
+            Ok(addresses) => join_all(addresses.into_iter().map(ask)).await,
+            Err(error) => vec![Err(error.to_string())],
+        }
     }
 }
 

@@ -45,6 +45,7 @@ mod trust;
 pub use accept::listen;
 pub use counters::PeerCounters;
 pub use dial::call;
+pub(crate) use discovery::SeedReply;
 pub use discovery::{Invitation, InvitationError};
 pub use link::{PeerHost, Peers};
 pub use liveness::{PeerLinkStats, PeerState, SILENT_AFTER};

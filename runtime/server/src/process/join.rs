@@ -95,8 +95,9 @@ pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Securi
 /// Asks the seeds for the members whenever this node reaches no majority, because those that it knows may be gone.
 pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, settings: Settings) {
     let names = own_names(&settings);
+    let seeds = settings.sections.replicas_address().map_or_else(|| settings.seeds.clone(), |all| vec![all]);
     // Each seed gets a turn: the first may be this node, or another that is behind.
-    for seed in settings.seeds.iter().cycle() {
+    for seed in seeds.iter().cycle() {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         if host.lacks_majority()
             && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), &names).await
@@ -107,11 +108,11 @@ pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, 
     }
 }
 
-fn members_of(invitation: &Invitation) -> Vec<MemberView> {
+pub(super) fn members_of(invitation: &Invitation) -> Vec<MemberView> {
     invitation.members.iter().filter_map(|(id, address)| MemberView::from_address(NodeId(*id), address)).collect()
 }
 
-fn own_names(settings: &Settings) -> Names {
+pub(super) fn own_names(settings: &Settings) -> Names {
     Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), applicant: String::new() }
 }
 

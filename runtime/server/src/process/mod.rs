@@ -15,6 +15,7 @@
 
 mod address_record;
 mod admission_record;
+mod auto_bootstrap;
 mod daemon;
 mod data_dir;
 mod default_user;
@@ -88,8 +89,8 @@ pub struct Serving {
 pub enum Stopped<T> {
     /// The caller of [`serve`] requested the shutdown.
     Asked(T),
-    /// The operator discarded the node's data, or another node took the ID that it was joining with. Restart the server
-    /// immediately; it then asks to be admitted.
+    /// The operator discarded the node's data, another node took the ID that it was joining with, or the replicas of
+    /// `cluster.dns_name` are all empty. Restart the server immediately; it then asks to be admitted, or bootstraps.
     ToRejoin,
 }
 
@@ -345,6 +346,9 @@ async fn serve_local<T>(
         reason = &mut stop => Stopped::Asked(reason),
         () = cluster.until_rejoin_requested() => quarantine::request(settings.data_dir()).map(|()| Stopped::ToRejoin)?,
         () = join::until_id_is_taken(&settings, &security, &cluster) => Stopped::ToRejoin,
+        requested = auto_bootstrap::until_restart(&settings, &security, (&host, &cluster)) => {
+            requested.map(|()| Stopped::ToRejoin)?
+        }
     };
     cluster_task.iter().chain([&accept_task]).for_each(JoinHandle::abort);
     drain(&host, &mut driver_task, timeouts.drain.to_std()).await?;

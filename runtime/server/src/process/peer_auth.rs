@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorate_console::{info, warn};
 use quorate_storage::atomic_file::{self, Magic};
 
+use super::auto_bootstrap;
 use crate::config::{EngineSettings, Settings};
 use crate::driver::Host;
 use crate::peer::PeerHost;
@@ -31,7 +32,7 @@ pub(super) fn restore(settings: &Settings, security: &Security) -> bool {
         security.set_has_all_proofs();
         return false;
     }
-    let is_empty = !settings.data_dir().join("log").exists();
+    let is_empty = !settings.data_dir().join("log").exists() || auto_bootstrap::is_requested(settings);
     if !is_empty && settings.sections.cluster.peer_auth == "auto" && security.tls_mode() != TlsMode::Require {
         warn!(
             ev = "config",

@@ -19,7 +19,7 @@ use quorate_storage::migration::Migration;
 use quorate_storage::{DiskOptions, Engine, MemoryStore, StartError, Wake, marker};
 use tokio::sync::Notify;
 
-use super::{ServeError, quarantine};
+use super::{ServeError, auto_bootstrap, quarantine};
 use crate::config::{EngineSettings, Settings};
 
 /// A node and its storage, recovered from the data directory.
@@ -72,7 +72,8 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
 fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Recovered, ServeError> {
     let seed = entropy()?;
     let Settings { me, founding: configured, node: config, .. } = settings;
-    let bootstrap = settings.sections.cluster.bootstrap && !quarantine::has_earlier_incarnation(settings.data_dir());
+    let is_requested = settings.sections.cluster.bootstrap || auto_bootstrap::is_requested(settings);
+    let bootstrap = is_requested && !quarantine::has_earlier_incarnation(settings.data_dir());
     let bootstrap_node = || {
         Node::bootstrap(*me, configured.clone(), config.clone(), seed)
             .with_disk_version(settings.sections.version_max())
@@ -132,7 +133,8 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
         Some(identity) => {
             check_identity(settings, identity.me, &identity.founding)?;
             match identity.stage {
-                // The node was never admitted: the operator forgot `cluster.bootstrap` on the first start.
+                // The node was never admitted: it has waited for the other replicas, or the operator forgot
+                // `cluster.bootstrap` on the first start.
                 IdentityStage::Joining if bootstrap => {
                     stored_config = None;
                     bootstrap_node()

@@ -158,7 +158,14 @@ pub(super) fn bytes(file: &File) -> Result<&[u8], String> {
 pub(crate) fn read_private_file(key: &str, path: &str) -> Result<Vec<u8>, String> {
     match read_file(key, path)? {
         (_, mode) if mode & 0o007 != 0 => {
-            Err(format!("{key} {path} is accessible to all users of this machine; run chmod 600 on it"))
+            // Kubernetes keeps the files of a volume behind this link, and mounts them read-only.
+            let is_projected = std::path::Path::new(path).with_file_name("..data").is_symlink();
+            let advice = if is_projected {
+                "set defaultMode: 0440 on its volume, and fsGroup on the pod"
+            } else {
+                "run chmod 600 on it"
+            };
+            Err(format!("{key} {path} is accessible to all users of this machine; {advice}"))
         }
         (contents, _) => Ok(contents),
     }

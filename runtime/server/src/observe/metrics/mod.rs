@@ -91,6 +91,8 @@ macro_rules! metrics {
             cells: RequestSeries,
             state_now: AtomicU8,
             not_serving: Mutex<Option<NotServing>>,
+            /// What an empty replica of `cluster.dns_name` waits for. It replaces the general advice to a joining node.
+            replica_wait: Mutex<Option<String>>,
             unconfirmed_restart: Mutex<Option<UnconfirmedRestart>>,
             /// The value of `cluster.version_max`. It is unset in a host that a program has assembled.
             pub(crate) version_max: OnceLock<ClusterVersion>,
@@ -136,6 +138,7 @@ macro_rules! metrics {
                     cells: RequestSeries::default(),
                     state_now: AtomicU8::new(NodeState::Starting as u8),
                     not_serving: Mutex::new(None),
+                    replica_wait: Mutex::new(None),
                     unconfirmed_restart: Mutex::new(None),
                     version_max: OnceLock::new(),
                     shared_settings: OnceLock::new(),
@@ -383,10 +386,15 @@ impl Metrics {
         *self.not_serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(NotServing::Joining(reason));
     }
 
+    pub(crate) fn set_replica_wait(&self, reason: Option<String>) {
+        *self.replica_wait.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+    }
+
     /// Returns why the node is fenced or awaits admission, while it is in that state.
     pub(crate) fn not_serving(&self) -> Option<NotServing> {
         let last = self.not_serving.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        last.filter(|_| self.node_state() == NodeState::Blank)
+        let wait = self.replica_wait.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        wait.map(NotServing::Joining).or(last).filter(|_| self.node_state() == NodeState::Blank)
     }
 
     /// Returns the last recorded reason why the node is fenced or awaits admission.
