@@ -251,7 +251,7 @@ guarantees! {
     /// The members that a chain has in one region become adjacent.
     ChainPlacement "chain-placement" Liveness ["HC10"],
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
-    StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08"],
+    StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08", "HC14"],
     /// Without faults, a value is sent to each other region once, and a chain update to each successor once.
     OneCopy "one-copy" NoStorm ["H17", "HC01", "HC02"],
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.

@@ -45,7 +45,9 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
     let aimed = aimed_ops(theme, focus, plan, rng);
     let mut add = |op: Op| plan.ops.push(Op { client: CLIENTS + plan.ops.len() as u32, ..op });
     aimed.into_iter().for_each(&mut add);
-    if theme == Theme::Quiet && rng.one_in(2) || !matches!(theme, Theme::Backlog | Theme::Transfer) && rng.one_in(8) {
+    if matches!(theme, Theme::Quiet | Theme::SlowMember) && rng.one_in(2)
+        || !matches!(theme, Theme::Backlog | Theme::Transfer) && rng.one_in(8)
+    {
         // Each value takes up to 40 % of a second on the link between regions.
         let bytes = (settings.region_bandwidth * 2 / 5).clamp(LARGE_BYTES_MIN, 100_000) as usize;
         let key = if has_chain(&cluster) && rng.one_in(2) { "cas/large" } else { "lww/large" };

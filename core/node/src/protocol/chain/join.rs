@@ -13,7 +13,7 @@
 use super::full_disk::is_full;
 use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
 use super::resend::asks_first;
-use super::timing::transit;
+use super::timing::{check_interval, transit};
 use super::{Chain, ReplicaInstance, StorePurpose, checkpoint_steps};
 use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{Body, ChainMessage, JoinBase};
@@ -381,8 +381,10 @@ impl Chain {
         let bytes = self.bytes_in_transit(cx);
         for partition in active {
             let link = self.links.get_mut(&partition).expect("the link exists");
-            link.flow.transit =
-                link.members.successor(cx.shared.me).map_or(Duration::ZERO, |next| transit(cx, next, bytes));
+            let current = link.members.successor(cx.shared.me).map_or(Duration::ZERO, |next| transit(cx, next, bytes));
+            // The allowance has delayed the probes of a silent successor, so it must last until they can be answered.
+            let is_silent = cx.instant() > link.successor_seen_at + check_interval(cx);
+            link.flow.transit = if is_silent { current.max(link.flow.transit) } else { current };
             self.check_link(cx, partition);
         }
         self.apply_idle_partitions(cx);

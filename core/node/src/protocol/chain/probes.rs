@@ -27,7 +27,7 @@ pub(super) struct Contact {
     /// Whether a series of messages has gone unanswered, and nothing has been answered since.
     is_suspected: bool,
     probed_at: Option<Instant>,
-    /// How long the bytes queued for the peer may delay a probe.
+    /// How long the bytes queued for the peer may delay a probe, at most during the current series.
     transit: Duration,
 }
 
@@ -77,8 +77,11 @@ impl Chain {
         let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
         self.contacts.retain(|peer, _| cx.shared.cluster.is_member(*peer));
         for (&peer, contact) in &mut self.contacts {
-            let Some((first, last)) = contact.silence else { continue };
-            contact.transit = transit(cx, peer, bytes);
+            let Some((first, last)) = contact.silence else {
+                contact.transit = Duration::ZERO;
+                continue;
+            };
+            contact.transit = contact.transit.max(transit(cx, peer, bytes));
             contact.is_suspected |= now >= first + reply_timeout(cx, peer) + contact.transit;
             if now >= last + cx.round_trips.timeout(peer, resend) + resend {
                 contact.silence = None;
