@@ -50,7 +50,10 @@ pub(super) fn check(status: &Status, now: Instant) -> Result<String, String> {
             causes.push(format!("{} has {count} replicas that are not in sync", peer.name));
         }
     }
-    let failures = cluster.failures_without_me(|member| serving.contains(&member));
+    let names = metrics.full_disks();
+    let full: Vec<NodeId> = cluster.members().iter().filter(|it| names.contains(&it.name)).map(|it| it.id).collect();
+    causes.extend(names.iter().map(|name| format!("{name} has a full disk")));
+    let failures = cluster.failures_without_me(|member| serving.contains(&member), &full);
     if failures.is_empty() {
         return Ok(format!("without {name}, every keyspace and the Raft voters keep their quorums"));
     }

@@ -204,7 +204,10 @@ impl NoticeLogger {
         };
         if standing == IdentityStatus::Joining && self.state != Some(NodeState::Blank) {
             let why = joining_reason(&cluster.view());
-            error!(ev = "node.blank", "this node is not serving yet: {why}");
+            // A replica of `cluster.dns_name` needs no operator, and logs what it waits for.
+            if !cluster.metrics.waits_for_replicas() {
+                error!(ev = "node.blank", "this node is not serving yet: {why}");
+            }
             cluster.metrics.set_joining_reason(why);
         }
         self.state(state, cluster);

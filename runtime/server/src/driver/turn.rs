@@ -299,6 +299,9 @@ impl Driver {
         let queued = (self.service_calls_due() > 0).then_some(self.now.monotonic);
         let poll = Duration::from_micros(memory::POLL_INTERVAL.as_micros() as u64);
         let memory = self.clients.waits_for_memory().then(|| self.now.monotonic + poll);
-        [mark, deadline, commit, queued, memory].into_iter().flatten().fold(self.next_housekeeping, Instant::min)
+        let earliest =
+            [mark, deadline, commit, queued, memory].into_iter().flatten().fold(self.next_housekeeping, Instant::min);
+        // The node names work that is due at once with a deadline of zero, which must not count as timer lag.
+        earliest.max(self.now.monotonic)
     }
 }

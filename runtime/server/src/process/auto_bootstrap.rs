@@ -55,6 +55,7 @@ pub(super) async fn until_restart(
     let (data_dir, mut logged) = (settings.data_dir(), String::new());
     let all_replicas = settings.sections.replicas_address().filter(|_| settings.seeds.is_empty());
     let Some(all_replicas) = all_replicas else { return std::future::pending().await };
+    cluster.metrics.set_replica_wait(Some("this replica is asking the others whether the cluster exists".to_owned()));
     while cluster.standing() == IdentityStatus::Starting {
         tokio::time::sleep(INTERVAL / 10).await;
     }

@@ -5,15 +5,23 @@ use quorate_node::types::id::NodeId;
 use super::ClusterView;
 
 impl ClusterView {
-    /// Describes what would fail without this node, given the other members that serve. Empty if nothing would.
-    pub(crate) fn failures_without_me(&self, is_serving: impl Fn(NodeId) -> bool) -> Vec<String> {
+    /// Describes what would fail without this node, given the other members that serve and those with a full disk. Empty
+    /// if nothing would.
+    pub(crate) fn failures_without_me(
+        &self,
+        is_serving: impl Fn(NodeId) -> bool,
+        full_disks: &[NodeId],
+    ) -> Vec<String> {
         let me = self.members[self.me].id;
         let remains = |member: NodeId| member != me && is_serving(member);
+        // Writes that fail for lack of space do not depend on a node that has none, and it may have to stop to get some.
+        let full_disks = if full_disks.contains(&me) { &[] } else { full_disks };
         let partitions = self.state.partitions().into();
-        let mut failures = Vec::from_iter(self.keyspace_health(remains).into_iter().filter_map(|keyspace| {
-            let failures = keyspace.availability.describe_failures(partitions)?;
-            Some(format!("in keyspace \"{}\" {failures}", keyspace.prefix))
-        }));
+        let mut failures =
+            Vec::from_iter(self.keyspace_health(remains, full_disks).into_iter().filter_map(|keyspace| {
+                let failures = keyspace.availability.describe_failures(partitions)?;
+                Some(format!("in keyspace \"{}\" {failures}", keyspace.prefix))
+            }));
         let voters = self.state.voters().len();
         let left = self.state.members().filter(|member| remains(member.id) && self.is_voter(member.id)).count();
         if 2 * left <= voters {

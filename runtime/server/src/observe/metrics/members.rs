@@ -67,9 +67,13 @@ impl Metrics {
         *self.full_disks.lock().unwrap_or_else(PoisonError::into_inner) = members;
     }
 
+    pub(crate) fn full_disks(&self) -> Vec<String> {
+        self.full_disks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Returns a clause that names the members with a full disk, or an empty string.
     pub(crate) fn full_disk_note(&self) -> String {
-        let members = self.full_disks.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = self.full_disks();
         if members.is_empty() {
             return String::new();
         }

@@ -390,6 +390,10 @@ impl Metrics {
         *self.replica_wait.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
+    pub(crate) fn waits_for_replicas(&self) -> bool {
+        self.replica_wait.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     /// Returns why the node is fenced or awaits admission, while it is in that state.
     pub(crate) fn not_serving(&self) -> Option<NotServing> {
         let last = self.not_serving.lock().unwrap_or_else(PoisonError::into_inner).clone();
