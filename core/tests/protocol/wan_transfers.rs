@@ -3,9 +3,9 @@
 use super::harness::{TestCluster, key};
 use bytes::Bytes;
 use quorate_node::cluster::{Amendment, Change, ClusterVersion};
-use quorate_node::io::message::{Body, HintMessage, Message};
+use quorate_node::io::message::{Body, HintMessage, Message, PartitionAtEpoch};
 use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::types::id::{ClusterId, Epoch, NodeId};
 use quorate_node::types::keyspace::{Keyspace, Mode};
 use quorate_node::types::time::Duration;
 use quorate_node::{Input, wire};
@@ -175,6 +175,27 @@ fn distant_rebuild_reconciles_many_partitions_at_once() {
     wan.run_until_merged(500);
     let millis = wan.run_until(|cluster| cluster.hosts[&3].node.rebuilding_partitions() == 0);
     assert!(millis < 5_000, "{millis} ms");
+}
+
+#[test]
+fn leaf_hashes_of_an_earlier_epoch_are_requested_again() {
+    let mut wan = Wan::new(4, FAST);
+    wan.lose_disk(20, 10);
+    let cluster = &mut wan.cluster;
+    let is_weighing =
+        |_, body: &Body| matches!(body, Body::Hint(HintMessage::Weigh { .. } | HintMessage::Weighed { .. }));
+    cluster.hold(is_weighing);
+    for _ in 0..100 {
+        if cluster.held.is_empty() {
+            cluster.run_for(Duration::from_millis(100));
+        }
+    }
+    let (source, target, request) = cluster.held.remove(0);
+    cluster.held.clear();
+    let Body::Hint(HintMessage::Weigh { of }) = request.body else { panic!("{request:?}") };
+    let stale = PartitionAtEpoch { epoch: Epoch(of.epoch.0 - 1), ..of };
+    cluster.inject(target, source, Body::Hint(HintMessage::Weighed { of: stale, leaves: [0; 4], hashes: Vec::new() }));
+    assert!(cluster.held.iter().any(|(.., message)| message.body == request.body));
 }
 
 #[test]

@@ -57,7 +57,7 @@ enum Theme {
     CutDelegate,
     /// A chain member is cut off again after each return.
     Flapping,
-    /// One chain member's disk takes longer than an election timeout.
+    /// One chain member's disk takes longer than an election timeout, while large values cross a thin link.
     SlowMember,
     /// A chain member returns with a slow disk, and its chain is ordered by region again under load.
     Reordering,
@@ -92,8 +92,11 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     let shares: Vec<_> = THEMES.iter().flat_map(|theme| std::iter::repeat_n(theme, theme.1)).collect();
     let &(theme, _, regions) = rng.pick(&shares);
     let cluster = cluster(theme, rng.pick(regions), options, rng);
-    let bandwidths: &[u64] =
-        if theme == Theme::Transfer { &[THIN_BANDWIDTH, 12_500_000] } else { &[THIN_BANDWIDTH, 1_250_000, 12_500_000] };
+    let bandwidths: &[u64] = match theme {
+        Theme::SlowMember => &[THIN_BANDWIDTH],
+        Theme::Transfer => &[THIN_BANDWIDTH, 12_500_000],
+        _ => &[THIN_BANDWIDTH, 1_250_000, 12_500_000],
+    };
     let region_bandwidth = rng.pick(bandwidths);
     let down_after = if theme == Theme::DeadNode && rng.one_in(2) { 10 * SECOND } else { 0 };
     let settings = RealisticPlan { region_bandwidth, down_after };

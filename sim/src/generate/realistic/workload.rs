@@ -45,16 +45,26 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
     let aimed = aimed_ops(theme, focus, plan, rng);
     let mut add = |op: Op| plan.ops.push(Op { client: CLIENTS + plan.ops.len() as u32, ..op });
     aimed.into_iter().for_each(&mut add);
-    if matches!(theme, Theme::Quiet | Theme::SlowMember) && rng.one_in(2)
-        || !matches!(theme, Theme::Backlog | Theme::Transfer) && rng.one_in(8)
-    {
+    let has_large_values = match theme {
+        Theme::SlowMember => true,
+        Theme::Quiet => rng.one_in(2),
+        Theme::Backlog | Theme::Transfer => false,
+        _ => rng.one_in(8),
+    };
+    if has_large_values {
         // Each value takes up to 40 % of a second on the link between regions.
         let bytes = (settings.region_bandwidth * 2 / 5).clamp(LARGE_BYTES_MIN, 100_000) as usize;
-        let key = if has_chain(&cluster) && rng.one_in(2) { "cas/large" } else { "lww/large" };
+        let key = if has_chain(&cluster) && (theme == Theme::SlowMember || rng.one_in(2)) {
+            "cas/large"
+        } else {
+            "lww/large"
+        };
         for number in 0..3 {
             let value = Blob(vec![b'a' + number as u8; bytes].into());
             let level = if key == "lww/large" { rng.pick(&LEVELS) } else { Level::Keyspace };
-            add(Op { level, ..put(START + (7 + number) * SECOND, any_node(rng), key, value) });
+            // Requests that wait on one node add up to a long allowance for bytes in transit.
+            let via = if theme == Theme::SlowMember { focus[0] } else { any_node(rng) };
+            add(Op { level, ..put(START + (7 + number) * SECOND, via, key, value) });
         }
     }
     sort_and_renumber_ops(plan);
