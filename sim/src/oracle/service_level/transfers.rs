@@ -105,9 +105,10 @@ impl Transfers {
         conditions: &Conditions,
         hints: &[(usize, usize)],
     ) -> CheckResult {
-        let is_due = |_: &(usize, usize), it: &mut Replay| {
-            it.ended_at.is_some_and(|ended| at > ended + 2 * conditions.timeouts.resend)
-        };
+        let is_due =
+            |(_, it): &(_, Replay)| it.ended_at.is_some_and(|ended| at > ended + 2 * conditions.timeouts.resend);
+        let due: BTreeMap<_, _>;
+        (due, self.replays) = std::mem::take(&mut self.replays).into_iter().partition(is_due);
         // Other faults leave backlogs that wait for a rebuild or a comparison.
         let is_plain = conditions.were_slow.is_empty()
             && conditions.were_full.is_empty()
@@ -115,7 +116,7 @@ impl Transfers {
             && conditions.cut_links(&(0..conditions.machines.len()).collect::<Vec<_>>()) == 0;
         // A replay that began before its target was known to be back sends no offer, and has to time out.
         let unblocked_at = conditions.since + SECOND + conditions.timeouts.request + 2 * conditions.round_trip;
-        for ((holder, region), Replay { target, waiting, ended_at }) in self.replays.extract_if(.., is_due) {
+        for ((holder, region), Replay { target, waiting, ended_at }) in due {
             let is_busy = self.offered.iter().any(|&(from, to)| from == holder && conditions.region(to) == region);
             if is_plain && !is_busy && ended_at >= Some(unblocked_at) && hints.contains(&(holder, waiting)) {
                 let [holder, target, waiting] = [holder, target, waiting].map(node_id_at);
