@@ -67,13 +67,13 @@ enum Theme {
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
 const THEMES: [(Theme, usize, &[u32]); 17] = [
-    (Theme::Quiet, 5, &[1, 2, 2, 3, 3]),
+    (Theme::Quiet, 7, &[1, 2, 2, 3, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
     (Theme::Backlog, 2, &[2]),
     (Theme::RegionDown, 2, &[2, 3]),
     (Theme::DeadNode, 4, &[1, 2, 2, 3]),
-    (Theme::CutLink, 3, &[1, 2, 3]),
+    (Theme::CutLink, 4, &[1, 2, 3, 3]),
     (Theme::LoneSurvivor, 2, &[1, 1, 2]),
     (Theme::SlowDisks, 2, &[1, 2]),
     (Theme::FullDisks, 4, &[1, 1, 1, 2]),
@@ -125,7 +125,9 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
     let usual = match (theme, regions) {
         (Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::SlowMember, _) => 3,
         (Theme::Backlog | Theme::Reordering, _) => 4,
-        (Theme::Crowd, _) => 20,
+        (Theme::Crowd, _) => 26,
+        // Every link is then one between two members of each chain.
+        (Theme::CutLink, 1 | 3) if rng.one_in(2) => 3,
         (Theme::CutDelegate, _) => 5,
         (Theme::FullDisks, 1) => rng.pick(&[3, 5, 5]),
         (Theme::LoneSurvivor, _) => 2 + regions,
@@ -194,10 +196,15 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
 
 fn shape(seed: u64, theme: Theme, cluster: Cluster, options: &GenerateOptions, rng: &mut Stream) -> Shape {
     let mut config = server_defaults(cluster.regions > 1);
-    let is_distant = matches!(theme, Theme::Transfer | Theme::SlowMember);
-    let round_trip = if is_distant { 300 } else { rng.pick(&[20, 70, 120, 200, 300, 300]) } * MS;
+    let round_trips: &[u64] = match theme {
+        Theme::Transfer | Theme::SlowMember => &[300],
+        // These two come closest to the timers of leases and of chains.
+        Theme::Quiet => &[20, 120, 120, 120, 300, 300, 300],
+        _ => &[20, 70, 120, 200, 300, 300],
+    };
+    let round_trip = rng.pick(round_trips) * MS;
     // The lease of a single region must also work up to the round trip that the manual gives for it.
-    if round_trip <= 120 * MS && rng.one_in(3) {
+    if round_trip <= 120 * MS && (theme == Theme::Quiet || rng.one_in(3)) {
         config.lease = server_defaults(false).lease;
     }
     let (lan, sync) = (rng.pick(&[100, 500]), rng.pick(&[200, MS, 5 * MS]));

@@ -78,7 +78,14 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
         Theme::Quiet => {
             // Reads of a key that is not written. Its chain may still be, through another key.
             let (from, interval) = (shape.phases.heal_at - 7 * SECOND, (shape.patience.lease / 4).max(50 * MS));
-            (0..24).map(|number| without_value(OpKind::Get, from + number * interval, via, "cas/steady")).collect()
+            let read = |number: u64| {
+                let via = NodeId((via.0 + number as u32 % 3) % shape.cluster.nodes + 1);
+                without_value(OpKind::Get, from + number / 3 * interval, via, "cas/steady")
+            };
+            // These meet the first ordering of the chains, and then show whether updates are resent.
+            let writes = [SECOND * 3 / 2, START + 2 * SECOND]
+                .map(|at| series(&format!("cas/{at}-"), via, (at, 300 * MS), 10, &small));
+            (0..72).map(read).chain(writes.concat()).collect()
         }
         Theme::Backlog => {
             let puts = series("lww/b", focus[0], (START + 4 * SECOND, 50 * MS), 80, &small);

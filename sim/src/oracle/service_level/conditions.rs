@@ -6,7 +6,7 @@
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::types::id::NodeId;
-use quorate_traces::{Latency, Shape, Timeouts};
+use quorate_traces::{Fault, FaultRecord, Latency, Plan, Timeouts};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -57,13 +57,18 @@ pub(super) struct Conditions {
     /// The machines whose disk has been slow, and those whose disk has been full.
     pub(super) were_slow: BTreeSet<usize>,
     pub(super) were_full: BTreeSet<usize>,
+    /// The machines that get an old copy of their disk in this run.
+    pub(super) restored: BTreeSet<usize>,
     /// Whether a disk has been full, a process has stopped or a link has been cut.
     pub(super) had_other_fault: bool,
 }
 
 impl Conditions {
     /// Returns `None` unless every delay of the hardware has a bound.
-    pub(super) fn new(shape: &Shape, region_bandwidth: u64) -> Option<Self> {
+    pub(super) fn new(plan: &Plan, region_bandwidth: u64) -> Option<Self> {
+        let shape = &plan.shape;
+        let restored =
+            |record: &FaultRecord| if let Fault::Restore { n, .. } = record.fault { Some(index(n)) } else { None };
         let (net, regions) = (&shape.net, shape.cluster.regions.max(1) as usize);
         let Latency::Uniform { max, .. } = net.latency else { return None };
         let local_round_trip = 2 * (max + net.rack_penalty);
@@ -80,6 +85,7 @@ impl Conditions {
             replicas_since: 0,
             were_slow: BTreeSet::new(),
             were_full: BTreeSet::new(),
+            restored: plan.faults.iter().filter_map(restored).collect(),
             had_other_fault: false,
         })
     }

@@ -167,7 +167,7 @@ impl ServiceLevelOracle {
         Some(Self {
             heal_at: shape.phases.heal_at,
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
-            conditions: Conditions::new(shape, settings.region_bandwidth).filter(|_| is_predictable)?,
+            conditions: Conditions::new(plan, settings.region_bandwidth).filter(|_| is_predictable)?,
             clocks: ClockHistory::default(),
             latest: None,
             open: BTreeMap::new(),

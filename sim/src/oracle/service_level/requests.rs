@@ -160,7 +160,10 @@ impl Assessment<'_> {
         };
         let is_ready = |slot: &ReplicaSlot| {
             let node = index(slot.node);
-            conditions.is_fast(node) && (!self.takes_part(node) || self.is_clock_trusted(node) && has_quorum_from(node))
+            // An old disk that no peer could detect assigns some dots again, and those writes fail.
+            let may_reuse_dots = conditions.restored.contains(&node) && !conditions.machines[node].has_original_disk;
+            conditions.is_fast(node)
+                && (!self.takes_part(node) || !may_reuse_dots && self.is_clock_trusted(node) && has_quorum_from(node))
         };
         has_quorum_from(via) && assigners.iter().all(is_ready) && (assigners.is_empty() || declining < assigners.len())
     }

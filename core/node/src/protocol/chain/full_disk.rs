@@ -8,7 +8,6 @@
 
 use super::link::{LinkState, WriteState};
 use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
-
 use crate::io::message::{Body, ChainId, DiskMessage};
 use crate::io::storage_op::{Step, StoreOp};
 use crate::state::context::Context;
