@@ -25,8 +25,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Reachability {
     silent: BTreeSet<NodeId>,
-    /// Members that missed a request's deadline and have sent nothing since. They may be partitioned away, which the
-    /// transport takes seconds to detect.
+    /// Members that missed a request's deadline or were down, and have sent nothing since. They may be partitioned
+    /// away, which the transport takes seconds to detect.
     slow: BTreeSet<NodeId>,
     /// Members that the failure detector has declared down. They may be connected and still not respond.
     down: BTreeSet<NodeId>,
@@ -76,6 +76,8 @@ impl Reachability {
             self.down.insert(member);
         } else if self.down.remove(&member) {
             self.mark_reachable(member);
+            // The news may have come through others, so other members are preferred until this one sends something.
+            self.mark_slow(member);
         }
     }
 
@@ -149,5 +151,8 @@ mod tests {
         reachability.on_member_state(member, true);
         reachability.on_member_state(member, false);
         assert!(reachability.is_healthy(member));
+        assert_eq!(reachability.suspicion(member), 1);
+        reachability.on_message(member, Instant::ZERO);
+        assert_eq!(reachability.suspicion(member), 0);
     }
 }

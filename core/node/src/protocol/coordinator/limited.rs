@@ -3,7 +3,7 @@
 use super::Coordinator;
 use super::admission::Admitted;
 use super::pending::RequestKind;
-use crate::cluster::Scaling;
+use crate::cluster::{Replicas, Scaling};
 use crate::io::message::{RegionalReply, ReplicaReply};
 use crate::state::context::Context;
 use crate::state::restart::Service;
@@ -17,7 +17,8 @@ impl Coordinator {
     pub(crate) fn on_regional_reply(&mut self, cx: &mut Context<'_>, from: NodeId, reply: RegionalReply) {
         let reply = ReplicaReply::from(reply);
         let Some(pending) = self.pending(reply.round().request) else { return };
-        if is_regional_level(pending.need, pending.scaling) && cx.shared.is_in_region(from) {
+        let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
+        if is_regional_level(pending.need, pending.scaling, replicas) && cx.shared.is_in_region(from) {
             // Only a refusal reports an epoch mismatch.
             self.on_message(cx, from, reply);
         }
@@ -26,13 +27,14 @@ impl Coordinator {
 
 /// Returns whether this node may coordinate a request. Without any confirmation, a read is kept to the local replica.
 pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
+    let (group, partition) = (admitted.group, admitted.partition);
+    let replicas = || cx.shared.cluster.replicas(group, partition);
     let is_served = match cx.restart.limited {
         Service::None | Service::Full => return true,
-        Service::Region => is_regional_level(admitted.need, admitted.scaling),
+        Service::Region => is_regional_level(admitted.need, admitted.scaling, replicas()),
         Service::LocalReads => {
-            let replicas = cx.shared.cluster.replicas(admitted.group, admitted.partition);
-            let is_in_sync = replicas.old_replicas().any(|replica| replica.node == cx.shared.me && replica.counted);
-            let is_one = is_regional_level(admitted.need, admitted.scaling)
+            let is_in_sync = replicas().old_replicas().any(|replica| replica.node == cx.shared.me && replica.counted);
+            let is_one = is_regional_level(admitted.need, admitted.scaling, replicas())
                 && admitted.need != Need::Regional(Regional::LocalQuorum);
             let RequestKind::Get { client_context: None, is_local_only, .. } = &mut admitted.goal else { return false };
             *is_local_only = true;
@@ -43,7 +45,9 @@ pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
     is_served
 }
 
-/// Returns whether a level is `one` or local. A register's level is always a majority, even of one replica.
-fn is_regional_level(need: Need, scaling: Scaling) -> bool {
-    need.is_local() || need == Need::Homes(1) && !matches!(scaling, Scaling::Majority | Scaling::All)
+/// Returns whether a level is `one` or local. A register's level is always a majority, even of one replica. The
+/// default of a keyspace that is shrinking to one replica needs more, while the partition still has more.
+fn is_regional_level(need: Need, scaling: Scaling, replicas: Replicas<'_>) -> bool {
+    let is_one = need == Need::Homes(1) && scaling.needed(1, replicas.replicas().count() as u8) == 1;
+    need.is_local() || is_one && !matches!(scaling, Scaling::Majority | Scaling::All)
 }
