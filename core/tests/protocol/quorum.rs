@@ -481,6 +481,35 @@ fn node_restored_from_snapshot_behaves_identically() {
 }
 
 #[test]
+fn resent_write_joins_the_one_that_waits_for_the_disk() {
+    let mut cluster = TestCluster::with(1, Config { waiting_bytes_max: 8 << 20, ..scripted_config() });
+    cluster.put(1, "warm", "up");
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
+    let write = cluster.submit(1, put("large", &"v".repeat(1 << 20)));
+    cluster.run_for(Duration::from_micros(4 * scripted_config().resend_interval.as_micros()));
+    assert!(cluster.hosts[&1].node.has_capacity(), "four resends would fill half of the limit");
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = false;
+    cluster.release_storage(1);
+    cluster.settle();
+    assert_eq!(cluster.responses[&write].outcome, Outcome::Stored);
+}
+
+#[test]
+fn large_writes_leave_room_for_small_ones() {
+    let mut cluster = TestCluster::with(1, Config { waiting_bytes_max: 32 << 20, ..scripted_config() });
+    cluster.put(1, "warm", "up");
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
+    let mib = "v".repeat(1 << 20);
+    let large: Vec<_> = (0..20).map(|number| cluster.submit(1, put(&format!("large {number}"), &mib))).collect();
+    let small = cluster.submit(1, put("small", "v"));
+    cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = false;
+    cluster.release_storage(1);
+    cluster.settle();
+    assert!(matches!(cluster.responses[&large[19]].outcome, Outcome::Overloaded { .. }));
+    assert_eq!(cluster.responses[&small].outcome, Outcome::Stored);
+}
+
+#[test]
 fn node_with_slow_disk_sheds_client_writes_but_serves_peers() {
     let mib = "v".repeat(1 << 20);
     let config = Config { waiting_bytes_max: 8 << 20, ..scripted_config() };

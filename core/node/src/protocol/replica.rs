@@ -6,7 +6,7 @@
 //!
 //! The bytes waiting for the disk are bounded. The coordinator rejects this node's own requests first, at
 //! `waiting_bytes_max`. Beyond [`Config::REPLICA_SHARE`] times that limit, a peer's write is dropped without a reply,
-//! and its coordinator resends it.
+//! and its coordinator resends it. A resent write joins the first copy if that is still waiting for the disk.
 //!
 //! State: the requester of each storage operation in flight. It is lost in a crash, which is safe because a coordinator
 //! that gets no reply retries.
@@ -23,20 +23,53 @@ use crate::state::context::{Context, NodeState};
 use crate::state::restart::Service;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
-use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::{Record, Summary, check_drift};
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(from = "SavedReplica")]
 pub(crate) struct Replica {
     /// Sorted by token, since tokens only increase.
     pending: VecDeque<(StoreToken, PendingRequest)>,
+    /// An index of the writes in `pending`.
+    #[serde(skip)]
+    writes: BTreeSet<WriteId>,
+}
+
+/// What a snapshot holds of a [`Replica`].
+#[derive(Deserialize)]
+struct SavedReplica {
+    pending: VecDeque<(StoreToken, PendingRequest)>,
+}
+
+impl From<SavedReplica> for Replica {
+    fn from(SavedReplica { pending }: SavedReplica) -> Self {
+        let writes = pending.iter().filter_map(|(_, request)| request.write_id()).collect();
+        Self { pending, writes }
+    }
+}
+
+/// Identifies a write and its resends. The field that differs most often comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct WriteId {
+    counter: u64,
+    from: NodeId,
+    request: RequestId,
+    phase: u32,
+}
+
+impl WriteId {
+    /// Returns `None` for a write that wants no reply, and is therefore never resent.
+    fn of(from: NodeId, Round { request, phase, .. }: Round) -> Option<Self> {
+        (phase > 0).then_some(Self { counter: request.counter, from, request, phase })
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,6 +82,15 @@ struct PendingRequest {
     /// This operation's share of `store_bytes_waiting`.
     bytes: usize,
     kind: PendingKind,
+}
+
+impl PendingRequest {
+    fn write_id(&self) -> Option<WriteId> {
+        match self.kind {
+            PendingKind::Store { .. } => WriteId::of(self.from, self.round),
+            PendingKind::Query { .. } => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +142,10 @@ impl Replica {
                     && cx.shared.store_bytes_waiting + bytes > peer_write_bytes_max(&cx.shared.config)
                 {
                     return;
+                }
+                // The reply to the first copy answers this one too. A fallback's copy may name other replicas.
+                if WriteId::of(from, round).is_some_and(|id| !self.writes.insert(id)) && more.is_empty() {
+                    return sometimes!(cx, "replica: a resent write joins the one that waits for the disk");
                 }
                 cx.restart.on_write();
                 let sent = record.summary();
@@ -184,12 +230,18 @@ impl Replica {
                 at.ok().and_then(|at| self.pending.remove(at))
             }
         };
-        taken.expect("each storage operation completes exactly once").1
+        let (_, request) = taken.expect("each storage operation completes exactly once");
+        if let Some(id) = request.write_id() {
+            self.writes.remove(&id);
+        }
+        request
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
         let last = self.pending.back().map_or(0, |(token, _)| token.number);
         assert!(last <= shared.stores_issued, "every pending operation was issued in this boot");
+        let pending: BTreeSet<WriteId> = self.pending.iter().filter_map(|(_, request)| request.write_id()).collect();
+        assert!(self.writes.is_subset(&pending), "a resend joins only a write that will be answered");
     }
 }
 

@@ -292,7 +292,7 @@ sections! {
         /// Maximum number of keys in one command; 1 to 1,000,000.
         max_batch: usize = 100_000, 1..=1_000_000;
         /// Maximum bytes of writes waiting on this node for replicas or for its disk. Above it, new writes are rejected
-        /// with TRYAGAIN and have no effect; 8 MiB to 64 GiB.
+        /// with TRYAGAIN and have no effect. The last eighth is for writes of up to 64 KiB; 8 MiB to 64 GiB.
         waiting: Size = Size(256 << 20), Size(8 << 20)..=Size(64 << 30);
         /// Maximum bytes of hints stored for unreachable members; one member may use at most half. Above the limit,
         /// this node no longer acts as a fallback replica for the member, and anti-entropy repairs the member when it

@@ -45,7 +45,15 @@ impl Load {
     pub(crate) fn has_capacity(&self, config: &Config) -> bool {
         self.bytes < config.waiting_bytes_max / 2
     }
+
+    /// Returns whether `bytes` more may wait. The last eighth is for small writes, so that large ones cannot stop them.
+    fn admits_write(&self, config: &Config, bytes: usize) -> bool {
+        let limit = config.waiting_bytes_max;
+        bytes == 0 || self.bytes + bytes <= limit && (bytes <= SMALL_WRITE_BYTES_MAX || self.bytes <= limit / 8 * 7)
+    }
 }
+
+const SMALL_WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// The retry delay that an overloaded coordinator suggests to its clients.
 const OVERLOAD_RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -89,9 +97,7 @@ fn write_bytes(request: &KeyRequest) -> usize {
 fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Admitted, Outcome> {
     let config = &cx.shared.config;
     let request_bytes = write_bytes(&request);
-    if load.requests >= config.in_flight_max
-        || (request_bytes > 0 && load.bytes + request_bytes > config.waiting_bytes_max)
-    {
+    if load.requests >= config.in_flight_max || !load.admits_write(config, request_bytes) {
         sometimes!(cx, "coordinator: a request is rejected as overloaded");
         return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
     }
