@@ -2,8 +2,8 @@
 //!
 //! Commands come at random times, so they overlap, meet members that are down, and are often refused. Some are given
 //! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
-//! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead, and one at a
-//! majority that returns after `cluster recover`.
+//! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead, one at a
+//! majority that returns after `cluster recover`, and a few at a restart while a keyspace shrinks.
 
 use super::pacing;
 use super::topology::{self, GeneratedShape};
@@ -67,6 +67,7 @@ pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
         0 | 1 => script.resize_and_return(),
         2 => script.add_keyspace(true),
         3 => script.cut_off_majority(),
+        4 if script.rng.one_in(3) => script.restart_alone_while_shrinking(),
         _ => script.mix_commands(),
     }
     let mut steps = script.steps;
@@ -229,6 +230,23 @@ impl Script<'_> {
         self.plan.ops.iter_mut().for_each(|op| op.at = self.rng.pick(&starts) + self.rng.below(12 * election));
         sort_and_renumber_ops(self.plan);
         self.plan.shape.phases.heal_at = self.plan.shape.phases.heal_at.max(starts[1] + 12 * election);
+    }
+
+    /// Lowers a replica count to one while moves are paused. A member then restarts without reaching any other.
+    fn restart_alone_while_shrinking(&mut self) {
+        let (prefix, alone, election) = (self.keyspace().prefix, self.bootstrap_member(), self.election);
+        let (at, until) = (14 * election, 28 * election);
+        self.keep_calm_until(until);
+        self.act(6 * election, Action::Pause);
+        self.act(10 * election, Action::Replicas(prefix, 1, Vec::new()));
+        self.act(until, Action::Resume);
+        let others = (1..=self.plan.shape.cluster.machines()).map(NodeId).filter(|&node| node != alone).collect();
+        let crash = Fault::Crash { n: alone, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: election };
+        let faults = [Fault::Partition { a: vec![alone], b: others, until }, crash];
+        self.plan.faults.extend(faults.map(|fault| FaultRecord { at, fault }));
+        self.plan.ops.iter_mut().for_each(|op| op.at = self.rng.between(at, until));
+        sort_and_renumber_ops(self.plan);
+        self.plan.shape.phases.heal_at = self.plan.shape.phases.heal_at.max(until + election);
     }
 
     fn rebalance(&mut self) {

@@ -13,7 +13,7 @@ pub(super) const START: u64 = 8 * SECOND;
 pub(super) const FULL_AT: u64 = START + 37 * MS;
 
 /// The nodes that the faults of a run strike.
-struct Cast {
+struct Subjects {
     all: Vec<NodeId>,
     /// The subject of the long fault, and its region.
     one: NodeId,
@@ -25,7 +25,7 @@ struct Cast {
     neighbours: Vec<NodeId>,
 }
 
-impl Cast {
+impl Subjects {
     fn choose(theme: Theme, cluster: &Cluster, rng: &mut Stream) -> Self {
         let all: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
         let region_of = |node: NodeId| (node.0 - 1) % cluster.regions;
@@ -82,8 +82,8 @@ const INCIDENTS: [Incident; 10] = [
 /// Adds the faults and sets the time at which they heal. Returns the nodes that most clients should use.
 pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
     let cluster = plan.shape.cluster.clone();
-    let cast = Cast::choose(theme, &cluster, rng);
-    let Cast { one, target, ref neighbours, .. } = cast;
+    let subjects = Subjects::choose(theme, &cluster, rng);
+    let Subjects { one, target, ref neighbours, .. } = subjects;
     let mut incidents = choose_incidents(theme, rng);
     // Only a minority of each replica set may lose its disk.
     let loses_disk = |incident: &Incident| {
@@ -107,25 +107,25 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
         at += pause;
     }
     let until = (at + 3 * SECOND).max(START + seconds(theme, settings, !incidents.is_empty()) * SECOND);
-    let long_faults = long_faults(theme, &cast, until, rng);
+    let long_faults = long_faults(theme, &subjects, until, rng);
     // In some runs the faults end long before the run heals, so that the recovery has deadlines too.
     let has_recovery = !long_faults.is_empty() && (theme == Theme::Backlog || rng.one_in(3));
     plan.shape.phases.heal_at = until + if has_recovery { rng.pick(&[12, 20, 20]) * SECOND } else { 0 };
-    if theme == Theme::Crowd {
+    if theme == Theme::LargeCluster {
         plan.shape.phases.heal_at = until + 3 * SECOND;
     }
     if let (Theme::FullDisks, 5.., Some(service)) = (theme, cluster.nodes / cluster.regions, &mut plan.shape.service) {
         (service.at, service.leaves) = (START + 4 * SECOND, one.0);
     }
-    plan.faults.extend(later_faults(theme, &cast, rng));
+    plan.faults.extend(later_faults(theme, &subjects, rng));
     let at = if theme == Theme::FullDisks { FULL_AT } else { START };
     plan.faults.extend(long_faults.into_iter().map(|fault| FaultRecord { at, fault }));
     plan.faults.sort_by_key(|record| record.at);
     match theme {
         Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => vec![one, target],
         Theme::Backlog => vec![one],
-        _ if neighbours.is_empty() => cast.all,
-        _ => cast.neighbours,
+        _ if neighbours.is_empty() => subjects.all,
+        _ => subjects.neighbours,
     }
 }
 
@@ -138,14 +138,15 @@ fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
         Theme::RegionCut | Theme::RegionDown if !has_incidents => 36,
         Theme::FullDisks => 32,
         Theme::Growth | Theme::CutLink => 22,
-        Theme::Quiet | Theme::CutDelegate | Theme::Flapping | Theme::Reordering => 16,
-        Theme::CutNeighbours | Theme::Crowd => 5,
+        Theme::CutDelegate => 19,
+        Theme::Quiet | Theme::Flapping | Theme::Reordering => 16,
+        Theme::CutNeighbours | Theme::LargeCluster => 5,
         _ => 12,
     }
 }
 
-fn long_faults(theme: Theme, cast: &Cast, until: u64, rng: &mut Stream) -> Vec<Fault> {
-    let Cast { ref all, one, region, ref down, target, ref neighbours } = *cast;
+fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) -> Vec<Fault> {
+    let Subjects { ref all, one, region, ref down, target, ref neighbours } = *subjects;
     match theme {
         Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping => Vec::new(),
         Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
@@ -160,7 +161,7 @@ fn long_faults(theme: Theme, cast: &Cast, until: u64, rng: &mut Stream) -> Vec<F
         Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate => {
             vec![Fault::Partition { a: vec![one], b: vec![target], until }]
         }
-        Theme::Crowd => {
+        Theme::LargeCluster => {
             let (a, b) = all.split_at(all.len() / 2);
             vec![Fault::Partition { a: a.into(), b: b.into(), until }]
         }
@@ -180,14 +181,17 @@ fn long_faults(theme: Theme, cast: &Cast, until: u64, rng: &mut Stream) -> Vec<F
 }
 
 /// Returns the faults that a theme has at fixed times after its start.
-fn later_faults(theme: Theme, cast: &Cast, rng: &mut Stream) -> Vec<FaultRecord> {
-    let Cast { one, target, ref all, .. } = *cast;
+fn later_faults(theme: Theme, subjects: &Subjects, rng: &mut Stream) -> Vec<FaultRecord> {
+    let Subjects { one, target, ref all, .. } = *subjects;
     match theme {
         Theme::Transfer if all.len() >= 3 => {
             vec![FaultRecord { at: START + 5 * SECOND, fault: Fault::Wipe { n: one, down: 100 * MS } }]
         }
-        // Long enough to be suspected, and too short to be declared down.
-        Theme::CutDelegate => vec![FaultRecord { at: START + 4 * SECOND, fault: crash(target, 2 * SECOND, rng) }],
+        Theme::CutDelegate => {
+            // Long enough to be suspected, or to be declared down.
+            let down = rng.pick(&[2, 7]) * SECOND;
+            vec![FaultRecord { at: START + 9 * SECOND - down, fault: crash(target, down, rng) }]
+        }
         Theme::Flapping => {
             let others: Vec<NodeId> = all.iter().copied().filter(|node| *node != one).collect();
             let cut = |at| FaultRecord {
@@ -204,7 +208,7 @@ fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
     let count = match theme {
         Theme::Quiet | Theme::Growth | Theme::Backlog => 0,
         Theme::FullDisks | Theme::Transfer | Theme::CutNeighbours | Theme::CutDelegate => 0,
-        Theme::Flapping | Theme::SlowMember | Theme::Crowd | Theme::Reordering => 0,
+        Theme::Flapping | Theme::SlowMember | Theme::LargeCluster | Theme::Reordering => 0,
         Theme::LoneSurvivor => return vec![Incident::Restart],
         Theme::RegionCut => rng.pick(&[0, 1, 1, 1, 2, 2, 3]),
         Theme::RegionDown | Theme::DeadNode => rng.pick(&[0, 0, 1, 2]),

@@ -62,7 +62,7 @@ enum Theme {
     /// A chain member returns with a slow disk, and its chain is ordered by region again under load.
     Reordering,
     /// A cluster with more members than a message has rumours is split in two.
-    Crowd,
+    LargeCluster,
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
@@ -79,10 +79,10 @@ const THEMES: [(Theme, usize, &[u32]); 17] = [
     (Theme::FullDisks, 4, &[1, 1, 1, 2]),
     (Theme::Transfer, 2, &[3]),
     (Theme::CutNeighbours, 1, &[2, 3]),
-    (Theme::CutDelegate, 2, &[1]),
+    (Theme::CutDelegate, 3, &[1]),
     (Theme::Flapping, 1, &[1]),
     (Theme::SlowMember, 1, &[3]),
-    (Theme::Crowd, 1, &[1]),
+    (Theme::LargeCluster, 1, &[1]),
     (Theme::Reordering, 2, &[2]),
 ];
 
@@ -125,7 +125,7 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
     let usual = match (theme, regions) {
         (Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::SlowMember, _) => 3,
         (Theme::Backlog | Theme::Reordering, _) => 4,
-        (Theme::Crowd, _) => 26,
+        (Theme::LargeCluster, _) => 26,
         // Every link is then one between two members of each chain.
         (Theme::CutLink, 1 | 3) if rng.one_in(2) => 3,
         (Theme::CutDelegate, _) => 5,
@@ -168,7 +168,7 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
             | Theme::SlowMember
             | Theme::Reordering
     );
-    if !matches!(theme, Theme::Backlog | Theme::Crowd) {
+    if !matches!(theme, Theme::Backlog | Theme::LargeCluster) {
         let optional = [
             (theme == Theme::CutDelegate || rng.one_in(2), keyspace("sib/", Mode::Siblings, per_region)),
             (rng.one_in(3), keyspace("reg/", Mode::Register, None)),

@@ -13,12 +13,12 @@
 //! | positions.rs | the log positions that a region must remember after a power failure |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
 //! | transfers.rs | the pace of streams, hint replay and anti-entropy, and their queues |
-//! | detours.rs | relays across a cut link, and the backoff of an unstable chain member |
+//! | chain_links.rs | relays across a cut link, and the backoff of an unstable chain member |
 //! | refutations.rs | the place of a refutation in a full SWIM message |
 
+mod chain_links;
 mod conditions;
 mod costs;
-mod detours;
 mod positions;
 mod progress;
 mod refutations;
@@ -31,9 +31,9 @@ pub(crate) use costs::LARGE_BYTES_MIN;
 use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
+use chain_links::ChainLinks;
 use conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use costs::Costs;
-use detours::Detours;
 use positions::{NodePosition, SavedPositions};
 use progress::Progress;
 use quorate_node::Service;
@@ -101,7 +101,7 @@ pub(super) struct ServiceLevelOracle {
     costs: Costs,
     positions: SavedPositions,
     transfers: Transfers,
-    detours: Detours,
+    chain_links: ChainLinks,
     refutations: Refutations,
     /// The end of the time in which a chain may be excluding a member that had no space for a value.
     chains_stalled_until: u64,
@@ -141,7 +141,7 @@ impl Oracles {
                 }
             }
             ServiceEvent::Configured { node, cluster } => {
-                oracle.detours.on_applied(at, &oracle.conditions, node, cluster);
+                oracle.chain_links.on_applied(at, &oracle.conditions, node, cluster);
                 found.record(None, None, oracle.on_configured(at, cluster));
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
@@ -177,7 +177,7 @@ impl ServiceLevelOracle {
             costs: Costs::default(),
             positions: SavedPositions::default(),
             transfers: Transfers::default(),
-            detours: Detours::default(),
+            chain_links: ChainLinks::default(),
             refutations: Refutations::default(),
             chains_stalled_until: 0,
         })
@@ -192,7 +192,7 @@ impl ServiceLevelOracle {
         for (node, machine) in machines.iter().enumerate() {
             let is_restarted = conditions.machines.get(node).is_some_and(|before| before.process != machine.process);
             if is_restarted {
-                self.detours.on_restart(node);
+                self.chain_links.on_restart(node);
                 self.refutations.on_restart(node);
             }
         }
@@ -264,7 +264,7 @@ impl ServiceLevelOracle {
                 found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
             }
             Body::Chain(message) => {
-                let result = self.detours.check(at, conditions, self.latest.as_ref(), sent, message);
+                let result = self.chain_links.check(at, conditions, self.latest.as_ref(), sent, message);
                 found.record(None, None, result);
             }
             Body::Membership(message) => found.record(None, None, self.refutations.check(sent.from, message)),

@@ -113,10 +113,7 @@ impl Hosts {
             // A first replica whose clock was wrong may be late to expire the value; see `garbage::first_leftover`.
             let first = &self.all[replicas.replicas().next()?.node.0 as usize - 1];
             let is_found = is_found && first.tree().record(&info.row()).and_then(Record::earliest_expiry).is_none();
-            // A collector that does not vote may hear of its fence only with the next probe, and waits for two timeouts.
-            let timeouts = &cx.plan.shape.patience;
-            let is_found = is_found
-                && (cluster.voters().iter().any(|it| it.node == first.id) || timeouts.probe < 2 * timeouts.request);
+
             let tombstone = host.tree().record(&info.row()).filter(|record| record.is_deleted())?;
             let is_due = tombstone.summary().newest().hlc < correct_time(since);
             (is_found && is_due && replicas.is_collectable()).then_some(Leftover::Tombstone { node, key })

@@ -17,7 +17,7 @@ const PHASES_MAX: u32 = 6;
 
 impl Coordinator {
     /// Repeats the query of a read whose write-back has failed. Returns false if that cannot help.
-    pub(super) fn read_from_refusers(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
+    pub(super) fn query_full_replicas(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
         let pending = self.pending(request).expect("only a request in flight is refused");
         let (RequestKind::Get { .. }, Phase::Store { tally: refused, write_back: true, .. }) =
             (&pending.goal, &pending.phase)

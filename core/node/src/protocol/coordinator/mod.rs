@@ -360,7 +360,7 @@ impl Coordinator {
         if self.replace_silent(cx, request) {
             return self.send_phase(cx, request, Recipients::Silent);
         }
-        if self.read_from_refusers(cx, request) {
+        if self.query_full_replicas(cx, request) {
             return;
         }
         let pending = self.pending(request).expect("checked above");

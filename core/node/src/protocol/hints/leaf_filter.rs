@@ -14,8 +14,7 @@ use crate::io::storage_op::HintTarget;
 use crate::state::context::Context;
 use crate::state::merkle::{HashTree, LEAVES, contains_leaf};
 use crate::types::coverage::sometimes;
-use crate::types::id::NodeId;
-use crate::types::id::PartitionRef;
+use crate::types::id::{Epoch, NodeId, PartitionRef};
 use alloc::vec::Vec;
 
 impl Hints {
@@ -53,8 +52,22 @@ impl Hints {
         leaves: [u64; 4],
         hashes: &[u64],
     ) {
-        let partition_key = PartitionRef::new(compared.group, compared.partition);
         let target = HintTarget { home: replica, group: compared.group, partition: compared.partition };
+        self.compare_leaves(cx, target, compared.epoch, leaves, hashes);
+        let transfer = self.handoffs.get_mut(&replica).and_then(|handoff| handoff.transfer_mut(target));
+        let is_waiting = transfer.is_some_and(|it| it.matching_leaves.is_none() && it.compared_at < Some(cx.instant()));
+        assert!(!is_waiting, "a transfer waits only for a request that has not been answered");
+    }
+
+    fn compare_leaves(
+        &mut self,
+        cx: &mut Context<'_>,
+        target: HintTarget,
+        epoch: Epoch,
+        leaves: [u64; 4],
+        hashes: &[u64],
+    ) {
+        let HintTarget { home: replica, group, partition } = target;
         let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
         let Some(transfer) = handoff.transfer_mut(target) else { return };
         // Ignore a reply that was not requested.
@@ -62,11 +75,14 @@ impl Hints {
             return;
         }
         // This one describes an earlier epoch's replica. Waiting for another would stall the whole handoff.
-        if compared.epoch != cx.shared.cluster.partition_epoch(compared.group, compared.partition) {
-            return self.request_leaf_hashes(cx, target);
+        if epoch != cx.shared.cluster.partition_epoch(group, partition) {
+            // If this node has no tree to compare any more, nothing is skipped.
+            transfer.matching_leaves = Some([0; 4]);
+            self.request_leaf_hashes(cx, target);
+            return self.advance_handoff(cx, replica);
         }
         let (mut remote_hashes, mut matching_leaves) = (hashes.iter(), [0; 4]);
-        let tree = cx.shared.merkle.tree(partition_key);
+        let tree = cx.shared.merkle.tree(PartitionRef::new(group, partition));
         for leaf in 0..LEAVES {
             let hash = if contains_leaf(&leaves, leaf) { remote_hashes.next().copied().unwrap_or_default() } else { 0 };
             matching_leaves[leaf / 64] |= u64::from(tree.is_some_and(|tree| tree.leaf(leaf) == hash)) << (leaf % 64);

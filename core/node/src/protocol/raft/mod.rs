@@ -155,7 +155,8 @@ impl Raft {
         match self.known_leader() {
             _ if matches!(change, Change::Alone(_)) => self.force_recovery(cx, change),
             _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
-            Some(leader) => Self::forward_proposal(cx, leader, (known, change), true),
+            // The leader sends entries only to voters. Others get them in reply to a proposal that is not forwarded.
+            Some(leader) => Self::forward_proposal(cx, leader, (known, change), self.is_voter(cx.shared, cx.shared.me)),
             // A voter may know the leader.
             None => {
                 if let Some(voter) = self.random_voter(cx) {

@@ -15,7 +15,7 @@ const CUT_SETTLE_TIME: u64 = SECOND / 10;
 const REPEAT_TIMEOUTS: u64 = 16;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Detours {
+pub(super) struct ChainLinks {
     /// The direct tries of each write across the only cut link. `None` once it is not checked any further.
     tries: BTreeMap<RequestId, Option<u32>>,
     /// What each node has seen of its own membership in chains.
@@ -33,7 +33,7 @@ struct Membership {
     exclusions: u32,
 }
 
-impl Detours {
+impl ChainLinks {
     pub(super) fn on_restart(&mut self, node: usize) {
         self.members.remove(&node);
     }
