@@ -68,14 +68,16 @@ impl Chain {
         if timeout == Duration::ZERO || self.last_proposed_at.is_some_and(|last| now < last + timeout) {
             return None;
         }
-        // A node that receives nothing sees all others as failed, and its proposals might still get through.
-        let is_receiving = now < cx.shared.reachability.last_message_at() + half(timeout);
+        // A node that receives nothing sees all others as failed, and its proposals might still get through. The
+        // only voter need not hold back, because the others cannot exclude it.
+        let is_only_voter = matches!(cx.shared.cluster.voters(), [only] if only.node == cx.shared.me);
+        let may_exclude = is_only_voter || now < cx.shared.reachability.last_message_at() + half(timeout);
         let mut joining = self.joins();
         let (mut steps, mut backoffs) = (Vec::new(), Vec::new());
         for (&partition_ref, link) in &self.links {
             let step = match self.desired_step(cx, partition_ref, link, timeout) {
-                Some(ClusterStep::Out { node }) if node != cx.shared.me && !is_receiving => None,
-                Some(ClusterStep::Abort) if !is_receiving => None,
+                Some(ClusterStep::Out { node }) if node != cx.shared.me && !may_exclude => None,
+                Some(ClusterStep::Abort) if !may_exclude => None,
                 Some(ClusterStep::WriteBoth { .. }) if joining >= CONCURRENT_JOINS_MAX => None,
                 step => step,
             };
