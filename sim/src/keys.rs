@@ -9,7 +9,8 @@ use quorate_node::types::row::Row;
 use quorate_node::types::shared::Shared;
 use quorate_node::types::version::{Summary, Version};
 use quorate_traces::internal::PlanSteps;
-use quorate_traces::{Op, OpKind, Plan};
+use quorate_traces::names::Blob;
+use quorate_traces::{KeyspacePlan, Op, OpKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Index;
@@ -122,12 +123,25 @@ impl Index<usize> for Keys {
     }
 }
 
+/// Returns the keyspace with the longest prefix of `key`.
+pub(crate) fn keyspace_of<'a>(keyspaces: &'a [KeyspacePlan], key: &Blob) -> Option<&'a KeyspacePlan> {
+    let matching = keyspaces.iter().filter(|keyspace| key.0.starts_with(keyspace.prefix.as_bytes()));
+    matching.max_by_key(|keyspace| keyspace.prefix.len())
+}
+
+/// Returns the operations whose effect is not that of a read, a write or a compare-and-set.
+pub(crate) fn ttl_and_transaction_ops<'a>(plan: &'a Plan, steps: &PlanSteps) -> Vec<&'a Op> {
+    let transactions: BTreeSet<u32> = steps.transactions.iter().map(|transaction| transaction.of).collect();
+    let is_special = |op: &&Op| op.lasts.is_some() || op.what == OpKind::Expire || transactions.contains(&op.op);
+    plan.ops.iter().filter(is_special).collect()
+}
+
 /// Computes the information for each key of the plan, in key order.
 fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> Result<Vec<KeyInfo>, String> {
     let mut keys: Vec<&Bytes> = plan.ops.iter().map(|op| &op.key.0).collect();
     keys.sort_unstable();
     keys.dedup();
-    let transactions: BTreeSet<u32> = steps.transactions.iter().map(|transaction| transaction.of).collect();
+    let special = ttl_and_transaction_ops(plan, steps);
     let info = keys.into_iter().map(|bytes| {
         let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
         let partition = cluster.locate(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
@@ -137,7 +151,7 @@ fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> R
             .replicas()
             .map(|replica| replica.node.0 - 1)
             .collect();
-        let matches = |known: &quorate_traces::KeyspacePlan| known.prefix.as_bytes() == &keyspace.prefix[..];
+        let matches = |known: &KeyspacePlan| known.prefix.as_bytes() == &keyspace.prefix[..];
         let number = plan
             .shape
             .cluster
@@ -146,11 +160,9 @@ fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> R
             .position(matches)
             .expect("the cluster's keyspaces were built from the plan");
         let is_register = keyspace.rules().levels == Levels::Majority;
-        let has_ttl = |op: &Op| op.lasts.is_some() || op.what == OpKind::Expire || transactions.contains(&op.op);
-        let needs_log =
-            keyspace.rules().versions == Versions::Head && plan.ops.iter().any(|op| op.key.0 == *bytes && has_ttl(op));
+        let needs_log = keyspace.rules().versions == Versions::Head && special.iter().any(|op| op.key.0 == *bytes);
         let linearizable = !needs_log && (is_register || plan.shape.cluster.keyspaces[number].linearizable);
-        if let Some(op) = plan.ops.iter().find(|op| linearizable && op.key.0 == *bytes && op.lasts.is_some()) {
+        if let Some(op) = special.iter().find(|op| linearizable && op.key.0 == *bytes && op.lasts.is_some()) {
             // No ordering of the writes could explain why an expired value disappeared.
             return Err(format!("op {}: a value with a TTL cannot be checked for linearizability", op.op));
         }

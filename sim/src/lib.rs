@@ -17,7 +17,8 @@
 //! |---|---|
 //! | `generate/` | plan generation: scenarios, and the swarm of features that each seed enables |
 //! | `run.rs`, `report.rs`, `history.rs` | one run from plan to report, and its client history |
-//! | `keys.rs`, `node_settings.rs` | the keys of a run, and the timeouts that differ between nodes |
+//! | `measure.rs`, `export.rs` | a run with the samples of an experiment, and its history for the checker |
+//! | `keys.rs`, `layout.rs`, `node_settings.rs` | the keys of a run, its failure domains, and the timeouts that differ between nodes |
 //! | `world/` | the event loop, faults, clients, the configuration service and the phases of a run |
 //! | `world/machine/`, `world/network/` | simulated hosts with their disks and clocks, and the links between them |
 //! | `world/probes/` | inspections of the nodes' disks, reported to the oracles |
@@ -39,9 +40,12 @@ mod debug;
 mod digest;
 pub mod exhaustive;
 mod explain;
+mod export;
 pub mod generate;
 mod history;
 mod keys;
+mod layout;
+mod measure;
 mod message_text;
 mod node_settings;
 mod oracle;
@@ -72,9 +76,13 @@ pub use world::machine::disk;
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::export::export_history;
+    pub use crate::generate::realistic::deployment::{Deployment, Hardware};
     pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
+    pub use crate::measure::{Measurement, measure};
     pub use crate::oracle::Guarantee;
     pub use crate::sweep::runner::sweep_with;
+    pub use crate::world::Load;
 }
 
 /// A source of real time for budgets, supplied by the caller. A run itself never reads a real clock.

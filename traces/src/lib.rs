@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | text | `names`, `lines` | text forms of nodes, clients, seeds, keys and values; size-limited JSON Lines input |
 //! | plans | `plan`, `op`, `directive`, `operator`, `workload`, `trigger` | the cluster and its environment, client operations, directives for messages, operator steps, scans, transactions and triggers |
+//! | environments | `environment` | the failure domains of a real cluster, and the delays of an experiment |
 //! | plan steps | `step_encoding` | how a plan stores operator and workload steps among its directives |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
@@ -23,6 +24,7 @@
 mod compat;
 pub mod corpus;
 mod directive;
+mod environment;
 mod fault;
 mod kind;
 mod lines;
@@ -59,6 +61,7 @@ pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadSte
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
     pub use crate::step_encoding::PlanSteps;
     pub use crate::workload::RealisticPlan;
 

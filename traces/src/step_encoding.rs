@@ -5,6 +5,7 @@
 //! message kind. In a trace file it has a line of its own. The simulator decodes a plan once, into [`PlanSteps`].
 
 use crate::directive::{Act, Directive, MessageName};
+use crate::environment::{ExperimentPlan, LayoutPlan};
 use crate::operator::OperatorStep;
 use crate::plan::{Latency, Plan};
 use crate::trigger::TriggerPlan;
@@ -45,6 +46,10 @@ pub struct PlanSteps {
     pub read_errors_per_million: Option<u32>,
     /// See [`WorkloadStep::Realistic`].
     pub realistic: Option<RealisticPlan>,
+    /// See [`WorkloadStep::Layout`].
+    pub layout: Option<LayoutPlan>,
+    /// See [`WorkloadStep::Experiment`].
+    pub experiment: Option<ExperimentPlan>,
 }
 
 impl PlanSteps {
@@ -78,6 +83,8 @@ impl PlanSteps {
             WorkloadStep::Version3 { at } => self.version3_at = self.version3_at.or(Some(at)),
             WorkloadStep::SlowReads(latency) => self.slow_reads = self.slow_reads.or(Some(latency)),
             WorkloadStep::Realistic(plan) => self.realistic = self.realistic.or(Some(plan)),
+            WorkloadStep::Layout(plan) => drop(self.layout.get_or_insert(plan)),
+            WorkloadStep::Experiment(plan) => drop(self.experiment.get_or_insert(plan)),
             WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
             WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),
             WorkloadStep::ReadErrors { per_million } => {

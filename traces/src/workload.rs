@@ -1,5 +1,6 @@
 //! Workload steps: the client requests of cluster version 2, their finalization, slow reads, GC and triggers.
 
+use crate::environment::{ExperimentPlan, LayoutPlan};
 use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
 use crate::plan::{Latency, Plan};
@@ -50,6 +51,12 @@ pub enum WorkloadStep {
     /// The machines are connected like real ones, and must be as available as the manual says.
     #[doc(hidden)]
     Realistic(RealisticPlan),
+    /// The machines have the failure domains of a real cluster.
+    #[doc(hidden)]
+    Layout(LayoutPlan),
+    /// The run is measured. Its linearizable keys are checked once at the end, because they have many operations.
+    #[doc(hidden)]
+    Experiment(ExperimentPlan),
 }
 
 /// The settings of a run on realistic hardware that its shape has no field for.
@@ -177,7 +184,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 10] = [
+    pub(crate) const FIELDS: [&str; 12] = [
         "finalize",
         "scan",
         "transaction",
@@ -188,6 +195,8 @@ impl WorkloadStep {
         "read-errors",
         "version3",
         "realistic",
+        "layout",
+        "experiment",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -199,6 +208,8 @@ impl WorkloadStep {
             | Self::Gc { .. }
             | Self::Trigger(_)
             | Self::Realistic(_)
+            | Self::Layout(_)
+            | Self::Experiment(_)
             | Self::WrongIds { .. }
             | Self::ReadErrors { .. } => Some(0),
         }
@@ -229,6 +240,11 @@ impl std::fmt::Display for WorkloadStep {
                     "realistic connections, {region_bandwidth} bytes/s between regions, down_after {down_after} µs"
                 )
             }
+            Self::Layout(LayoutPlan { members, .. }) => {
+                let names: Vec<String> = members.iter().map(|member| member.name.escape_debug().to_string()).collect();
+                write!(f, "n1 to n{} stand for {}", names.len(), names.join(", "))
+            }
+            Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
             Self::ReadErrors { per_million } => write!(f, "{per_million} of a million reads and scans fail"),

@@ -55,6 +55,7 @@ pub mod view;
 pub mod internal {
     pub use crate::cluster_identity::ClusterIdentity;
     pub use crate::config::compat::tls_section;
+    pub use crate::config::topology::{Topology, topology};
     pub use crate::sibling_limits::SiblingLimits;
 
     /// The document of `/v1/status`.

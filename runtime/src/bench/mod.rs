@@ -12,7 +12,7 @@ mod preload;
 mod report;
 mod run;
 mod timer;
-mod workload;
+pub(crate) mod workload;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::cli::access::AccessArgs;
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units;
-use workload::{Distribution, Mix, Workload};
+use workload::{Distribution, Mix, RequestOptions, Workload};
 
 /// Benchmark the throughput and latency of a store
 #[derive(Args, Debug)]
@@ -114,6 +114,11 @@ impl Bench {
             return Ok(if measured.unreachable { Exit::Unreachable } else { Exit::Temporary });
         }
         Ok(measured.stopped.unwrap_or(Exit::Ok))
+    }
+
+    fn request_options(&self) -> RequestOptions {
+        let Self { seed, keys, dist, mix, ycsb, size, .. } = *self;
+        RequestOptions { seed, keys, dist, mix, ycsb, prefix: self.prefix.clone(), size }
     }
 
     /// Returns the letter of the YCSB workload, if one is selected.

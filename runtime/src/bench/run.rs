@@ -93,7 +93,7 @@ pub(super) async fn run(bench: &Bench, console: &Console) -> Result<BenchResults
     let timer = PreciseTimer::start().or_exit(Exit::Io)?;
     let mut tasks = LocalSet::new();
     for number in 0..bench.clients {
-        let generator = RequestGenerator::new(bench, number, Rc::clone(&key_range));
+        let generator = RequestGenerator::new(&bench.request_options(), number, Rc::clone(&key_range));
         let (access, shared) = (access.clone(), Rc::clone(&shared));
         let client = Client::new(bench, number, access, generator, shared, timer.clone(), (begin, Rc::clone(&end)));
         tasks.spawn_local(client.run());

@@ -12,7 +12,7 @@ use rand_distr::{Distribution as _, Zipf};
 
 /// The key distribution.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Distribution {
+pub(crate) enum Distribution {
     Uniform,
     /// The probability of the k-th key is proportional to k to the power of minus this exponent.
     Zipf(f64),
@@ -42,9 +42,9 @@ impl std::fmt::Display for Distribution {
 
 /// The ratio of reads to writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mix {
-    pub(super) reads: u32,
-    pub(super) writes: u32,
+pub(crate) struct Mix {
+    pub(crate) reads: u32,
+    pub(crate) writes: u32,
 }
 
 impl FromStr for Mix {
@@ -61,7 +61,7 @@ impl FromStr for Mix {
 /// The core YCSB workloads (Cooper et al., *Benchmarking Cloud Serving Systems with YCSB*, SoCC 2010, table 2).
 /// Workload `e` is missing because it needs range scans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Workload {
+pub(crate) enum Workload {
     /// 50% reads, 50% writes (session store)
     A,
     /// 95% reads (photo tagging)
@@ -75,7 +75,7 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    pub(super) fn mix(self) -> Mix {
+    pub(crate) fn mix(self) -> Mix {
         let (reads, writes) = match self {
             Self::A => (50, 50),
             Self::B | Self::D => (95, 5),
@@ -85,21 +85,33 @@ impl Workload {
     }
 
     /// The skewed key distribution used in the paper.
-    pub(super) const DISTRIBUTION: Distribution = Distribution::Zipf(0.99);
+    pub(crate) const DISTRIBUTION: Distribution = Distribution::Zipf(0.99);
+}
+
+/// The options that decide which requests are generated.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestOptions {
+    pub(crate) seed: u64,
+    pub(crate) keys: u64,
+    pub(crate) dist: Distribution,
+    pub(crate) mix: Mix,
+    pub(crate) ycsb: Option<Workload>,
+    pub(crate) prefix: String,
+    pub(crate) size: u64,
 }
 
 /// One generated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Request {
+pub(crate) struct Request {
     number: u64,
-    pub(super) key: String,
+    pub(crate) key: String,
     /// The value to write; `None` for a read.
-    pub(super) value: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
 }
 
 /// The contiguous range of keys that were preloaded or have since been inserted. All clients read from it.
 #[derive(Debug)]
-pub(super) struct KeyRange {
+pub(crate) struct KeyRange {
     /// All keys below this number may be read.
     readable_end: Cell<u64>,
     /// The number of the next key to insert.
@@ -109,7 +121,7 @@ pub(super) struct KeyRange {
 }
 
 impl KeyRange {
-    pub(super) fn new(keys: u64) -> Rc<Self> {
+    pub(crate) fn new(keys: u64) -> Rc<Self> {
         Rc::new(Self { readable_end: Cell::new(keys), next: Cell::new(keys), pending: RefCell::default() })
     }
 
@@ -128,7 +140,7 @@ impl KeyRange {
 }
 
 /// Generates one client's requests from its own random stream.
-pub(super) struct RequestGenerator {
+pub(crate) struct RequestGenerator {
     rng: ChaCha8Rng,
     zipf: Option<Zipf<f64>>,
     key_range: Rc<KeyRange>,
@@ -145,36 +157,41 @@ pub(super) struct RequestGenerator {
 }
 
 impl RequestGenerator {
-    pub(super) fn new(bench: &super::Bench, client: u32, key_range: Rc<KeyRange>) -> Self {
-        let mut rng = ChaCha8Rng::seed_from_u64(bench.seed);
+    pub(crate) fn new(options: &RequestOptions, client: u32, key_range: Rc<KeyRange>) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(options.seed);
         rng.set_stream(u64::from(client));
-        let zipf = match bench.dist {
+        let zipf = match options.dist {
             Distribution::Uniform => None,
             Distribution::Zipf(exponent) => {
-                Some(Zipf::new(bench.keys as f64, exponent).expect("the key count and the exponent were validated"))
+                Some(Zipf::new(options.keys as f64, exponent).expect("the key count and the exponent were validated"))
             }
         };
         RequestGenerator {
             rng,
             zipf,
             key_range,
-            mix: bench.mix,
-            workload: bench.ycsb,
-            prefix: bench.prefix.clone(),
+            mix: options.mix,
+            workload: options.ycsb,
+            prefix: options.prefix.clone(),
             client,
             write_count: 0,
-            size: bench.size as usize,
+            size: options.size as usize,
             due_writes: Vec::new(),
             deferred_writes: Vec::new(),
         }
     }
 
+    /// Returns the write of a read-modify-write at once, for a client that waits for each reply.
+    pub(crate) fn take_deferred_write(&mut self) -> Option<Request> {
+        self.deferred_writes.pop().map(|number| self.write(number))
+    }
+
     /// Starts a new batch. All earlier requests have been answered, so their deferred writes become due.
-    pub(super) fn begin_batch(&mut self) {
+    pub(crate) fn begin_batch(&mut self) {
         self.due_writes.append(&mut self.deferred_writes);
     }
 
-    pub(super) fn next(&mut self) -> Request {
+    pub(crate) fn next(&mut self) -> Request {
         if let Some(number) = self.due_writes.pop() {
             return self.write(number);
         }
@@ -203,7 +220,7 @@ impl RequestGenerator {
     }
 
     /// Records that a request has completed, with any outcome.
-    pub(super) fn on_completed(&self, request: &Request) {
+    pub(crate) fn on_completed(&self, request: &Request) {
         if request.value.is_some() {
             self.key_range.record_write(request.number);
         }
@@ -221,17 +238,17 @@ impl RequestGenerator {
 }
 
 /// Returns the key with the given number.
-pub(super) fn key(prefix: &str, number: u64) -> String {
+pub(crate) fn key(prefix: &str, number: u64) -> String {
     format!("{prefix}{number}")
 }
 
 /// Returns the unique name of a client's n-th write.
-pub(super) fn name(client: u32, number: u64) -> String {
+pub(crate) fn name(client: u32, number: u64) -> String {
     format!("c{client}.{number}")
 }
 
 /// Builds a value of `size` bytes that starts with `name`.
-pub(super) fn value(name: &str, size: usize) -> Vec<u8> {
+pub(crate) fn value(name: &str, size: usize) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
     bytes.push(b' ');
     bytes.resize(size.max(bytes.len()), b'.');
@@ -239,7 +256,7 @@ pub(super) fn value(name: &str, size: usize) -> Vec<u8> {
 }
 
 /// Extracts the name from a value built by [`value`] with this size. Returns `None` if any byte is wrong.
-pub(super) fn name_of(bytes: &[u8], size: usize) -> Option<&str> {
+pub(crate) fn name_of(bytes: &[u8], size: usize) -> Option<&str> {
     let at = bytes.iter().position(|byte| *byte == b' ')?;
     let name = std::str::from_utf8(&bytes[..at]).ok()?;
     (value(name, size) == bytes).then_some(name)

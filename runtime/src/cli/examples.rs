@@ -9,8 +9,17 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("quorate sim --seeds 0..10000", "check ten thousand simulated runs"),
             ("quorate sim --scenario unsafe-quorum --seeds 0..20", "run a scenario that is meant to fail"),
+            ("quorate sim --seed 42 --history run.jsonl", "write one run's history for quorate check"),
             ("quorate sim --seed 0x1b2c --shrink 60s", "run one seed and shrink it if it fails"),
             ("quorate sim --seeds 0..10000 --report html --out out", "then open out/report.html in a browser"),
+        ],
+    ),
+    (
+        "sim experiment",
+        &[
+            ("quorate sim experiment --config n1.toml --lose region=eu", "what if this cluster loses a region?"),
+            ("quorate sim experiment pbs --report html --out out", "compare staleness with the PBS paper"),
+            ("quorate sim experiment region-loss --print -o mine.toml", "start a file of your own"),
         ],
     ),
     ("sim shrink", &[("quorate sim shrink run.trace.jsonl --time 60s -o small.trace.jsonl", "")]),

@@ -49,6 +49,9 @@ pub(crate) struct Replay {
     /// Save a snapshot where the run stops; `quorate replay FILE` continues from it
     #[arg(long, value_name = "FILE.snap")]
     save_snapshot: Option<PathBuf>,
+    /// Write the client operations so far to FILE, for `quorate check`
+    #[arg(long, conflicts_with = "interactive", value_name = "FILE")]
+    history: Option<PathBuf>,
     #[command(flatten)]
     file: ResultFile,
 }
@@ -56,7 +59,9 @@ pub(crate) struct Replay {
 impl Replay {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let inputs = Files::default().reads(self.subject.file()).reads(self.interactive.then_some(STDIN));
-        inputs.clone().writes("--output", &self.file.output).writes("--save-snapshot", &self.save_snapshot).check()?;
+        let inputs = inputs.reads(self.selection.config_file());
+        let files = inputs.clone().writes("--output", &self.file.output).writes("--history", &self.history);
+        files.writes("--save-snapshot", &self.save_snapshot).check()?;
         let stops: Result<Vec<Condition>, String> = self.stop.iter().map(|expression| expression.parse()).collect();
         let stops = stops.map_err(Failure::usage)?;
         let (session, trace) = match &self.subject {
@@ -92,6 +97,9 @@ impl Replay {
         let position = if stopped_early { describe_position(&session) } else { String::new() };
         let plan = session.plan().clone();
         let report = session.report();
+        if let Some(file) = &self.history {
+            super::sim::history::write(file, &plan, &report, console)?;
+        }
         let divergence = trace.as_ref().and_then(|trace| find_divergence(trace, &report, stopped_early));
         let text = match console.format {
             Format::Text => {
@@ -192,6 +200,7 @@ impl Replay {
             ("--break", !self.stop.is_empty()),
             ("--interactive", self.interactive),
             ("--save-snapshot", self.save_snapshot.is_some()),
+            ("--history", self.history.is_some()),
             ("--format", console.format != Format::Text),
         ];
         for (flag, _) in flags.into_iter().filter(|(_, is_given)| *is_given) {

@@ -180,8 +180,9 @@ impl Diff {
 
     fn run_in_separate_processes(&self, start: u64, console: &Console) -> CommandResult {
         let subjects = [&self.left, &self.right].map(ToString::to_string);
-        let divergence = find_divergence_across_processes([&subjects[0], &subjects[1]], &self.selection.flags(), start)
-            .or_exit(Exit::Io)?;
+        let divergence =
+            find_divergence_across_processes([&subjects[0], &subjects[1]], &self.selection.arguments(), start)
+                .or_exit(Exit::Io)?;
         console.print(
             &self.file,
             &divergence.clone().unwrap_or_else(|| console.color_verdict("OK  the two runs are identical") + "\n"),

@@ -1,4 +1,4 @@
-//! Self-contained HTML reports for a run, a history or a sweep. Each is one file that needs no network access.
+//! Self-contained HTML reports for a run, a history, a sweep or an experiment. Each is one file that needs no network access.
 //!
 //! A page consists of a shared shell (shell.html, shell.css, shell.js), its own script, and data. The header is plain
 //! HTML that is readable without JavaScript: the verdict, the text report, the command and a note on omitted content.
@@ -15,7 +15,10 @@
 //! | plots.rs | latency and throughput over time |
 //! | history.rs, history.js | a checked history |
 //! | sweep.rs, sweep.js | the results of a sweep |
+//! | experiment.rs, experiment.js | the figures of an experiment |
 
+#[cfg(feature = "store")]
+pub(crate) mod experiment;
 pub(crate) mod history;
 mod plots;
 mod recording;
@@ -217,12 +220,19 @@ mod tests {
     #[test]
     fn scripts_and_styles_are_small_and_self_contained() {
         let shell = include_str!("shell.js").len() + include_str!("shell.css").len();
-        for (name, script) in [("run", run::SCRIPT), ("history", history::SCRIPT), ("sweep", sweep::SCRIPT)] {
+        let scripts = [
+            ("run", run::SCRIPT),
+            ("history", history::SCRIPT),
+            ("sweep", sweep::SCRIPT),
+            #[cfg(feature = "store")]
+            ("experiment", experiment::SCRIPT),
+        ];
+        for (name, script) in scripts {
             assert!(shell + script.len() <= 40_000, "{name}: {} bytes", shell + script.len());
         }
         for text in [include_str!("shell.html"), include_str!("shell.css"), include_str!("shell.js")]
             .into_iter()
-            .chain([run::SCRIPT, history::SCRIPT, sweep::SCRIPT])
+            .chain(scripts.map(|(_, script)| script))
         {
             for forbidden in ["http:", "https:", "innerHTML", "document.write", "eval(", "url("] {
                 assert!(!text.contains(forbidden), "{forbidden}");

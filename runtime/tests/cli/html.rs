@@ -96,6 +96,26 @@ fn key_press_script(keys: &str) -> String {
 }
 
 #[test]
+#[cfg(feature = "store")]
+fn experiment_page_plots_figures_availability_and_freshness() {
+    let folder = TempDir::new().unwrap();
+    let file = format!(
+        "seeds = 2\ncluster.partitions = 16\nworkload = {{ time = '6s', level = 'one', keys = 2 }}\ndelay.write = 'exp(50ms)'\n\
+         keyspace.{}.mode = 'lww'\nevent.loss.lose = 'node=n1'",
+        serde_json::json!(HOSTILE)
+    );
+    std::fs::write(folder.path().join("e.toml"), file).unwrap();
+    let (code, output) = quorate(folder.path(), &["sim", "experiment", "e.toml", "--report", "html", "--out", "."]);
+    assert_eq!(code, 0, "{output}");
+    let Some(browser) = browser() else { return };
+    let dom = render_dom(&browser, &folder.path().join("report.html"), "figure=write_p99");
+    let plots = element(&dom, "plots", "div");
+    for heading in ["write_p99 (ms): mean", "Successful requests over time", "Fresh reads by time", "by node"] {
+        assert!(plots.contains(heading), "{heading}");
+    }
+}
+
+#[test]
 fn run_page_shows_lanes_anomaly_and_causal_past() {
     let folder = TempDir::new().unwrap();
     let (code, output) = quorate(folder.path(), &["trace", "html", VIOLATING_TRACE]);

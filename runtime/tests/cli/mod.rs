@@ -4,6 +4,8 @@ mod cert;
 mod check;
 mod debugger;
 mod exit_codes;
+#[cfg(feature = "store")]
+mod experiment;
 mod help;
 mod html;
 mod overwrite;

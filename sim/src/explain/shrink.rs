@@ -315,9 +315,10 @@ fn keeps_operator(before: &Plan, after: &Plan) -> bool {
     nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator_steps().is_empty()
 }
 
-/// Returns whether a realistic plan stays one. Its timeouts are not meant for the other model of the network.
+/// Returns whether a realistic plan stays one, on the same machines. Its timeouts are not meant for the other model of the network.
 fn keeps_hardware(before: &Plan, after: &Plan) -> bool {
-    PlanSteps::decode(&before.directives).realistic == PlanSteps::decode(&after.directives).realistic
+    let [before, after] = [before, after].map(|plan| PlanSteps::decode(&plan.directives));
+    (before.realistic, before.layout) == (after.realistic, after.layout)
 }
 
 fn has_valid_scans(plan: &Plan) -> bool {

@@ -8,14 +8,15 @@
 use super::pacing;
 use super::topology::{self, GeneratedShape};
 use super::{GenerateOptions, sort_and_renumber_ops};
+use crate::keys::keyspace_of;
 use crate::rng::Stream;
 use quorate_node::io::message::{HintKind, Kind};
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
-    ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, OperatorAction as Action, OperatorStep,
-    Plan, ServicePlan,
+    ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, OpKind, OperatorAction as Action,
+    OperatorStep, Plan, ServicePlan,
 };
 
 /// The longest time for a message and its processing. Slower runs would consist of little but heartbeats.
@@ -67,7 +68,7 @@ pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
         0 | 1 => script.resize_and_return(),
         2 => script.add_keyspace(true),
         3 => script.cut_off_majority(),
-        4 if script.rng.one_in(3) => script.restart_alone_while_shrinking(),
+        4 if script.rng.one_in(2) => script.restart_alone_while_shrinking(),
         _ => script.mix_commands(),
     }
     let mut steps = script.steps;
@@ -234,8 +235,10 @@ impl Script<'_> {
 
     /// Lowers a replica count to one while moves are paused. A member then restarts without reaching any other.
     fn restart_alone_while_shrinking(&mut self) {
-        let (prefix, alone, election) = (self.keyspace().prefix, self.bootstrap_member(), self.election);
-        let (at, until) = (14 * election, 28 * election);
+        let lww = self.plan.shape.cluster.keyspaces.iter().find(|keyspace| keyspace.mode == Mode::Lww).cloned();
+        let prefix = lww.unwrap_or_else(|| self.keyspace()).prefix;
+        let (alone, election) = (self.bootstrap_member(), self.election);
+        let (at, until) = (14 * election, 32 * election);
         self.keep_calm_until(until);
         self.act(6 * election, Action::Pause);
         self.act(10 * election, Action::Replicas(prefix, 1, Vec::new()));
@@ -244,7 +247,13 @@ impl Script<'_> {
         let crash = Fault::Crash { n: alone, point: CrashPoint::Now, disk: DiskFate::AnySubset, down: election };
         let faults = [Fault::Partition { a: vec![alone], b: others, until }, crash];
         self.plan.faults.extend(faults.map(|fault| FaultRecord { at, fault }));
-        self.plan.ops.iter_mut().for_each(|op| op.at = self.rng.between(at, until));
+        // It serves reads at `one` after five request timeouts.
+        for op in &mut self.plan.ops {
+            op.at = at + self.rng.below(4 * election);
+            if op.what == OpKind::Get {
+                (op.at, op.via) = (op.at + 13 * election, alone);
+            }
+        }
         sort_and_renumber_ops(self.plan);
         self.plan.shape.phases.heal_at = self.plan.shape.phases.heal_at.max(until + election);
     }
@@ -379,9 +388,4 @@ impl Script<'_> {
         let fault = Fault::Partition { a: lost, b: survivors, until: phases.heal_at };
         self.plan.faults.push(FaultRecord { at, fault });
     }
-}
-
-fn keyspace_of<'a>(keyspaces: &'a [KeyspacePlan], key: &Blob) -> Option<&'a KeyspacePlan> {
-    let matching = keyspaces.iter().filter(|keyspace| key.0.starts_with(keyspace.prefix.as_bytes()));
-    matching.max_by_key(|keyspace| keyspace.prefix.len())
 }

@@ -7,6 +7,7 @@
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use crate::keys::KeyInfo;
+use crate::layout::Layout;
 use quorate_node::io::effect::{Effect, Notice, Outcome, Unavailable};
 use quorate_node::types::keyspace::{Need, Regional};
 use quorate_node::types::version::Hlc;
@@ -24,7 +25,7 @@ const QUOTA_EXCEEDED: &str = "hints: a fallback write exceeds the hint quota";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AvailabilityOracle {
     split: Option<NetworkSplit>,
-    regions: u32,
+    layout: Layout,
     /// The newest timestamp assigned to each key.
     newest: BTreeMap<usize, Hlc>,
     /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
@@ -51,11 +52,12 @@ struct NetworkSplit {
 impl AvailabilityOracle {
     pub(crate) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
         let cluster = &plan.shape.cluster;
+        let layout = Layout::of(cluster, steps);
         let split = match &plan.faults[..] {
             [only] if has_no_other_faults(plan, steps) => {
                 let side = |node: u32| match &only.fault {
                     Fault::Partition { a, .. } => a.iter().any(|id| id.0 == node + 1),
-                    Fault::RegionCut { region, .. } => node % cluster.regions.max(1) == *region,
+                    Fault::RegionCut { region, .. } => layout.region(node) == *region,
                     _ => false,
                 };
                 let covers_all_nodes = match &only.fault {
@@ -73,7 +75,7 @@ impl AvailabilityOracle {
         };
         let dedup_may_evict = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
         let hints_may_fill = plan.shape.patience.hint_bytes_max < 64 << 20;
-        Self { split, regions: cluster.regions.max(1), dedup_may_evict, hints_may_fill, ..Self::default() }
+        Self { split, layout, dedup_may_evict, hints_may_fill, ..Self::default() }
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -86,7 +88,7 @@ impl AvailabilityOracle {
         if !(*from..*to).contains(&now) {
             return false;
         }
-        let region = |node: u32| node % self.regions;
+        let region = |node: u32| self.layout.region(node);
         let is_reachable = |node: &&u32| side.get(**node as usize) == side.get(via as usize);
         // The number of replicas in a region, and how many of them are reachable.
         let count_in_region = |of: u32| {
@@ -102,7 +104,7 @@ impl AvailabilityOracle {
             Need::Regional(Regional::LocalOne) => count_in_region(region(via)).1 > 0,
             Need::Regional(Regional::LocalQuorum) => has_quorum(count_in_region(region(via))),
             Need::Regional(Regional::EachQuorum) => {
-                (0..self.regions).map(count_in_region).filter(|&(all, _)| all > 0).all(has_quorum)
+                (0..self.layout.regions()).map(count_in_region).filter(|&(all, _)| all > 0).all(has_quorum)
             }
         }
     }
@@ -196,7 +198,8 @@ mod tests {
     fn side_with_enough_replicas_must_serve_during_partition() {
         // Nodes 0 and 1 are on one side, 2 to 4 on the other. The regions are {0, 2, 4} and {1, 3}.
         let split = NetworkSplit { from: 100, to: 200, side: vec![true, true, false, false, false] };
-        let mut available = AvailabilityOracle { split: Some(split), regions: 2, ..AvailabilityOracle::default() };
+        let mut available =
+            AvailabilityOracle { split: Some(split), layout: Layout::in_turn(1, 2), ..AvailabilityOracle::default() };
         let info = KeyInfo {
             key: Key::new(Bytes::from_static(b"k")).unwrap(),
             partition: Default::default(),

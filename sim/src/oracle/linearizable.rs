@@ -125,7 +125,11 @@ impl LinearizabilityOracle {
 
 /// Converts the operations on the keys that `wanted` selects to the checker's history format. Also returns their
 /// operation numbers.
-fn history_of(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> (checker::History, Vec<u32>) {
+pub(crate) fn history_of<'a>(
+    ops: &[OpRecord],
+    name: impl Fn(u32) -> &'a str,
+    wanted: impl Fn(u32) -> bool,
+) -> (checker::History, Vec<u32>) {
     let mut history = checker::History::new();
     let mut numbers = Vec::with_capacity(ops.len());
     // A read without a response carries no information.
@@ -140,7 +144,7 @@ fn history_of(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> (c
     };
     for record in ops.iter().filter(is_relevant) {
         let client = history.client(&format!("c{}", record.client));
-        let key = history.key(&keys[record.key as usize].name);
+        let key = history.key(name(record.key));
         history.push(operation_of(record, client, key));
         numbers.push(record.op);
     }
@@ -195,7 +199,7 @@ fn version_of(version: Version) -> checker::Value {
 
 /// Checks the full history of the keys that `wanted` selects. Returns `Err(())` if the search budget ran out.
 pub(crate) fn check_keys(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> Result<Option<Violation>, ()> {
-    let (history, numbers) = history_of(ops, keys, wanted);
+    let (history, numbers) = history_of(ops, |key| &keys[key as usize].name, wanted);
     let report = checker::check_history(&history, &checker::Options::deterministic(STATES_MAX));
     match report.verdict {
         Verdict::Ok => Ok(None),

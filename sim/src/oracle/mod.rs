@@ -90,16 +90,17 @@ pub(crate) use chain_routing::ChainEvent;
 pub(crate) use epochs::is_epoch_mismatch;
 pub(crate) use garbage::Leftover;
 pub(crate) use hints::HintBytes;
-pub(crate) use linearizable::check_keys as check_linearizable;
+pub(crate) use linearizable::{check_keys as check_linearizable, history_of};
 pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordChange};
 pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use property::{Invariant, PendingViolation, node_id_at};
 pub(crate) use scans::AnsweredPage;
-pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent};
+pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, has_documented_timing};
 pub(crate) use traffic::MessageCounts;
 
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
+use crate::layout::Layout;
 use crate::table::Table;
 use acked_writes::AckedWriteOracle;
 use availability::AvailabilityOracle;
@@ -268,7 +269,7 @@ impl Oracles {
             quorums: QuorumIntersectionOracle::new(nodes, keys),
             durable: DurabilityOracle::new(nodes, keys),
             monotonic: MonotonicReadOracle::new(keys),
-            regions: RegionOracle::new(cluster.regions),
+            regions: RegionOracle::new(Layout::of(cluster, steps)),
             available: AvailabilityOracle::new(plan, steps),
             service_level: ServiceLevelOracle::new(plan, steps),
             load: LoadOracle::new(timeout.waiting_bytes_max),

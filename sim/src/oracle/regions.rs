@@ -7,6 +7,7 @@
 use super::durable::DurabilityOracle;
 use super::property::{CheckResult, Property, describe_versions, fail_check};
 use crate::keys::KeyInfo;
+use crate::layout::Layout;
 use quorate_node::types::keyspace::{Need, Regional};
 use quorate_node::types::version::Summary;
 use serde::{Deserialize, Serialize};
@@ -14,23 +15,22 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RegionOracle {
-    /// The number of regions. Nodes are assigned to them round-robin.
-    count: u32,
+    layout: Layout,
     /// For each key and region, the versions that a quorum of that region is known to hold.
     confirmed: BTreeMap<(u32, u32), Summary>,
 }
 
 impl RegionOracle {
-    pub(crate) fn new(count: u32) -> Self {
-        Self { count: count.max(1), confirmed: BTreeMap::new() }
+    pub(crate) fn new(layout: Layout) -> Self {
+        Self { layout, confirmed: BTreeMap::new() }
     }
 
     /// Returns the replicas that count toward a request coordinated by `via`, grouped by region.
     fn replicas_by_region(&self, replicas: &[u32], level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
         let mut by_region: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for &replica in replicas {
-            if !level.is_local() || replica % self.count == via % self.count {
-                by_region.entry(replica % self.count).or_default().push(replica);
+            if !level.is_local() || self.layout.region(replica) == self.layout.region(via) {
+                by_region.entry(self.layout.region(replica)).or_default().push(replica);
             }
         }
         by_region
@@ -120,7 +120,7 @@ mod tests {
             keyspace: Keyspace::new(Bytes::new(), Mode::Lww, [5, 1, 1]),
         };
         let [one, local, each] = Regional::ALL.map(Need::Regional);
-        let mut regions = RegionOracle::new(2);
+        let mut regions = RegionOracle::new(Layout::in_turn(1, 2));
         regions.confirmed(0, &info, local, 0, &seen(5));
         regions.confirmed(0, &info, one, 1, &seen(9));
         assert_eq!([0, 1, 2].map(|via| regions.floor(0, &info, local, via)), [seen(5), Summary::ABSENT, seen(5)]);

@@ -150,13 +150,13 @@ pub fn sweep(
     is_cancelled: &(dyn Fn() -> bool + Sync),
     on_event: &(dyn Fn(SweepEvent<'_>) + Sync),
 ) -> Summary {
-    sweep_with(generate, sweep, is_cancelled, on_event)
+    sweep_with(&|seed| generate(seed, &sweep.options), sweep, is_cancelled, on_event)
 }
 
 /// Like [`sweep`], with another generator of plans.
 #[doc(hidden)]
 pub fn sweep_with(
-    generate: fn(u64, &GenerateOptions) -> Plan,
+    generate: &(dyn Fn(u64) -> Plan + Sync),
     sweep: &Sweep,
     is_cancelled: &(dyn Fn() -> bool + Sync),
     on_event: &(dyn Fn(SweepEvent<'_>) + Sync),
@@ -177,7 +177,7 @@ pub fn sweep_with(
             let advance = |seed: u64| (seed < sweep.seeds.end).then(|| seed.saturating_add(sweep.shard.1.max(1)));
             let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance) else { break };
             let started_at = (sweep.micros)();
-            let plan = generate(seed, &sweep.options);
+            let plan = generate(seed);
             let Some(report) = run_cancellable(&plan, EVENTS_MAX, is_cancelled) else {
                 local.interrupted = true;
                 break;

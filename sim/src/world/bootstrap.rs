@@ -1,27 +1,27 @@
 //! Converts a plan into the core's bootstrap configuration and node configuration.
 
+use crate::layout::Layout;
 use crate::node_settings;
 use bytes::Bytes;
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, NodeId};
+use quorate_node::types::config::{BootstrapConfig, Config};
+use quorate_node::types::id::ClusterId;
 use quorate_node::types::keyspace::Keyspace;
 use quorate_node::types::time::Duration;
 use quorate_traces::KeyspacePlan;
 use quorate_traces::internal::PlanSteps;
-use quorate_traces::{Cluster, Plan, Shape};
+use quorate_traces::{Cluster, Shape};
 use std::collections::BTreeMap;
 
 /// Returns the bootstrap configuration of the plan's cluster.
-pub(crate) fn bootstrap_config_of(plan: &Plan) -> Result<BootstrapConfig, String> {
-    let cluster = &plan.shape.cluster;
-    let keyspaces = cluster.keyspaces.iter().map(keyspace_of);
-    let members = (0..cluster.nodes).map(|index| member(cluster, index)).collect();
-    let id = ClusterId(plan.shape.seed | 1);
+pub(crate) fn bootstrap_config_of(seed: u64, cluster: &Cluster, layout: &Layout) -> Result<BootstrapConfig, String> {
+    let keyspaces = cluster.keyspaces.iter().map(|keyspace| keyspace_of(keyspace, layout));
+    let members = (0..cluster.nodes).map(|index| layout.member(index)).collect();
+    let id = ClusterId(seed | 1);
     BootstrapConfig::checked(id, members, cluster.partitions, cluster.rf, keyspaces.collect())
         .map_err(|error| format!("invalid cluster in the plan: {error}"))
 }
 
-pub(super) fn keyspace_of(keyspace: &KeyspacePlan) -> Keyspace {
+pub(super) fn keyspace_of(keyspace: &KeyspacePlan, layout: &Layout) -> Keyspace {
     Keyspace {
         prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()),
         mode: keyspace.mode,
@@ -29,13 +29,13 @@ pub(super) fn keyspace_of(keyspace: &KeyspacePlan) -> Keyspace {
         r: keyspace.r,
         w: keyspace.w,
         sloppy: keyspace.sloppy,
-        regions: replicas_by_region(&keyspace.regions),
+        regions: replicas_by_region(&keyspace.regions, layout),
         level: None,
     }
 }
 
-pub(super) fn replicas_by_region(replicas: &[u8]) -> BTreeMap<String, u8> {
-    let by_name = replicas.iter().enumerate().map(|(region, &replicas)| (region.to_string(), replicas));
+pub(super) fn replicas_by_region(replicas: &[u8], layout: &Layout) -> BTreeMap<String, u8> {
+    let by_name = (0..).zip(replicas).map(|(region, &replicas)| (layout.region_name(region), replicas));
     by_name.filter(|&(_, replicas)| replicas > 0).collect()
 }
 
@@ -74,19 +74,4 @@ pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, Stri
         epochs_from: *epochs_from,
     };
     config.checked().map_err(|error| format!("invalid timeouts or limits in the plan: {error}"))
-}
-
-/// Returns the region of the node with zero-based `index`.
-pub(crate) fn region(cluster: &Cluster, index: u32) -> u32 {
-    index % cluster.regions.max(1)
-}
-
-/// Returns the member record, with its failure domains, of the node with zero-based `index`.
-pub(crate) fn member(cluster: &Cluster, index: u32) -> Member {
-    Member {
-        id: NodeId(index + 1),
-        region: region(cluster, index).to_string(),
-        zone: format!("z{}", region(cluster, index)),
-        rack: format!("r{}", index % cluster.racks.max(1)),
-    }
 }

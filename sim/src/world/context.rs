@@ -10,6 +10,7 @@ use crate::action::Action;
 use crate::audit::{ActiveFaults, Audit, Role};
 use crate::history::OpRecord;
 use crate::keys::Keys;
+use crate::layout::Layout;
 use crate::oracle::{Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, check_linearizable};
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_node::cluster::ClusterState;
@@ -22,7 +23,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 /// A coverage point that should never be reached: the checker ran out of budget on a history.
-const CHECKER_GAVE_UP: &str = "checker: search budget exhausted";
+pub(crate) const CHECKER_GAVE_UP: &str = "checker: search budget exhausted";
 
 /// The event queue, the oracles and their findings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,6 +34,7 @@ pub(crate) struct Context {
     pub(crate) queue: Queue<Event>,
     tie_breaker: TieBreaker,
     pub(crate) keys: Keys,
+    pub(crate) layout: Layout,
     pub(crate) oracles: Oracles,
     pub(crate) violations: Vec<Violation>,
     pub(crate) audit: Audit,
@@ -90,6 +92,7 @@ impl Context {
             tie_breaker: TieBreaker { tie_seed, priorities, changes: 0 },
             oracles: Oracles::new(plan, steps, &keys),
             keys,
+            layout: Layout::of(&shape.cluster, steps),
             violations: Vec::new(),
             audit: Audit::of(plan),
             in_progress: ActiveFaults::of(plan),
@@ -159,10 +162,10 @@ impl Context {
         }
     }
 
-    /// Checks the full history of `key`, because the online checker could not verify its last response.
-    pub(crate) fn check_key_history(&mut self, history: &[OpRecord], key: u32) {
+    /// Checks the full history of the `wanted` keys, whose responses the online checker has not all verified.
+    pub(crate) fn check_history(&mut self, history: &[OpRecord], wanted: impl Fn(u32) -> bool) {
         let history = &self.oracles.purges.without_outdated_tombstones(history);
-        match check_linearizable(history, &self.keys, |candidate| candidate == key) {
+        match check_linearizable(history, &self.keys, wanted) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
             Err(()) => self.count_event(CHECKER_GAVE_UP),

@@ -58,6 +58,7 @@ impl Hosts {
             _ => {}
         }
         let (name, mut fate) = self.network.send(cx.now, node as u32, to, kind, (bytes.len(), priority));
+        fate.first = fate.first.map(|at| at + self.network.class_delay(&name, &message.body));
         let latency = fate.first.map_or(0, |at| at - cx.now);
         if cx.oracles.has_service_level() {
             let sent =
@@ -154,6 +155,9 @@ impl Hosts {
         if self.all[to].running().is_none() {
             return drop_message(cx, FaultKind::Crash);
         }
+        if cx.layout.region(name.from) != cx.layout.region(name.to) {
+            self.load.wan_bytes += bytes.len() as u64;
+        }
         let message = match wire::decode_whole(self.bootstrap.cluster(), bytes) {
             Ok(message) => message,
             Err(_) if flipped => return cx.fault_had_effect(FaultKind::Corrupt),
@@ -181,6 +185,9 @@ impl Hosts {
                 });
             }
             _ => {}
+        }
+        if !message.body.kind().is_background() {
+            self.load.on_input(name.to);
         }
         self.on_peer_contact(cx, to, name.from as usize);
         if self.all[to].running().is_some() {

@@ -71,7 +71,7 @@ impl Faults {
             | Fault::Ring { .. }
             | Fault::RackCut { .. }
             | Fault::RegionCut { .. }
-            | Fault::HomesCut { .. } => links::set_partition(hosts, &cx.plan, &fault, true),
+            | Fault::HomesCut { .. } => links::set_partition(hosts, &fault, true),
             Fault::LeaderCut { one_way, .. } => {
                 let Some(leader) = hosts.leader() else { return };
                 self.partitioned_leaders.insert(number, leader);
@@ -94,7 +94,7 @@ impl Faults {
             | Fault::Corrupt { .. }
             | Fault::Throttle { .. }
             | Fault::LargeLost { .. }
-            | Fault::SlowLink { .. } => links::set_impairment(hosts, &cx.plan, &fault, true),
+            | Fault::SlowLink { .. } => links::set_impairment(hosts, &fault, true),
             Fault::Reset { a, b } => hosts.network.reset_connection(index(a) as u32, index(b) as u32),
             Fault::SlowNode { n, by, .. } => hosts.all[index(n)].slow_inputs.0 += by,
             Fault::ReadFails { n, down } => {
@@ -211,7 +211,7 @@ impl Faults {
             | Fault::Ring { .. }
             | Fault::RackCut { .. }
             | Fault::RegionCut { .. }
-            | Fault::HomesCut { .. } => links::set_partition(hosts, &cx.plan, &fault, false),
+            | Fault::HomesCut { .. } => links::set_partition(hosts, &fault, false),
             Fault::LeaderCut { one_way, .. } => {
                 if let Some(leader) = self.partitioned_leaders.remove(&number) {
                     links::set_isolated(hosts, leader, fault.kind(), *one_way, false);
@@ -224,7 +224,7 @@ impl Faults {
             | Fault::Corrupt { .. }
             | Fault::Throttle { .. }
             | Fault::LargeLost { .. }
-            | Fault::SlowLink { .. } => links::set_impairment(hosts, &cx.plan, &fault, false),
+            | Fault::SlowLink { .. } => links::set_impairment(hosts, &fault, false),
             Fault::SlowNode { n, by, .. } => {
                 let per_input = &mut hosts.all[index(*n)].slow_inputs.0;
                 *per_input = per_input.saturating_sub(*by);
@@ -265,7 +265,7 @@ impl Faults {
         if self.is_healed {
             return;
         }
-        links::set_partition(hosts, &cx.plan, &record.fault, is_blocked);
+        links::set_partition(hosts, &record.fault, is_blocked);
         if is_blocked || cx.now < until {
             let next = (cx.now + period.max(1)).min(if is_blocked { until.max(cx.now + 1) } else { u64::MAX });
             cx.schedule_at(next, 0, Event::Flap { fault: number as u32, cut: !is_blocked });

@@ -5,12 +5,12 @@ use super::network::KINDS;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::config::BootstrapConfig;
 use quorate_node::types::id::{Key, NodeId};
+use quorate_traces::Fault;
 use quorate_traces::names::Blob;
-use quorate_traces::{Fault, Plan};
 
 /// Blocks or unblocks the links of a network partition.
-pub(super) fn set_partition(hosts: &mut Hosts, plan: &Plan, fault: &Fault, is_blocked: bool) {
-    for (from, to) in links_of(hosts, plan, fault) {
+pub(super) fn set_partition(hosts: &mut Hosts, fault: &Fault, is_blocked: bool) {
+    for (from, to) in links_of(hosts, fault) {
         let link = hosts.network.link(from, to);
         match is_blocked {
             true => hosts.network.impairments.add_partition(link, fault.kind()),
@@ -37,8 +37,8 @@ pub(super) fn set_isolated(
 }
 
 /// Switches a fault rate, a limit or a delay on or off.
-pub(super) fn set_impairment(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: bool) {
-    let links = links_of(hosts, plan, fault);
+pub(super) fn set_impairment(hosts: &mut Hosts, fault: &Fault, on: bool) {
+    let links = links_of(hosts, fault);
     let slow: Vec<u32> = links.into_iter().map(|(from, to)| hosts.network.link(from, to)).collect();
     let impairments = &mut hosts.network.impairments;
     let rate = |rate: &mut u32, per_million: u32| match on {
@@ -70,7 +70,7 @@ pub(super) fn set_impairment(hosts: &mut Hosts, plan: &Plan, fault: &Fault, on: 
 }
 
 /// Returns the directed links that a fault affects.
-fn links_of(hosts: &Hosts, plan: &Plan, fault: &Fault) -> Vec<(u32, u32)> {
+fn links_of(hosts: &Hosts, fault: &Fault) -> Vec<(u32, u32)> {
     let across = |from: &[NodeId], to: &[NodeId]| -> Vec<(u32, u32)> {
         let pairs = from.iter().flat_map(|from| to.iter().map(move |to| (from.0 - 1, to.0 - 1)));
         pairs.filter(|(from, to)| from != to).collect()
@@ -89,10 +89,8 @@ fn links_of(hosts: &Hosts, plan: &Plan, fault: &Fault) -> Vec<(u32, u32)> {
             all.filter(|&(a, b)| a != b && distance(a, b) > 1).collect()
         }
         Fault::RackCut { rack: domain, .. } | Fault::RegionCut { region: domain, .. } => {
-            let cluster = &plan.shape.cluster;
-            let is_rack = matches!(fault, Fault::RackCut { .. });
-            let domains = if is_rack { cluster.racks } else { cluster.regions };
-            let inside = |node: u32| node % domains.max(1) == *domain;
+            let (layout, is_rack) = (&hosts.network.layout, matches!(fault, Fault::RackCut { .. }));
+            let inside = |node: u32| *domain == if is_rack { layout.rack(node) } else { layout.region(node) };
             links_where(hosts, |a, b| inside(a) != inside(b))
         }
         Fault::HomesCut { key, .. } => {

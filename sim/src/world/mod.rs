@@ -18,6 +18,7 @@
 //! | bootstrap.rs | the cluster and node configuration that a plan describes |
 //! | rollback_detection.rs | which peers would notice that a node's disk was restored from an older copy |
 //! | event.rs, queue.rs | the event types and the event queue |
+//! | load.rs | the counters of inputs and of traffic between regions |
 //! | network/ | the latency, loss and duplication of each message |
 //! | machine/ | the machines: clocks, disks, the tree below each WAL, and the processes |
 //! | context.rs | the state that all components share |
@@ -42,6 +43,7 @@ mod faults;
 mod finalization;
 mod heartbeats;
 mod links;
+mod load;
 pub(crate) mod machine;
 pub(crate) mod network;
 mod operations;
@@ -54,15 +56,18 @@ mod service;
 mod step;
 mod triggers;
 
+pub(crate) use bootstrap::bootstrap_config_of;
 pub(crate) use clients::Clients;
-pub(crate) use context::Context;
+pub(crate) use context::{CHECKER_GAVE_UP, Context};
 pub(crate) use event::{Event, ScanStep};
+pub use load::Load;
 pub(crate) use machine::hosts::Hosts;
 pub(crate) use phases::Phase;
 
 use crate::digest::Digest;
 use crate::keys::Keys;
-use bootstrap::{bootstrap_config_of, config_of};
+use crate::layout::Layout;
+use bootstrap::config_of;
 use context::NodeOutput;
 use faults::Faults;
 use quorate_traces::internal::PlanSteps;
@@ -108,8 +113,9 @@ pub(crate) struct World {
 impl World {
     /// Builds the cluster of `plan` and queues everything that the plan schedules.
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
-        let bootstrap = bootstrap_config_of(plan)?;
-        let steps = PlanSteps::decode(&plan.directives);
+        let (cluster, steps) = (&plan.shape.cluster, PlanSteps::decode(&plan.directives));
+        Layout::check(cluster, &steps)?;
+        let bootstrap = bootstrap_config_of(plan.shape.seed, cluster, &Layout::of(cluster, &steps))?;
         let config = config_of(&plan.shape, &steps)?;
         let keys = Keys::from_plan(plan, &steps, &bootstrap)?;
         let cx = Context::new(&Arc::new(plan.clone()), &steps, keys);
@@ -236,6 +242,7 @@ impl World {
             Event::Op { op } => clients.op_due(cx, hosts, op.index),
             Event::CallArrives { call } => {
                 if let Some(input) = clients.on_call_arrived(cx, hosts, call.index) {
+                    hosts.load.on_input(call.node);
                     hosts.feed_input(cx, call.node as usize, input);
                 }
             }
@@ -291,6 +298,7 @@ impl World {
 
     /// Runs the checks that need the whole run.
     pub(crate) fn run_final_checks(&mut self) {
+        self.clients.check_deferred_histories(&mut self.cx);
         self.phase.run_final_checks(&mut self.cx, &self.clients, &self.hosts, &self.service);
     }
 

@@ -18,7 +18,7 @@
 //! The state consists of the committed changes, the resulting cluster state, and the epoch that each node has reported.
 //! All changes are kept, so a restarted node is notified from the epoch on its disk onward.
 
-use super::bootstrap::{MOVES_MAX, member};
+use super::bootstrap::MOVES_MAX;
 use super::clients::Clients;
 use super::context::{Context, NodeOutput};
 use super::event::Event;
@@ -313,7 +313,7 @@ impl ConfigService {
             return;
         }
         cx.hit_coverage_point("service: a node was admitted");
-        let member = member(&cx.plan.shape.cluster, node.0 - 1);
+        let member = cx.layout.member(node.0 - 1);
         self.applied_epochs[node.0 as usize - 1] = ClusterState::BOOTSTRAP_EPOCH;
         self.submit_change(cx, Change::Admit { member, address: String::new(), incarnation });
     }

@@ -230,7 +230,7 @@ impl Config {
         found.ok_or_else(|| format!("node.id is {id:?}, which is not a member; the members are {names}"))
     }
 
-    fn bootstrap_config(&self, members: &[MemberEntry]) -> Result<BootstrapConfig, Vec<String>> {
+    pub(super) fn bootstrap_config(&self, members: &[MemberEntry]) -> Result<BootstrapConfig, Vec<String>> {
         let cluster = &self.sections.cluster;
         let mut rf = cluster.rf;
         if *self.origin("cluster", "rf") == Origin::Default {
@@ -274,7 +274,7 @@ impl Config {
             .map_err(|error| bootstrap_problem(&error).into_iter().collect())
     }
 
-    fn node_config(&self) -> Result<NodeConfig, String> {
+    pub(super) fn node_config(&self) -> Result<NodeConfig, String> {
         let timeouts = &self.sections.timeouts;
         let config = NodeConfig {
             request_timeout: timeouts.request.0,

@@ -24,6 +24,7 @@ mod print;
 mod regional;
 mod replicas;
 mod security;
+pub(crate) mod topology;
 mod value;
 
 pub use check::{EngineSettings, Settings};

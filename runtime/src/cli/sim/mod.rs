@@ -1,12 +1,14 @@
 //! `quorate sim`: runs many seeds, each simulating a whole cluster on one thread, and checks each run.
 //!
-//! The subcommands are `sim list`, `sim shrink`, `sim branch` and `sim merge`.
+//! The subcommands are `sim list`, `sim experiment`, `sim shrink`, `sim branch` and `sim merge`.
 
 mod artefacts;
 mod branch;
 mod failures;
+pub(crate) mod history;
 mod list;
 mod merge;
+pub(crate) mod own_cluster;
 pub(crate) mod select;
 mod shrink;
 mod summary;
@@ -38,6 +40,8 @@ pub(crate) struct Sim {
 #[derive(Subcommand, Debug)]
 enum SimCommand {
     List(list::List),
+    #[cfg(feature = "store")]
+    Experiment(crate::experiment::Experiment),
     Shrink(shrink::Shrink),
     Branch(branch::Branch),
     Merge(merge::Merge),
@@ -79,8 +83,11 @@ pub(crate) struct SweepArgs {
     #[arg(long, value_delimiter = ',', value_enum, value_name = "LIST")]
     report: Vec<ReportFormat>,
     /// Fail if a planned kind of fault never fired
-    #[arg(long)]
+    #[arg(long, conflicts_with = "own_cluster")]
     require_coverage: bool,
+    /// Write the client operations of --seed to FILE, for `quorate check`
+    #[arg(long, requires = "seed", value_name = "FILE")]
+    history: Option<PathBuf>,
     /// Skip the determinism check, which reruns a sample of the seeds and all failing seeds in another process
     #[arg(long)]
     no_verify_determinism: bool,
@@ -101,6 +108,8 @@ impl Sim {
                 sweep::run(&SweepArgs { shard: Some(shard), ..self.run }, console)
             }
             Some(SimCommand::List(list)) => list.run(console),
+            #[cfg(feature = "store")]
+            Some(SimCommand::Experiment(experiment)) => experiment.run(console),
             Some(SimCommand::Shrink(shrink)) => shrink.run(console),
             Some(SimCommand::Branch(branch)) => branch.run(console),
             Some(SimCommand::Merge(merge)) => merge.run(console),

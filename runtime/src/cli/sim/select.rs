@@ -10,6 +10,7 @@ use quorate_sim::internal::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
 use quorate_sim::{GenerateOptions, Plan, Session, generate};
 use quorate_traces::{FaultKind, PlanTrace};
 
+use super::own_cluster::{self, OwnCluster};
 use crate::cli::console::Console;
 use crate::cli::exit::Failure;
 use crate::cli::run_file::RunFile;
@@ -27,6 +28,9 @@ pub(crate) struct Selection {
     /// Override a setting that the seed would otherwise choose: nodes=5, ops=200
     #[arg(long, value_parser = Setting::from_str, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<Setting>,
+    /// Simulate the members, regions, keyspaces and timeouts of this node configuration
+    #[arg(long = "config", value_parser = own_cluster::parse, conflicts_with = "scenario", value_name = "FILE")]
+    pub(crate) own_cluster: Option<OwnCluster>,
 }
 
 /// A value of `--scenario`. [`Scenario`] is a released enum and cannot gain variants.
@@ -55,7 +59,7 @@ impl NamedScenario {
         }
     }
 
-    pub(super) fn generator(self) -> fn(u64, &GenerateOptions) -> Plan {
+    fn generator(self) -> fn(u64, &GenerateOptions) -> Plan {
         match self {
             Self::Released(_) => generate,
             Self::Realistic => generate_realistic,
@@ -190,22 +194,43 @@ impl Selection {
     }
 
     pub(super) fn generate(&self, seed: u64) -> Plan {
-        self.scenario.generator()(seed, &self.options())
+        match &self.own_cluster {
+            Some(cluster) => cluster.deployment.generate(seed, &self.options()),
+            None => self.scenario.generator()(seed, &self.options()),
+        }
     }
 
-    /// Returns the command-line flags that reproduce this selection.
+    /// Refuses a size for a cluster whose members are listed.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        match self.own_cluster.is_some() && self.options().nodes.is_some() {
+            true => Err(Failure::usage("--set nodes cannot be used with --config, which lists the members")),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn config_file(&self) -> Option<&Path> {
+        self.own_cluster.as_ref().map(|cluster| cluster.file.as_path())
+    }
+
+    /// Returns the command-line arguments that reproduce this selection.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let is_default = self.scenario == NamedScenario::Released(Scenario::default());
+        let flags = [
+            ("--scenario", (!is_default).then(|| self.scenario.name().to_owned())),
+            ("--config", self.config_file().map(|file| file.display().to_string())),
+            ("--faults", (self.faults.argument != "all").then(|| self.faults.argument.clone())),
+        ];
+        let flags = flags.into_iter().chain(self.set.iter().map(|setting| ("--set", Some(setting.to_string()))));
+        flags.filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect()
+    }
+
+    /// Returns those arguments for a shell, each after a space.
     pub(crate) fn flags(&self) -> String {
-        let mut flags = String::new();
-        if self.scenario != NamedScenario::Released(Scenario::default()) {
-            flags += &format!(" --scenario {}", self.scenario.name());
-        }
-        if self.faults.argument != "all" {
-            flags += &format!(" --faults {}", self.faults.argument);
-        }
-        for setting in &self.set {
-            flags += &format!(" --set {setting}");
-        }
-        flags
+        let quote = |word: &String| match word.chars().all(|it| it.is_ascii_alphanumeric() || "-_=,./".contains(it)) {
+            true => format!(" {word}"),
+            false => format!(" '{}'", word.replace('\'', "'\\''")),
+        };
+        self.arguments().iter().map(quote).collect()
     }
 
     /// Warns if flags that apply only to a seed are given although all `subjects` are files.
@@ -221,6 +246,7 @@ impl Selection {
 
     /// Loads the plan from a trace or a snapshot, or generates it from a seed. For a file, also returns its trace.
     pub(crate) fn plan(&self, subject: &Subject, console: &Console) -> Result<(Plan, Option<PlanTrace>), Failure> {
+        self.check()?;
         self.warn_if_unused(&[subject], console);
         match subject {
             Subject::Seed(seed) => Ok((self.generate(*seed), None)),
@@ -238,6 +264,7 @@ impl Selection {
         subject: &Subject,
         console: &Console,
     ) -> Result<(Session, Option<PlanTrace>), Failure> {
+        self.check()?;
         match subject {
             Subject::Seed(seed) => Ok((Session::new(&self.generate(*seed)).map_err(Failure::usage)?, None)),
             Subject::File(file) => RunFile::open(file, console)?.into_session(file),
@@ -338,6 +365,7 @@ mod tests {
             scenario: NamedScenario::Released(Scenario::Disk),
             faults: "crash,network".parse().unwrap(),
             set: vec![Setting::Nodes(5), Setting::Ops(7)],
+            own_cluster: None,
         };
         assert_eq!(selection.flags(), " --scenario disk --faults crash,network --set nodes=5 --set ops=7");
         assert_eq!(selection.options().nodes, Some(5));

@@ -11,9 +11,12 @@ use quorate_traces::words::counted;
 use serde_json::{Value, json};
 
 use super::SweepArgs;
+use super::own_cluster::OwnCluster;
 use crate::cli::console::{Console, Format, print_line};
+use crate::cli::escape::escape;
 use crate::cli::units::{self, format_duration, grouped};
 use crate::cli::version;
+use quorate_traces::internal::MemberPlan;
 
 /// The width of the summary. Only the verdict may be wider, because scripts read it as the last line.
 const COLUMNS: usize = 80;
@@ -49,6 +52,18 @@ pub(super) fn print_header(run: &SweepArgs, console: &Console) {
         run.selection.faults.argument,
         run.threads(),
     ));
+    if let Some(OwnCluster { file, deployment }) = &run.selection.own_cluster {
+        let name = |(id, member): (u32, &MemberPlan)| {
+            let region = &deployment.layout.regions[member.region as usize];
+            let alias = if member.name == format!("n{id}") { String::new() } else { format!("{}, ", member.name) };
+            format!("n{id} ({alias}{region})")
+        };
+        let members: Vec<String> = (1..).zip(&deployment.layout.members).map(name).collect();
+        print_line(escape(&format!("{}: {}", file.display(), members.join(", "))));
+        if !deployment.has_deadlines() {
+            print_line("availability deadlines are not checked: they hold for the default timeouts");
+        }
+    }
 }
 
 pub(super) fn render(run: &SweepArgs, console: &Console, results: &SweepResults<'_>) -> String {

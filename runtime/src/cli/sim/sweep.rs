@@ -15,7 +15,7 @@ use super::artefacts::{PAGE, ReportFormat, report_files, write_reports};
 use super::failures::{Failures, seed_file_at};
 use super::select::Faults;
 use super::verify::{describe_divergence, verify};
-use super::{SweepArgs, summary};
+use super::{SweepArgs, history, summary};
 use crate::cli::console::{Console, Format, Progress, ignore_broken_pipe, print_stderr};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::{units, version};
@@ -42,9 +42,12 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
     if run.count() == 0 {
         return Err(Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("no seeds selected") });
     }
+    run.selection.check()?;
     report_files("--out", &run.out, &run.report_formats())
         .writes("--out", run.file.output.as_deref().and_then(|output| seed_file_at(run, output)))
         .writes("--output", &run.file.output)
+        .writes("--history", &run.history)
+        .reads(run.selection.config_file())
         .check()?;
     // The time limit stops only the sweep; a signal also stops the determinism check that follows it.
     let (interrupted, terminated) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
@@ -75,7 +78,7 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
     };
     let is_out_of_time = || run.time.is_some_and(|time| started.elapsed() >= time);
     let is_cancelled = || is_out_of_time() || interrupted.load(Ordering::Relaxed);
-    let summary = sweep_with(run.selection.scenario.generator(), &sweep_options, &is_cancelled, &|outcome| {
+    let summary = sweep_with(&|seed| run.selection.generate(seed), &sweep_options, &is_cancelled, &|outcome| {
         state
             .lock()
             .expect("no thread panics while holding the sweep state")
@@ -98,6 +101,10 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
     }
     diverged.extend(state.failures.nondeterministic());
     state.progress.end();
+    if let (Some(file), Some(seed), 1) = (&run.history, run.seed, summary.seeds) {
+        let plan = run.selection.generate(seed);
+        history::write(file, &plan, &quorate_sim::run(&plan), console)?;
+    }
     warn_if_faults_unused(run, &summary, console);
     ignore_broken_pipe(state.written)?;
     let results = summary::SweepResults {

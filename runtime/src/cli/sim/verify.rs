@@ -57,9 +57,9 @@ struct Subprocess {
 }
 
 impl Subprocess {
-    fn start(arguments: &[&str], flags: &str) -> io::Result<Self> {
+    fn start(arguments: &[&str], flags: &[String]) -> io::Result<Self> {
         let mut command = Command::new(current_exe::path()?);
-        command.args(arguments).args(flags.split_whitespace()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(arguments).args(flags).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::null()).spawn()?;
         let input = child.stdin.take();
         let output = BufReader::new(child.stdout.take().expect("the child's stdout is piped"));
@@ -97,7 +97,7 @@ pub(super) fn verify(
     stop: &AtomicBool,
 ) -> io::Result<(u64, BTreeSet<u64>)> {
     let seeds: Vec<(u64, u64)> = digests.iter().map(|(seed, digest)| (*seed, *digest)).collect();
-    let flags = selection.flags();
+    let flags = selection.arguments();
     let verified = AtomicU64::new(0);
     let check = |chunk: &[(u64, u64)]| -> io::Result<BTreeSet<u64>> {
         let mut subprocess = Subprocess::start(&["sim", "digests"], &flags)?;
@@ -135,7 +135,7 @@ pub(super) fn verify(
 /// Describes where two processes diverge when they run the same seed.
 pub(super) fn describe_divergence(selection: &Selection, seed: u64) -> io::Result<String> {
     let subject = format!("{seed:#x}");
-    let divergence = find_divergence_across_processes([&subject, &subject], &selection.flags(), 0)?;
+    let divergence = find_divergence_across_processes([&subject, &subject], &selection.arguments(), 0)?;
     Ok(divergence.unwrap_or_else(|| "no divergence was found when stepping through both runs\n".to_string()))
 }
 
@@ -143,12 +143,12 @@ pub(super) fn describe_divergence(selection: &Selection, seed: u64) -> io::Resul
 /// they are identical. Both start after event `from`, because a snapshot cannot go back.
 pub(crate) fn find_divergence_across_processes(
     subjects: [&str; 2],
-    flags: &str,
+    flags: &[String],
     from: u64,
 ) -> io::Result<Option<String>> {
     let start = |subject: &str| {
         // `replay` refuses the flags of a seed for a file.
-        let flags = if select::seed(subject).is_ok() { flags } else { "" };
+        let flags = if select::seed(subject).is_ok() { flags } else { &[] };
         Subprocess::start(&["replay", subject, "--interactive", "--until", &from.to_string()], flags)
     };
     let [mut left, mut right] = [start(subjects[0])?, start(subjects[1])?];

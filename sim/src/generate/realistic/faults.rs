@@ -1,11 +1,12 @@
 //! Generates one long fault, and the shorter ones that happen inside it.
 
 use super::{MS, SECOND, Theme};
+use crate::layout::Layout;
 use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
-use quorate_traces::internal::RealisticPlan;
-use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, Plan};
+use quorate_traces::internal::{PlanSteps, RealisticPlan};
+use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan};
 
 /// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.
 pub(super) const START: u64 = 8 * SECOND;
@@ -26,14 +27,15 @@ struct Subjects {
 }
 
 impl Subjects {
-    fn choose(theme: Theme, cluster: &Cluster, rng: &mut Stream) -> Self {
+    fn choose(theme: Theme, cluster: &Cluster, layout: &Layout, rng: &mut Stream) -> Self {
         let all: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).collect();
-        let region_of = |node: NodeId| (node.0 - 1) % cluster.regions;
+        let region_of = |node: NodeId| layout.region(node.0 - 1);
         let (one, other) = (rng.pick(&all), rng.pick(&all));
+        let one = if theme == Theme::Pair { NodeId(cluster.nodes) } else { one };
         let select = |keep: &dyn Fn(NodeId) -> bool| all.iter().copied().filter(|&node| keep(node)).collect::<Vec<_>>();
         let down = match theme {
             Theme::RegionDown => select(&|node| region_of(node) == region_of(one)),
-            Theme::DeadNode => vec![one],
+            Theme::DeadNode | Theme::Pair => vec![one],
             Theme::LoneSurvivor => select(&|node| node != one),
             _ => Vec::new(),
         };
@@ -82,17 +84,17 @@ const INCIDENTS: [Incident; 10] = [
 /// Adds the faults and sets the time at which they heal. Returns the nodes that most clients should use.
 pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
     let cluster = plan.shape.cluster.clone();
-    let subjects = Subjects::choose(theme, &cluster, rng);
+    let layout = Layout::of(&cluster, &PlanSteps::decode(&plan.directives));
+    let subjects = Subjects::choose(theme, &cluster, &layout, rng);
     let Subjects { one, target, ref neighbours, .. } = subjects;
     let mut incidents = choose_incidents(theme, rng);
     // Only a minority of each replica set may lose its disk.
     let loses_disk = |incident: &Incident| {
         matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
     };
-    incidents.retain(|incident| cluster.nodes >= 3 || !loses_disk(incident));
+    incidents.retain(|incident| cluster.keyspaces.iter().any(survives_lost_disk) || !loses_disk(incident));
     if incidents.iter().any(loses_disk) {
-        // The long fault may have shrunk a chain to that one member.
-        plan.shape.cluster.keyspaces.retain(|keyspace| keyspace.mode != Mode::Chain);
+        plan.shape.cluster.keyspaces.retain(survives_lost_disk);
     }
     let mut at = START + if incidents.is_empty() { 0 } else { rng.between(SECOND, 9 * SECOND) };
     for &incident in &incidents {
@@ -114,7 +116,8 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     if theme == Theme::LargeCluster {
         plan.shape.phases.heal_at = until + 3 * SECOND;
     }
-    if let (Theme::FullDisks, 5.., Some(service)) = (theme, cluster.nodes / cluster.regions, &mut plan.shape.service) {
+    let is_spare = cluster.nodes / cluster.regions >= 5 && !layout.is_listed();
+    if let (Theme::FullDisks, true, Some(service)) = (theme, is_spare, &mut plan.shape.service) {
         (service.at, service.leaves) = (START + 4 * SECOND, one.0);
     }
     plan.faults.extend(later_faults(theme, &subjects, rng));
@@ -129,6 +132,11 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     }
 }
 
+/// Returns whether a lost disk is a minority of the replicas. The long fault may have shrunk a chain to that one member.
+fn survives_lost_disk(keyspace: &KeyspacePlan) -> bool {
+    keyspace.n >= 3 && keyspace.mode != Mode::Chain
+}
+
 /// Returns the shortest duration of the long fault.
 fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
     match theme {
@@ -138,7 +146,7 @@ fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
         Theme::RegionCut | Theme::RegionDown if !has_incidents => 36,
         Theme::FullDisks => 32,
         Theme::Growth | Theme::CutLink => 22,
-        Theme::CutDelegate => 19,
+        Theme::CutDelegate | Theme::Pair => 19,
         Theme::Quiet | Theme::Flapping | Theme::Reordering => 16,
         Theme::CutNeighbours | Theme::LargeCluster => 5,
         _ => 12,
@@ -150,7 +158,7 @@ fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) 
     match theme {
         Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping => Vec::new(),
         Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
-        Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor => {
+        Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor | Theme::Pair => {
             down.iter().map(|&n| crash(n, until - START, rng)).collect()
         }
         Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate if one == target => Vec::new(),
@@ -206,7 +214,7 @@ fn later_faults(theme: Theme, subjects: &Subjects, rng: &mut Stream) -> Vec<Faul
 
 fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
     let count = match theme {
-        Theme::Quiet | Theme::Growth | Theme::Backlog => 0,
+        Theme::Quiet | Theme::Growth | Theme::Backlog | Theme::Pair => 0,
         Theme::FullDisks | Theme::Transfer | Theme::CutNeighbours | Theme::CutDelegate => 0,
         Theme::Flapping | Theme::SlowMember | Theme::LargeCluster | Theme::Reordering => 0,
         Theme::LoneSurvivor => return vec![Incident::Restart],

@@ -5,6 +5,7 @@
 //! voters. One long fault holds a few others (faults.rs), and the pauses between them are long enough for the service
 //! level oracle to require answers. A run lasts up to a minute, so it has few partitions and few requests (workload.rs).
 
+pub(crate) mod deployment;
 mod faults;
 mod workload;
 
@@ -61,12 +62,14 @@ enum Theme {
     SlowMember,
     /// A chain member returns with a slow disk, and its chain is ordered by region again under load.
     Reordering,
+    /// Of two members, the one that does not vote is down.
+    Pair,
     /// A cluster with more members than a message has rumours is split in two.
     LargeCluster,
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
-const THEMES: [(Theme, usize, &[u32]); 17] = [
+const THEMES: [(Theme, usize, &[u32]); 18] = [
     (Theme::Quiet, 7, &[1, 2, 2, 3, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
@@ -84,6 +87,7 @@ const THEMES: [(Theme, usize, &[u32]); 17] = [
     (Theme::SlowMember, 1, &[3]),
     (Theme::LargeCluster, 1, &[1]),
     (Theme::Reordering, 2, &[2]),
+    (Theme::Pair, 1, &[1, 2]),
 ];
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
@@ -126,6 +130,7 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
         (Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::SlowMember, _) => 3,
         (Theme::Backlog | Theme::Reordering, _) => 4,
         (Theme::LargeCluster, _) => 26,
+        (Theme::Pair, _) => 2,
         // Every link is then one between two members of each chain.
         (Theme::CutLink, 1 | 3) if rng.one_in(2) => 3,
         (Theme::CutDelegate, _) => 5,
@@ -167,6 +172,7 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
             | Theme::Flapping
             | Theme::SlowMember
             | Theme::Reordering
+            | Theme::Pair
     );
     if !matches!(theme, Theme::Backlog | Theme::LargeCluster) {
         let optional = [
@@ -269,7 +275,7 @@ fn timeouts(config: &Config, options: &GenerateOptions) -> Timeouts {
         remembered_max: config.remembered_operations_max as u32,
         value_bytes_max: config.value_bytes_max as u32,
         siblings_max: config.siblings_max,
-        hint_bytes_max: config.hint_bytes_max as u32,
+        hint_bytes_max: config.hint_bytes_max.try_into().unwrap_or(u32::MAX),
         hint_age_max: config.hint_age_max.as_micros(),
         hint_window_bytes: config.hint_window_bytes,
         repair: config.repair_interval.as_micros(),

@@ -3,6 +3,7 @@
 use super::faults::{FULL_AT, START};
 use super::{MS, SECOND, Theme};
 use crate::generate::sort_and_renumber_ops;
+use crate::keys::keyspace_of;
 use crate::oracle::LARGE_BYTES_MIN;
 use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
@@ -26,22 +27,28 @@ const LEVELS: [Level; 10] = [
     Level::All,
 ];
 
-pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], plan: &mut Plan, rng: &mut Stream) {
-    let (cluster, heal_at) = (plan.shape.cluster.clone(), plan.shape.phases.heal_at);
-    let any_node = |rng: &mut Stream| NodeId(rng.below(cluster.nodes.into()) as u32 + 1);
-    let mut at = START / 2;
-    while at < heal_at {
-        let keyspace = &cluster.keyspaces[rng.below(cluster.keyspaces.len() as u64) as usize];
-        let via = match theme {
-            // A request across the cut link would show that it does not work.
-            Theme::CutDelegate => focus[1],
-            _ if rng.one_in(3) => any_node(rng),
-            _ => rng.pick(focus),
-        };
-        let client = plan.ops.len() as u32 % CLIENTS;
-        plan.ops.push(Op { client, ..random_op(at, via, keyspace, rng) });
-        at += rng.below(SECOND);
+/// Adds requests to all keyspaces until the faults heal, with pauses of up to `pause_max`.
+pub(super) fn add_random_ops(plan: &mut Plan, pause_max: u64, via: impl Fn(&mut Stream) -> NodeId, rng: &mut Stream) {
+    let (keyspaces, mut at) = (&plan.shape.cluster.keyspaces, START / 2);
+    while at < plan.shape.phases.heal_at {
+        let keyspace = &keyspaces[rng.below(keyspaces.len() as u64) as usize];
+        let op = Op { client: plan.ops.len() as u32 % CLIENTS, ..random_op(at, via(rng), keyspace, rng) };
+        // A longer prefix may claim the key for a keyspace of another mode.
+        plan.ops.extend((keyspace_of(keyspaces, &op.key) == Some(keyspace)).then_some(op));
+        at += rng.below(pause_max);
     }
+}
+
+pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], plan: &mut Plan, rng: &mut Stream) {
+    let cluster = plan.shape.cluster.clone();
+    let any_node = |rng: &mut Stream| NodeId(rng.below(cluster.nodes.into()) as u32 + 1);
+    let via = |rng: &mut Stream| match theme {
+        // A request across the cut link would show that it does not work.
+        Theme::CutDelegate => focus[1],
+        _ if rng.one_in(3) => any_node(rng),
+        _ => rng.pick(focus),
+    };
+    add_random_ops(plan, SECOND, via, rng);
     let aimed = aimed_ops(theme, focus, plan, rng);
     let mut add = |op: Op| plan.ops.push(Op { client: CLIENTS + plan.ops.len() as u32, ..op });
     aimed.into_iter().for_each(&mut add);
@@ -102,6 +109,7 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             .flat_map(|&via| series(&format!("cas/{via}-"), via, (START + 200 * MS, 20 * MS), 6, &small))
             .collect(),
         Theme::CutDelegate => series("sib/d", focus[0], (START + 16 * SECOND, 20 * MS), 16, &small),
+        Theme::Pair => series("cas/p", focus[0], (START + 16 * SECOND, 20 * MS), 4, &small),
         Theme::Flapping | Theme::SlowMember => series("cas/f", via, (START, 400 * MS), 36, &small),
         Theme::Reordering => series("cas/{r}", via, (START + 2 * SECOND, 150 * MS), 90, &small),
         Theme::FullDisks => {

@@ -3,6 +3,7 @@
 //! A node's own claim can only add to what it owes: one that says that it is a full member must behave like one, and
 //! one that says less is still held to what its reachable peers allow.
 
+use crate::layout::Layout;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::types::id::NodeId;
@@ -41,7 +42,7 @@ pub(crate) struct Machine {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Conditions {
     pub(super) timeouts: Timeouts,
-    regions: usize,
+    layout: Layout,
     /// The longest round trip within a region, and the longest one anywhere.
     pub(super) local_round_trip: u64,
     pub(super) round_trip: u64,
@@ -65,17 +66,17 @@ pub(super) struct Conditions {
 
 impl Conditions {
     /// Returns `None` unless every delay of the hardware has a bound.
-    pub(super) fn new(plan: &Plan, region_bandwidth: u64) -> Option<Self> {
+    pub(super) fn new(plan: &Plan, layout: Layout, region_bandwidth: u64) -> Option<Self> {
         let shape = &plan.shape;
         let restored =
             |record: &FaultRecord| if let Fault::Restore { n, .. } = record.fault { Some(index(n)) } else { None };
-        let (net, regions) = (&shape.net, shape.cluster.regions.max(1) as usize);
+        let (net, regions) = (&shape.net, layout.regions());
         let Latency::Uniform { max, .. } = net.latency else { return None };
         let local_round_trip = 2 * (max + net.rack_penalty);
         let remote_bandwidth = if regions > 1 { region_bandwidth } else { 0 };
         Some(Self {
             timeouts: shape.patience.clone(),
-            regions,
+            layout,
             local_round_trip,
             round_trip: local_round_trip + if regions > 1 { 2 * net.region_penalty } else { 0 },
             bandwidth: [remote_bandwidth, net.bandwidth].into_iter().filter(|&it| it > 0).min().unwrap_or(u64::MAX),
@@ -101,7 +102,7 @@ impl Conditions {
     }
 
     pub(super) fn region(&self, node: usize) -> usize {
-        node % self.regions
+        self.layout.region(node as u32) as usize
     }
 
     pub(super) fn is_up(&self, node: usize) -> bool {

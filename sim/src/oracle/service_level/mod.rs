@@ -31,6 +31,7 @@ pub(crate) use costs::LARGE_BYTES_MIN;
 use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
+use crate::layout::Layout;
 use chain_links::ChainLinks;
 use conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use costs::Costs;
@@ -40,10 +41,11 @@ use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata};
 use quorate_node::io::effect::Outcome;
 use quorate_node::io::message::{Body, ChainMessage, HintMessage, RepairMessage};
+use quorate_node::types::config::server_defaults;
 use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::keyspace::Need;
-use quorate_traces::internal::PlanSteps;
-use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler};
+use quorate_traces::internal::{MessageDelays, PlanSteps};
+use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler, Shape};
 use refutations::Refutations;
 use requests::{Assessment, ClockHistory, Duty, Request};
 use serde::{Deserialize, Serialize};
@@ -52,6 +54,7 @@ use transfers::Transfers;
 
 /// The time by which a new cluster has been finalized and has ordered its chains.
 const FIRST_LAYOUT_TIME: u64 = 10 * SECOND;
+const ROUND_TRIP_MAX: u64 = 300_000;
 
 /// The events that only this oracle needs.
 pub(crate) enum ServiceEvent<'a> {
@@ -160,6 +163,8 @@ impl ServiceLevelOracle {
         let is_predictable = plan.faults.iter().all(|record| has_known_effect(&record.fault))
             && steps.is_workload_only()
             && (steps.slow_reads, steps.read_errors_per_million, steps.triggers.len()) == (None, None, 0)
+            && (steps.layout.is_none() || has_documented_timing(shape))
+            && steps.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;
         let mut progress = Progress::default();
@@ -167,7 +172,8 @@ impl ServiceLevelOracle {
         Some(Self {
             heal_at: shape.phases.heal_at,
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
-            conditions: Conditions::new(plan, settings.region_bandwidth).filter(|_| is_predictable)?,
+            conditions: Conditions::new(plan, Layout::of(&shape.cluster, steps), settings.region_bandwidth)
+                .filter(|_| is_predictable)?,
             clocks: ClockHistory::default(),
             latest: None,
             open: BTreeMap::new(),
@@ -341,6 +347,20 @@ fn check_exclusions(conditions: &Conditions, before: &ClusterState, after: &Clus
         }
     }
     Ok(())
+}
+
+/// Returns whether the timeouts and round trips are those for which the manual states its bounds.
+pub(crate) fn has_documented_timing(Shape { cluster, patience: timeouts, net, .. }: &Shape) -> bool {
+    let defaults = server_defaults(cluster.regions > 1);
+    let pairs = [
+        (timeouts.request, defaults.request_timeout),
+        (timeouts.resend, defaults.resend_interval),
+        (timeouts.probe, defaults.probe_interval),
+        (timeouts.election, defaults.election_timeout),
+        (timeouts.repair, defaults.repair_interval),
+        (timeouts.drift_max, defaults.clock_drift_max),
+    ];
+    pairs.iter().all(|(own, default)| *own == default.as_micros()) && 2 * net.region_penalty <= ROUND_TRIP_MAX
 }
 
 /// Returns whether [`Machine`] describes the whole effect of a fault.

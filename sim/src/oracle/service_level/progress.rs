@@ -132,7 +132,9 @@ impl Progress {
         let has_spare = peers().any(|&peer| replicas.old_replicas().all(|slot| index(slot.node) != peer));
         let has_sources = replicas.old_replicas().all(|slot| slot.counted || index(slot.node) == node);
         let is_due = replicas.replica_on(node_id_at(node)).is_some() && peers().count() > 1;
-        (is_due && has_spare && has_sources).then_some(Work::DeadReplica { node, partition })
+        // A write that one replica has acknowledged may be on that member alone.
+        let is_safe = cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.w > 1);
+        (is_due && is_safe && has_spare && has_sources).then_some(Work::DeadReplica { node, partition })
     }
 }
 

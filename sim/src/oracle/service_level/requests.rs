@@ -59,8 +59,14 @@ impl Assessment<'_> {
         if self.stable_for() >= QUORUM_SETTLE_TIME && self.is_quorum_available() {
             return Some(Duty::Serve);
         }
+        // Fallback replicas may serve a request for which its own replicas are too few.
+        if info.keyspace.sloppy {
+            return None;
+        }
         let component = conditions.component(request.via);
+        // A node that reaches no other doubts its own health, and probes more slowly.
         let is_known = self.stable_for() >= conditions.detection_time()
+            && component.len() > 1
             && conditions.claims[request.via] == Service::Full
             && component.iter().all(|&node| conditions.is_fast(node) && conditions.claims[node] == Service::Full);
         let mut local = self.replicas().replicas().filter(|slot| self.is_local(index(slot.node)));

@@ -54,6 +54,8 @@ pub(crate) struct Clients {
     transactions: Arc<BTreeMap<u32, TransactionPlan>>,
     /// See [`quorate_traces::WorkloadStep::WrongIds`].
     wrong_ids_every: Option<u32>,
+    /// The think times of an experiment. `None` in other runs.
+    think_times: Option<Vec<u64>>,
     /// The time at which a planned operation last ended.
     pub(crate) last_planned_end: u64,
     /// The number for the next operation that is added during the run.
@@ -71,6 +73,8 @@ struct Client {
     /// Operations that became due while the client was busy.
     waiting: VecDeque<u32>,
     active: Option<u32>,
+    /// The end of its think time.
+    ready_at: u64,
     /// Whether any of the client's operations sends a causal context. Only then are contexts stored.
     sends_context: bool,
     /// For each chain key, the value that the client last saw, or `None` if the key was absent.
@@ -141,6 +145,7 @@ impl Clients {
         Self {
             clients,
             wrong_ids_every: steps.wrong_ids_every,
+            think_times: steps.experiment.as_ref().map(|it| it.think_times.clone()),
             transactions: Arc::new(steps.transactions.iter().map(|it| (it.of, it.clone())).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
@@ -215,6 +220,7 @@ impl Clients {
         let client = &mut self.clients[self.ops[op as usize].client as usize];
         match client.active {
             Some(_) => client.waiting.push_back(op),
+            None if cx.now < client.ready_at => cx.schedule_at(client.ready_at, 0, Event::Op { op: self.op_id(op) }),
             None => self.begin_op(cx, hosts, op),
         }
     }
@@ -506,15 +512,31 @@ impl Clients {
         // The online checker is not told the order that a chain's head assigns, so chain keys always get the full
         // check.
         let needs_full_check = cx.keys[key as usize].is_chained() || cx.oracles.needs_full_check(key);
-        if needs_full_check && !cx.has_violation() && cx.oracles.must_be_linearizable(&cx.keys, key) {
+        let is_due = needs_full_check && self.think_times.is_none();
+        if is_due && !cx.has_violation() && cx.oracles.must_be_linearizable(&cx.keys, key) {
             let history = self.history(cx);
-            cx.check_key_history(&history, key);
+            cx.check_history(&history, |checked| checked == key);
         }
+        let pause = self.think_times.as_ref().and_then(|times| times.get(client.checked_rem(times.len())?));
         let client = &mut self.clients[client];
-        client.active = None;
+        (client.active, client.ready_at) = (None, cx.now.saturating_add(pause.copied().unwrap_or(0)));
         if let Some(next) = client.waiting.pop_front() {
-            self.begin_op(cx, hosts, next);
+            self.op_due(cx, hosts, next);
         }
+    }
+
+    /// Checks the linearizable keys of an experiment. A check after each response would take quadratic time.
+    pub(crate) fn check_deferred_histories(&self, cx: &mut Context) {
+        if self.think_times.is_some() && !cx.has_violation() {
+            let wanted: Vec<bool> =
+                (0..cx.keys.len() as u32).map(|key| cx.oracles.must_be_linearizable(&cx.keys, key)).collect();
+            cx.check_history(&self.history(cx), |key| wanted[key as usize]);
+        }
+    }
+
+    /// Returns all values that an operation has read.
+    pub(crate) fn values_read(&self, op: u32) -> &[Bytes] {
+        &self.progress[op as usize].values
     }
 
     /// Records the value and the version that the client last saw for a chain key.

@@ -8,6 +8,7 @@ use crate::oracle::{MessageCounts, NodeEvent, NodeView, Observation};
 use crate::table::Table;
 use crate::world::context::Context;
 use crate::world::event::Event;
+use crate::world::load::Load;
 use crate::world::network::Network;
 use crate::world::rollback_detection::RollbackDetection;
 use quorate_node::types::config::{BootstrapConfig, Config};
@@ -44,6 +45,7 @@ pub(crate) struct Hosts {
     pub(in crate::world) rollback_detection: Option<RollbackDetection>,
     /// The number of messages delivered.
     pub(crate) deliveries: u64,
+    pub(crate) load: Load,
     /// The counts of messages sent, whether or not they arrived.
     pub(crate) sent: MessageCounts,
     /// The time of healing, and the message counts at that time.
@@ -96,18 +98,19 @@ impl Hosts {
         // GC needs the Raft log.
         let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
         let down_after = Duration::from_micros(steps.realistic.map_or(0, |it| it.down_after));
-        let failure_domains = (shape.cluster.racks, shape.cluster.regions);
+
         Self {
             all: (0..nodes).map(|node| Host { down_after, ..Host::new(shape, node, gc_delay) }).collect(),
             network: Network::new(
                 seed,
                 nodes,
-                failure_domains,
+                cx.layout.clone(),
                 &shape.net,
                 &shape.scheduler,
                 &steps.message_directives,
             )
-            .with_connections(steps.realistic.map(|it| it.region_bandwidth)),
+            .with_connections(steps.realistic.map(|it| it.region_bandwidth))
+            .with_delays(steps.experiment.as_ref().map(|it| it.delays.clone())),
             bootstrap,
             config,
             in_flight: InFlightCounts::default(),
@@ -115,6 +118,7 @@ impl Hosts {
             equal_when_idle: None,
             rollback_detection: may_roll_back(&cx.plan.faults).then(RollbackDetection::default),
             deliveries: 0,
+            load: Load::new(nodes),
             sent: MessageCounts::default(),
             healed: (0, MessageCounts::default()),
             last_delayed_arrival: 0,

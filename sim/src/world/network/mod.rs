@@ -17,9 +17,12 @@ mod impairments;
 pub(crate) use fate::{DeliveryOutcome, KINDS, MessageId, kind_of};
 pub(crate) use impairments::Impairments;
 
+use crate::layout::Layout;
 use crate::rng::{Purpose, SplitMix, Stream};
 use connections::SendQueue;
+use quorate_node::io::message::{Body, ChainMessage, ReplicaReply, ReplicaRequest};
 use quorate_node::wire::Priority;
+use quorate_traces::internal::MessageDelays;
 use quorate_traces::{Act, Directive, FaultKind, MessageName, NetworkPlan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -46,8 +49,9 @@ pub(crate) struct Network {
     seed: u64,
     #[serde(with = "crate::as_json")]
     plan: Arc<NetworkPlan>,
-    racks: u32,
-    regions: u32,
+    pub(crate) layout: Layout,
+    #[serde(with = "crate::as_json")]
+    delays: Arc<Option<MessageDelays>>,
     /// The bandwidth between regions, if the links are modelled as the server's connections.
     region_bandwidth: Option<u64>,
     scheduler_delay: Option<(u32, u64)>,
@@ -66,7 +70,7 @@ impl Network {
     pub(crate) fn new(
         seed: u64,
         nodes: u32,
-        (racks, regions): (u32, u32),
+        layout: Layout,
         plan: &NetworkPlan,
         scheduler: &Scheduler,
         directives: &[Directive],
@@ -79,8 +83,8 @@ impl Network {
             nodes,
             seed,
             plan: Arc::new(plan.clone()),
-            racks: racks.max(1),
-            regions: regions.max(1),
+            layout,
+            delays: Arc::default(),
             region_bandwidth: None,
             scheduler_delay,
             links: vec![None; (nodes * nodes) as usize],
@@ -98,6 +102,29 @@ impl Network {
         Self { region_bandwidth, ..self }
     }
 
+    pub(crate) fn with_delays(self, delays: Option<MessageDelays>) -> Self {
+        Self { delays: Arc::new(delays), ..self }
+    }
+
+    /// Returns the extra delay that an experiment gives a message. It holds up no other message.
+    pub(crate) fn class_delay(&self, name: &MessageId, body: &Body) -> u64 {
+        let Some(delays) = &*self.delays else { return 0 };
+        let quantiles = match body {
+            Body::Replica(ReplicaRequest::Store { .. }) | Body::Chain(ChainMessage::Append { .. }) => &delays.write,
+            Body::ReplicaReply(ReplicaReply::Stored { .. }) | Body::Chain(ChainMessage::Committed { .. }) => {
+                &delays.ack
+            }
+            Body::Replica(ReplicaRequest::Query { .. }) | Body::Chain(ChainMessage::Read { .. }) => &delays.read,
+            Body::ReplicaReply(ReplicaReply::Found { .. }) | Body::Chain(ChainMessage::Answer { .. }) => {
+                &delays.response
+            }
+            _ => return 0,
+        };
+        let message =
+            u64::from(self.link(name.from, name.to)) << 40 | u64::from(name.kind) << 32 | u64::from(name.count);
+        quantiles.at(SplitMix(SplitMix(self.seed).next_u64() ^ SplitMix(message).next_u64()).below(1_000_000) as u32)
+    }
+
     pub(crate) fn has_connections(&self) -> bool {
         self.region_bandwidth.is_some()
     }
@@ -112,8 +139,9 @@ impl Network {
 
     /// Returns the extra latency between the racks and regions of two nodes.
     fn penalty(&self, from: u32, to: u32) -> u64 {
-        let between = |domains: u32, penalty: u64| if from % domains == to % domains { 0 } else { penalty };
-        between(self.racks, self.plan.rack_penalty) + between(self.regions, self.plan.region_penalty)
+        let is_other_rack = self.plan.rack_penalty > 0 && self.layout.rack(from) != self.layout.rack(to);
+        let between_racks = if is_other_rack { self.plan.rack_penalty } else { 0 };
+        between_racks + self.layout.region_penalty(from, to, self.plan.region_penalty)
     }
 
     /// Adds a directive for a message that has not been sent yet. A kind unknown to this build matches nothing.
@@ -140,7 +168,7 @@ impl Network {
     /// all progress.
     pub(crate) fn heal(&mut self) {
         self.impairments.clear();
-        self.scheduler_delay = None;
+        (self.scheduler_delay, self.delays) = (None, Arc::default());
     }
 
     /// Reseeds the random streams of all links.
@@ -194,7 +222,7 @@ impl Network {
         let limit = throttle.into_iter().chain(Some(self.plan.bandwidth).filter(|&limit| limit > 0)).min();
         let mut is_full = false;
         if let Some(between_regions) = self.region_bandwidth {
-            let is_remote = from % self.regions != to % self.regions;
+            let is_remote = self.layout.region(from) != self.layout.region(to);
             let limit = limit.into_iter().chain(Some(between_regions).filter(|&limit| is_remote && limit > 0)).min();
             if impairments.blocking_fault(index).is_none() {
                 at = link.queue.push(now, (bytes, priority), limit.unwrap_or(0), at - now);
@@ -313,7 +341,7 @@ mod tests {
         };
         let name = "n1>n2/Query#3".parse().unwrap();
         let drop = Directive { message: name, act: Act::Drop, by: None };
-        Network::new(7, 3, (1, 1), &plan, &Scheduler::Latency, &[drop])
+        Network::new(7, 3, Layout::in_turn(1, 1), &plan, &Scheduler::Latency, &[drop])
     }
 
     #[test]

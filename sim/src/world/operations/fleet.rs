@@ -2,7 +2,7 @@
 //! builds. This is the part of a real host that the core's decisions rely on.
 
 use crate::oracle::{Observation, node_id_at};
-use crate::world::bootstrap::member;
+
 use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
@@ -111,7 +111,7 @@ impl Fleet {
         for id in joiners(hosts, &state, at) {
             let host = &hosts.all[index(id)];
             let sender = host.running().and_then(|running| running.node.sender()).expect("a joiner has an identity");
-            let member = member(&cx.plan.shape.cluster, id.0 - 1);
+            let member = cx.layout.member(id.0 - 1);
             let mut joiner = Joiner::new(member, sender.incarnation, self.name(id), host.versions.build);
             joiner.address = self.address(id);
             view.joiners.push(joiner);

@@ -98,7 +98,7 @@ impl Operations {
         self.fleet.run_housekeeping(cx, hosts);
         while let Some(step) = self.steps.get(self.next_step).filter(|step| step.at <= cx.now).cloned() {
             self.next_step += 1;
-            match (steps::command_of(&step.action, &self.fleet), step.action) {
+            match (steps::command_of(&step.action, &self.fleet, &cx.layout), step.action) {
                 (Some(command), _) => self.start(cx, hosts, command, step.within),
                 (None, OperatorAction::Install(node, version)) if step.at > 0 => {
                     self.fleet.install(cx, hosts, node.0 as usize - 1, ClusterVersion(version));

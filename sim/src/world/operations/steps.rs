@@ -1,6 +1,7 @@
 //! Converts the operator steps of a plan into the core's commands.
 
 use super::fleet::Fleet;
+use crate::layout::Layout;
 use crate::world::bootstrap::{keyspace_of, replicas_by_region};
 use crate::world::context::Context;
 use bytes::Bytes;
@@ -22,7 +23,7 @@ pub(super) fn prepare(cx: &mut Context, steps: &[OperatorStep]) -> Result<(), St
         }
         match action {
             OperatorAction::AddKeyspace(added) => {
-                let added = keyspace_of(added);
+                let added = keyspace_of(added, &cx.layout);
                 let is_alike =
                     |enclosing: &Keyspace| Keyspace { prefix: added.prefix.clone(), ..enclosing.clone() } == added;
                 if cx.keys.iter().any(|info| added.matches_key(info.key.bytes()) && !is_alike(&info.keyspace)) {
@@ -43,7 +44,7 @@ pub(super) fn prepare(cx: &mut Context, steps: &[OperatorStep]) -> Result<(), St
 }
 
 /// Returns the command for an action, or `None` if it acts on a machine.
-pub(super) fn command_of(action: &OperatorAction, fleet: &Fleet) -> Option<Command> {
+pub(super) fn command_of(action: &OperatorAction, fleet: &Fleet, layout: &Layout) -> Option<Command> {
     let bytes = |prefix: &String| Bytes::from(prefix.clone());
     let amend = |amendment| Command::Amend { amendments: vec![amendment], planned_at: None };
     Some(match action {
@@ -60,9 +61,9 @@ pub(super) fn command_of(action: &OperatorAction, fleet: &Fleet) -> Option<Comma
             amend(Amendment::SetLevels { prefix: bytes(prefix), r: *r, w: *w, level: None })
         }
         OperatorAction::Replicas(prefix, n, regions) => {
-            amend(Amendment::SetReplicas { prefix: bytes(prefix), n: *n, regions: replicas_by_region(regions) })
+            amend(Amendment::SetReplicas { prefix: bytes(prefix), n: *n, regions: replicas_by_region(regions, layout) })
         }
-        OperatorAction::AddKeyspace(keyspace) => amend(Amendment::AddKeyspace(keyspace_of(keyspace))),
+        OperatorAction::AddKeyspace(keyspace) => amend(Amendment::AddKeyspace(keyspace_of(keyspace, layout))),
         OperatorAction::CancelKeyspace(prefix) => amend(Amendment::CancelKeyspace { prefix: bytes(prefix) }),
         OperatorAction::Move(node) => amend(Amendment::SetAddress { node: *node, address: format!("{node}, moved") }),
         _ => return None,

@@ -1,0 +1,180 @@
+//! Combines the figures of all runs into tables of means, with confidence intervals and reference values.
+
+use std::collections::BTreeMap;
+
+use super::file::Settings;
+
+/// Each figure with its unit.
+pub(super) const FIGURES: [(&str, &str); 24] = [
+    ("requests", ""),
+    ("reads", ""),
+    ("throughput", "1/s"),
+    ("ok", "%"),
+    ("ok_stable", "%"),
+    ("failed", "%"),
+    ("unknown", "%"),
+    ("outage", "ms"),
+    ("read_mean", "ms"),
+    ("read_p50", "ms"),
+    ("read_p99", "ms"),
+    ("read_p999", "ms"),
+    ("write_mean", "ms"),
+    ("write_p50", "ms"),
+    ("write_p99", "ms"),
+    ("write_p999", "ms"),
+    ("fresh", "%"),
+    ("model", "%"),
+    ("siblings", ""),
+    ("one_version", "%"),
+    ("load", "1/s"),
+    ("balance", ""),
+    ("unbalanced", "%"),
+    ("wan", "kB/s"),
+];
+
+/// The 97.5% quantiles of Student's t distribution for 1 to 10 degrees of freedom.
+const STUDENT: [f64; 10] = [12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Table {
+    Requests,
+    Freshness,
+    Cluster,
+    Nodes,
+    Timeline,
+}
+
+/// The figures of one row in one run. A figure has no value if nothing was there to measure.
+#[derive(Debug)]
+pub(super) struct Sample {
+    pub(super) table: Table,
+    /// One for each of the table's columns after `case`.
+    pub(super) labels: Vec<String>,
+    pub(super) figures: Vec<(&'static str, Option<f64>)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) table: Table,
+    pub(super) labels: Vec<String>,
+    pub(super) figures: BTreeMap<&'static str, Estimate>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Estimate {
+    pub(super) mean: f64,
+    /// Half of the 95% confidence interval, if at least two seeds have a value.
+    pub(super) margin: Option<f64>,
+    pub(super) reference: Option<f64>,
+}
+
+/// An expected value of a figure, in the rows that have all of these labels.
+#[derive(Debug)]
+pub(super) struct Reference {
+    figure: &'static str,
+    labels: Vec<String>,
+    value: f64,
+}
+
+impl Table {
+    pub(super) const ALL: [Self; 5] = [Self::Requests, Self::Freshness, Self::Cluster, Self::Nodes, Self::Timeline];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Freshness => "freshness",
+            Self::Cluster => "cluster",
+            Self::Nodes => "nodes",
+            Self::Timeline => "timeline",
+        }
+    }
+
+    pub(super) fn columns(self) -> &'static [&'static str] {
+        match self {
+            Self::Requests => &["case", "keyspace", "region", "phase"],
+            Self::Freshness => &["case", "keyspace", "region", "phase", "since_write"],
+            Self::Cluster => &["case", "phase"],
+            Self::Nodes => &["case", "phase", "node"],
+            Self::Timeline => &["case", "keyspace", "region", "time"],
+        }
+    }
+}
+
+pub(super) fn figure(text: &str) -> Result<&'static str, String> {
+    super::values::one_of(&FIGURES.map(|(name, _)| (name, name)), text)
+}
+
+/// Reads the entries of the form `reference.FIGURE.LABEL... = VALUE`.
+pub(super) fn references(settings: &Settings) -> Result<Vec<Reference>, String> {
+    let number = |text: &str| {
+        text.replace('_', "").parse().ok().filter(|it: &f64| it.is_finite()).ok_or(format!("'{text}' is not a number"))
+    };
+    let mut references = Vec::new();
+    for entry in settings.under(&["reference"]) {
+        let figure = figure(&entry.path[1]).map_err(|problem| entry.problem(format!("is invalid: {problem}")))?;
+        let path: Vec<&str> = entry.path.iter().map(String::as_str).collect();
+        references.extend(settings.get(&path, number)?.map(|value| Reference {
+            figure,
+            labels: entry.path[2..].to_vec(),
+            value,
+        }));
+    }
+    Ok(references)
+}
+
+/// Returns the rows of a case, from the samples of each of its seeds.
+pub(super) fn combine<'a>(case: &str, runs: &'a [Vec<Sample>], references: &[Reference]) -> Vec<Row> {
+    let mut values: BTreeMap<_, BTreeMap<&'static str, Vec<f64>>> = BTreeMap::new();
+    for sample in runs.iter().flatten() {
+        let row = values.entry((sample.table, &sample.labels)).or_default();
+        for &(name, value) in &sample.figures {
+            value.into_iter().for_each(|value| row.entry(name).or_default().push(value));
+        }
+    }
+    let row = |sample: &'a Sample| {
+        let estimate = |(name, values): (&'static str, Vec<f64>)| {
+            let applies =
+                |it: &&Reference| it.figure == name && it.labels.iter().all(|label| sample.labels.contains(label));
+            let reference = references.iter().filter(applies).max_by_key(|it| it.labels.len());
+            (
+                name,
+                Estimate {
+                    reference: reference.filter(|_| sample.table != Table::Timeline).map(|it| it.value),
+                    ..Estimate::of(&values)
+                },
+            )
+        };
+        let figures = values.remove(&(sample.table, &sample.labels))?.into_iter().map(estimate).collect();
+        Some(Row { table: sample.table, labels: [&[case.to_owned()], &sample.labels[..]].concat(), figures })
+    };
+    runs.iter().flatten().filter_map(row).filter(|row| !row.figures.is_empty()).collect()
+}
+
+impl Estimate {
+    fn of(values: &[f64]) -> Self {
+        let count = values.len() as f64;
+        let mean = values.iter().sum::<f64>() / count;
+        let margin = values.len().checked_sub(2).map(|index| {
+            // Beyond the table, this approximation is within 0.5%.
+            let student = STUDENT.get(index).copied().unwrap_or(1.96 + 2.6 / (count - 1.0));
+            student
+                * (values.iter().map(|value| (value - mean) * (value - mean)).sum::<f64>() / (count - 1.0) / count)
+                    .sqrt()
+        });
+        Self { mean, margin, reference: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn margin_follows_students_distribution() {
+        assert_eq!(Estimate::of(&[4.0]).margin, None);
+        let Estimate { mean, margin, .. } = Estimate::of(&[1.0, 2.0, 3.0]);
+        assert!(mean == 2.0 && (margin.unwrap() - 2.484).abs() < 0.001);
+        let alternating: Vec<f64> = (0..30).map(|number| f64::from(number % 2)).collect();
+        assert!((Estimate::of(&alternating).margin.unwrap() - 0.1899).abs() < 0.001);
+    }
+}

@@ -1,0 +1,91 @@
+//! The failure domains of a run's machines: assigned in turn, or taken from a real cluster.
+
+use quorate_node::types::config::Member;
+use quorate_node::types::id::NodeId;
+
+use quorate_traces::Cluster;
+use quorate_traces::internal::{LayoutPlan, MemberPlan, PlanSteps};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Machines are identified by their zero-based index.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    regions: u32,
+    racks: u32,
+    #[serde(with = "crate::as_json")]
+    plan: Arc<Option<LayoutPlan>>,
+}
+
+impl Layout {
+    /// Checks that [`Self::of`] can be used for a plan.
+    pub(crate) fn check(cluster: &Cluster, steps: &PlanSteps) -> Result<(), String> {
+        let Some(LayoutPlan { regions, members, .. }) = &steps.layout else { return Ok(()) };
+        let rules = [
+            (regions.len() == cluster.regions as usize, "layout.regions must have one name per region"),
+            (members.len() >= cluster.machines() as usize, "layout.members must have an entry for each node"),
+            (members.iter().all(|it| it.region < cluster.regions), "a member's region is not in layout.regions"),
+            (steps.operator.is_empty(), "a plan with a layout cannot have operator steps"),
+        ];
+        rules.iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, problem)| Err((*problem).to_owned()))
+    }
+
+    pub(crate) fn of(cluster: &Cluster, steps: &PlanSteps) -> Self {
+        Self { plan: Arc::new(steps.layout.clone()), ..Self::in_turn(cluster.racks, cluster.regions) }
+    }
+
+    pub(crate) fn in_turn(racks: u32, regions: u32) -> Self {
+        Self { regions, racks, plan: Arc::default() }
+    }
+
+    /// Returns whether the machines are those of a real cluster.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.plan.is_some()
+    }
+
+    fn listed(&self, node: u32) -> Option<&MemberPlan> {
+        Option::as_ref(&self.plan).map(|plan| &plan.members[node as usize])
+    }
+
+    pub(crate) fn regions(&self) -> u32 {
+        self.regions.max(1)
+    }
+
+    pub(crate) fn region(&self, node: u32) -> u32 {
+        self.listed(node).map_or(node % self.regions(), |member| member.region)
+    }
+
+    pub(crate) fn region_name(&self, region: u32) -> String {
+        let name = Option::as_ref(&self.plan).and_then(|plan| plan.regions.get(region as usize));
+        name.cloned().unwrap_or_else(|| region.to_string())
+    }
+
+    /// Returns the number of a machine's rack. A listed rack has the index of its first machine.
+    pub(crate) fn rack(&self, node: u32) -> u32 {
+        let domain = |node| self.listed(node).map(|it| (it.region, &it.zone, &it.rack));
+        match *self.plan {
+            Some(_) => (0..node).find(|&other| domain(other) == domain(node)).unwrap_or(node),
+            None => node % self.racks.max(1),
+        }
+    }
+
+    /// Returns the extra latency between the regions of two machines, which is at most `penalty_max`.
+    pub(crate) fn region_penalty(&self, from: u32, to: u32, penalty_max: u64) -> u64 {
+        let regions = (self.region(from), self.region(to));
+        if regions.0 == regions.1 {
+            return 0;
+        }
+        let pairs = self.plan.iter().flat_map(|plan| &plan.penalties);
+        pairs.filter(|&&(a, b, _)| regions == (a, b) || regions == (b, a)).fold(penalty_max, |min, it| min.min(it.2))
+    }
+
+    /// Returns the member record of a machine.
+    pub(crate) fn member(&self, node: u32) -> Member {
+        let region = self.region(node);
+        let (zone, rack) = match self.listed(node) {
+            Some(member) => (member.zone.clone(), member.rack.clone()),
+            None => (format!("z{region}"), format!("r{}", self.rack(node))),
+        };
+        Member { id: NodeId(node + 1), region: self.region_name(region), zone, rack }
+    }
+}
