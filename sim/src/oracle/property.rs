@@ -245,7 +245,7 @@ guarantees! {
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
     HintDeadline "hint-deadline" HintsArrive ["HT01"],
     /// Lost and dead replicas are restored in such a time, and those of a leaving member move.
-    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "FD04", "FD05"],
+    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "HT04", "FD04", "FD05"],
     /// Voters spread over the regions, and a dead one is replaced.
     VoterPlacement "voter-placement" Liveness ["H05", "H06"],
     /// The members that a chain has in one region become adjacent.
@@ -257,7 +257,7 @@ guarantees! {
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.
     LocalLatency "local-latency" Available ["H03", "H04"],
     /// Transfers between regions keep their queues short, stream data once, and do not idle between replicas or partitions.
-    TransferPace "transfer-pace" NoStorm ["HT03", "HT04", "HT05", "HT06"],
+    TransferPace "transfer-pace" NoStorm ["HT03",  "HT05", "HT06"],
     /// A write to a chain that spans regions takes a relay after one try across a cut link.
     EarlyRelay "early-relay" Available ["HC13"],
     /// A chain member that is excluded again and again waits longer before it asks to rejoin.

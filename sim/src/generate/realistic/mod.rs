@@ -84,7 +84,7 @@ const THEMES: [(Theme, usize, &[u32]); 18] = [
     (Theme::CutNeighbours, 1, &[2, 3]),
     (Theme::CutDelegate, 3, &[1]),
     (Theme::Flapping, 1, &[1]),
-    (Theme::SlowMember, 1, &[3]),
+    (Theme::SlowMember, 4, &[3]),
     (Theme::LargeCluster, 1, &[1]),
     (Theme::Reordering, 2, &[2]),
     (Theme::Pair, 1, &[1, 2]),

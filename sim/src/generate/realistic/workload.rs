@@ -90,8 +90,8 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
                 without_value(OpKind::Get, from + number / 3 * interval, via, "cas/steady")
             };
             // These meet the first ordering of the chains, and then show whether updates are resent.
-            let writes = [SECOND * 3 / 2, START + 2 * SECOND]
-                .map(|at| series(&format!("cas/{at}-"), via, (at, 300 * MS), 10, &small));
+            let writes = [(SECOND * 3 / 2, 50), (START + 2 * SECOND, 10)]
+                .map(|(at, count)| series(&format!("cas/{at}-"), via, (at, 3 * SECOND / count), count, &small));
             (0..72).map(read).chain(writes.concat()).collect()
         }
         Theme::Backlog => {

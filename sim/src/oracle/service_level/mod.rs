@@ -43,7 +43,7 @@ use quorate_node::io::effect::Outcome;
 use quorate_node::io::message::{Body, ChainMessage, HintMessage, RepairMessage};
 use quorate_node::types::config::server_defaults;
 use quorate_node::types::id::{NodeId, PartitionRef};
-use quorate_node::types::keyspace::Need;
+use quorate_node::types::keyspace::{Need, Versions};
 use quorate_traces::internal::{MessageDelays, PlanSteps};
 use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler, Shape};
 use refutations::Refutations;
@@ -98,6 +98,8 @@ pub(super) struct ServiceLevelOracle {
     open: BTreeMap<usize, (Request, Duty)>,
     /// The size of the largest value of each key that has had a large one.
     large_keys: BTreeMap<usize, u64>,
+    /// The time at which the last write of each key with timestamps arrived.
+    last_writes: BTreeMap<usize, u64>,
     /// The time at which the slowest link would have sent every large value so far.
     link_busy_until: u64,
     progress: Progress,
@@ -133,7 +135,7 @@ impl Oracles {
             ServiceEvent::Answered { call, outcome, cluster } => {
                 let Some((request, duty)) = oracle.open.remove(&call) else { return };
                 // The conditions or the replicas may have changed since the request arrived.
-                if oracle.duty(keys, &request, cluster) == Some(duty) {
+                if oracle.duty(keys, &request, cluster) == Some(duty) && !oracle.is_overtaken(&request, outcome) {
                     found.checked.insert(Property::Available);
                     found.record(request.key, request.op, check_outcome(at, &request, duty, outcome));
                     if oracle.is_fault_free {
@@ -178,6 +180,7 @@ impl ServiceLevelOracle {
             latest: None,
             open: BTreeMap::new(),
             large_keys: BTreeMap::new(),
+            last_writes: BTreeMap::new(),
             link_busy_until: 0,
             progress,
             costs: Costs::default(),
@@ -218,6 +221,9 @@ impl ServiceLevelOracle {
 
     fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), bytes: u64, cluster: &ClusterState) {
         self.progress.bytes += bytes;
+        if !request.is_read && keys[request.key].versions == Versions::Clock {
+            self.last_writes.insert(request.key, request.at);
+        }
         if bytes >= LARGE_BYTES_MIN {
             let largest = self.large_keys.entry(request.key).or_default();
             *largest = bytes.max(*largest);
@@ -242,6 +248,13 @@ impl ServiceLevelOracle {
         if let Some(duty) = self.duty(keys, &request, cluster) {
             self.open.insert(call, (request, duty));
         }
+    }
+
+    /// Returns whether a slow write has met the version of a much later one, which looks like that of a wrong clock.
+    fn is_overtaken(&self, request: &Request, outcome: &Outcome) -> bool {
+        // The other half allows for the offset between the two coordinators' clocks.
+        let later = request.at + self.conditions.timeouts.drift_max / 2;
+        *outcome == Outcome::Unknown && self.last_writes.get(&request.key).is_some_and(|&at| at > later)
     }
 
     /// Returns the duty on which the coordinator's configuration and the latest one agree.
