@@ -248,8 +248,8 @@ guarantees! {
     RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "HT04", "FD04", "FD05"],
     /// Voters spread over the regions, and a dead one is replaced.
     VoterPlacement "voter-placement" Liveness ["H05", "H06"],
-    /// The members that a chain has in one region become adjacent.
-    ChainPlacement "chain-placement" Liveness ["HC10"],
+    /// The members that a chain has in one region become adjacent. Its head sends no new update meanwhile.
+    ChainPlacement "chain-placement" Liveness ["HC10", "HC12"],
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
     StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08", "HC14"],
     /// Without faults, a value is sent to each other region once, and a chain update to each successor once.

@@ -1,9 +1,10 @@
 //! How chains cope with bad links: a write takes a relay in time, and a member whose link flaps stays out for longer.
+//! A head also pauses its updates before the order of its chain changes.
 
 use super::SentMessage;
 use super::conditions::{Conditions, SECOND, index};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::cluster::{ClusterState, Metadata};
+use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
 use quorate_node::io::message::{ChainId, ChainMessage};
 use quorate_node::types::id::{PartitionRef, RequestId};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,10 @@ pub(super) struct ChainLinks {
     tries: BTreeMap<RequestId, Option<u32>>,
     /// What each node has seen of its own membership in chains.
     members: BTreeMap<usize, Membership>,
+    /// The time since which each head has known an epoch in which its chain is reordered.
+    reordering: BTreeMap<(usize, ChainId), u64>,
+    /// The highest update that each node has sent for each chain.
+    sent: BTreeMap<(usize, PartitionRef), u64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,6 +45,16 @@ impl ChainLinks {
 
     /// Notes the configuration that a node has applied.
     pub(super) fn on_applied(&mut self, at: u64, conditions: &Conditions, node: usize, cluster: &ClusterState) {
+        for chain in cluster.each_partition().filter(|partition| cluster.is_chain(partition.group)) {
+            let replicas = cluster.replicas(chain.group, chain.id);
+            let is_serving = |new: ReplicaSlot| replicas.old_replicas().any(|old| old.node == new.node && old.counted);
+            let is_reordering = replicas.stage() == Stage::WriteBoth && replicas.new_replicas().all(is_serving);
+            let is_complete = replicas.new_replicas().count() == replicas.old_replicas().count();
+            if is_reordering && is_complete && replicas.chain().head() == Some(node_id_at(node)) {
+                let id = ChainId { group: chain.group, partition: chain.id, epoch: replicas.epoch };
+                self.reordering.entry((node, id)).or_insert(at);
+            }
+        }
         let is_excluded = |chain: &PartitionRef| {
             cluster.is_chain(chain.group) && cluster.replicas(chain.group, chain.id).needs_rebuild(node_id_at(node))
         };
@@ -66,6 +81,9 @@ impl ChainLinks {
     ) -> CheckResult {
         match (message, cluster) {
             (ChainMessage::Knock { .. }, _) => self.check_backoff(at, conditions, sent.from),
+            (ChainMessage::Append { of, update }, _) => {
+                self.check_pause(at, conditions, (sent.from, *of), update.sequence())
+            }
             (ChainMessage::Order { of, request_id, .. }, Some(cluster)) => {
                 let is_checked = needs_early_relay(at, conditions, cluster, sent, *of);
                 let tries = self.tries.entry(*request_id).or_insert(Some(0));
@@ -78,6 +96,21 @@ impl ChainLinks {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Checks that a head sends no new update during a reordering. An earlier one may still be waiting for its disk, or
+    /// for the successor to have the epoch.
+    fn check_pause(&mut self, at: u64, conditions: &Conditions, head: (usize, ChainId), sequence: u64) -> CheckResult {
+        let (node, ChainId { group, partition: id, .. }) = head;
+        let highest = self.sent.entry((node, PartitionRef::new(group, id))).or_default();
+        let is_new = std::mem::replace(highest, sequence.max(*highest)) < sequence;
+        let allowance = 4 * conditions.machines[node].sync + 2 * conditions.round_trip + conditions.timeouts.resend;
+        let is_late = self.reordering.get(&head).is_some_and(|since| at > since + allowance);
+        if !is_new || !is_late || conditions.had_other_fault || !conditions.were_slow.is_empty() {
+            return Ok(());
+        }
+        let message = format!("{} sends the new update {sequence} while {group} {id} is reordered", node_id_at(node));
+        fail_check(Guarantee::ChainPlacement, message)
     }
 
     /// Checks that the wait has grown by the fourth exclusion in a row. It is one election timeout after the second.

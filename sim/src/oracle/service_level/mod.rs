@@ -282,12 +282,11 @@ impl ServiceLevelOracle {
             {
                 found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
             }
-            Body::Chain(message) => {
-                let result = self.chain_links.check(at, conditions, self.latest.as_ref(), sent, message);
-                found.record(None, None, result);
-            }
             Body::Membership(message) => found.record(None, None, self.refutations.check(sent.from, message)),
             _ => {}
+        }
+        if let Body::Chain(message) = sent.body {
+            found.record(None, None, self.chain_links.check(at, conditions, self.latest.as_ref(), sent, message));
         }
         let region = conditions.region(sent.to);
         if sent.bytes >= LARGE_BYTES_MIN && self.is_fault_free && region != conditions.region(sent.from) {
