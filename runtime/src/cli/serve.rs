@@ -43,9 +43,19 @@ pub(crate) struct Serve {
 }
 
 const DEFAULT_FILE: &str = "quorate.toml";
+/// The milliseconds for which the allocator keeps freed memory. With its default of 1,000, a node that serves large
+/// values peaks about 100 MiB higher.
+const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "10");
 
 impl Serve {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
+        // The allocator reads its options before `main`, and has no safe function to change them.
+        if !(self.example_config || self.check_config || self.print_config)
+            && std::env::var_os(PURGE_DELAY.0).is_none()
+            && let Err(error) = restart_process()
+        {
+            console.print_diagnostic("warning", format!("cannot restart with {} set: {error}", PURGE_DELAY.0));
+        }
         if let Some(parent) = self.ends_with {
             exit_with_parent(parent).or_exit(Exit::Io)?;
         }
@@ -122,7 +132,12 @@ impl Serve {
 /// nothing, and no thread or open file survives. Returns only on failure.
 fn restart_process() -> std::io::Result<Exit> {
     let mut arguments = std::env::args_os();
-    Err(Command::new(current_exe::path()?).arg0(arguments.next().unwrap_or_default()).args(arguments).exec())
+    let purge_delay = std::env::var_os(PURGE_DELAY.0).unwrap_or(PURGE_DELAY.1.into());
+    Err(Command::new(current_exe::path()?)
+        .env(PURGE_DELAY.0, purge_delay)
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments)
+        .exec())
 }
 
 /// Arranges for SIGKILL when the parent exits, which also terminates a stopped process. This works only on Linux;
