@@ -34,8 +34,9 @@ pub(super) fn parse(text: &str) -> Result<Quantiles, String> {
         }
         (per_million, low)
     };
-    // Each step covers a fortieth of the remaining probability, so the tail is as exact as the body.
-    let steps = std::iter::successors(Some(0), |&done: &u32| Some(done + (MILLION - done).div_ceil(40)));
+    // The steps shrink towards both ends. The tail matters for percentiles, and the head for the fastest of N replies.
+    let step = |done: u32| (MILLION - done).min(done + 4_000).div_ceil(40);
+    let steps = std::iter::successors(Some(0), |&done| Some(done + step(done)));
     Ok(Quantiles(steps.take_while(|&done| done < MILLION).map(quantile).collect()))
 }
 
@@ -91,6 +92,7 @@ mod tests {
             ("exp(10ms)", 500_000, 6_931),
             ("exp(10ms)", 999_000, 69_078),
             ("pareto(1ms, 2)", 990_000, 10_000),
+            ("99% pareto(3ms, 3) + 1% exp(1s)", 5_000, 3_005),
             ("90% 1ms + 10% exp(100ms)", 950_000, 69_315),
         ] {
             let found = parse(text).unwrap().at(per_million);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use quorate_node::types::id::NodeId;
+use quorate_node::types::id::{Key, NodeId};
 use quorate_sim::internal::{Deployment, Hardware};
 use quorate_traces::Level;
 use quorate_traces::internal::{MessageDelays, Quantiles};
@@ -14,8 +14,9 @@ use super::{cluster, delays};
 use crate::bench::workload::{Distribution, Mix, RequestOptions, Workload as Ycsb};
 
 /// The largest number of requests in one run, and of bytes that they write.
-pub(super) const RUN_REQUESTS_MAX: u64 = 100_000;
+const RUN_REQUESTS_MAX: u64 = 100_000;
 const RUN_BYTES_MAX: u64 = 64 << 20;
+const NUMBER_BYTES_MAX: usize = 6;
 const SECOND: u64 = 1_000_000;
 
 /// One case. Times are in microseconds from the start of the measurement.
@@ -198,6 +199,9 @@ fn workload(settings: &Settings, deployment: &Deployment) -> Result<Workload, St
     check_size(settings, &workload)?;
     // Keys are a prefix and a number.
     for keyspace in deployment.cluster.keyspaces.iter().filter(|it| workload.prefixes.contains(&it.prefix)) {
+        if keyspace.prefix.len() > Key::BYTES_MAX - NUMBER_BYTES_MAX {
+            return Err(format!("a prefix of {} bytes leaves no room for the number of a key", keyspace.prefix.len()));
+        }
         let claims =
             |other: &&String| other.strip_prefix(&keyspace.prefix).is_some_and(|rest| rest.parse::<u64>().is_ok());
         if let Some(other) = all.iter().find(claims) {

@@ -21,9 +21,14 @@ pub(super) struct FlushBacklog {
 }
 
 impl FlushBacklog {
+    /// The memtable that is being flushed may be this large too, so the two stay within three times the setting.
+    fn memtable_bound(self) -> u64 {
+        self.memtable_bytes_max + self.memtable_bytes_max / 2
+    }
+
     /// Returns whether writes must stop.
     pub(super) fn is_full(self) -> bool {
-        self.memtable_bytes >= 2 * self.memtable_bytes_max || self.log_bytes >= self.log_bytes_max
+        self.memtable_bytes >= self.memtable_bound() || self.log_bytes >= self.log_bytes_max
     }
 
     /// Returns whether the flush has time to pause.
@@ -33,7 +38,7 @@ impl FlushBacklog {
 
     /// Returns the delay between batches.
     pub(super) fn batch_delay(self) -> Duration {
-        let memtable = progress_permille(self.memtable_bytes, self.memtable_bytes_max, 2 * self.memtable_bytes_max);
+        let memtable = progress_permille(self.memtable_bytes, self.memtable_bytes_max, self.memtable_bound());
         let log = progress_permille(self.log_bytes, self.log_bytes_max / 2, self.log_bytes_max);
         DELAY_MAX * memtable.max(log) / 1_000
     }
@@ -56,10 +61,10 @@ mod tests {
         for (memtable, log, delay, is_full) in [
             (0, 0, 0, false),
             (100, 50, 0, false),
-            (150, 0, 100, false),
+            (125, 0, 100, false),
             (0, 75, 100, false),
             (110, 95, 180, false),
-            (200, 50, 200, true),
+            (150, 50, 200, true),
             (50, 100, 200, true),
             (900, 900, 200, true),
         ] {
