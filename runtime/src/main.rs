@@ -21,8 +21,6 @@ mod build_info;
 mod cli;
 #[cfg(feature = "store")]
 mod demo;
-#[cfg(feature = "store")]
-mod experiment;
 mod html;
 
 use std::process::ExitCode;

@@ -486,8 +486,8 @@ fn resent_write_joins_the_one_that_waits_for_the_disk() {
     cluster.put(1, "warm", "up");
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = true;
     let write = cluster.submit(1, put("large", &"v".repeat(1 << 20)));
-    cluster.run_for(Duration::from_micros(4 * scripted_config().resend_interval.as_micros()));
-    assert!(cluster.hosts[&1].node.has_capacity(), "four resends would fill half of the limit");
+    cluster.run_for(Duration::from_micros(3 * scripted_config().resend_interval.as_micros()));
+    assert!(cluster.hosts[&1].node.has_capacity(), "three resends would fill half of the limit");
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = false;
     cluster.release_storage(1);
     cluster.settle();

@@ -12,7 +12,6 @@ mod preload;
 mod report;
 mod run;
 mod timer;
-pub(crate) mod workload;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use crate::cli::access::AccessArgs;
 use crate::cli::console::{Console, ResultFile};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::units;
-use workload::{Distribution, Mix, RequestOptions, Workload};
+use crate::cli::workload::{Distribution, Mix, RequestOptions, Workload};
 
 /// Benchmark the throughput and latency of a store
 #[derive(Args, Debug)]

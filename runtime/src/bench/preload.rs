@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 
 use super::Bench;
-use super::workload::{key, name, value};
 use crate::cli::access::Access;
 use crate::cli::console::{Console, Progress};
 use crate::cli::error_reply::error_reply_exit;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
 use crate::cli::units::{format_duration, grouped};
+use crate::cli::workload::{key, name, value};
 use quorate_server::client::{Connection, Reply, Verb};
 use quorate_server::tls::Socket;
 

@@ -10,12 +10,12 @@ use tokio::task::LocalSet;
 use super::Bench;
 use super::preload::{fill, is_tls_refusal};
 use super::timer::PreciseTimer;
-use super::workload::{KeyRange, Request, RequestGenerator, name_of};
 use crate::cli::access::Access;
 use crate::cli::console::{self, Console};
 use crate::cli::exit::{Exit, Failure, OrExit, error_message};
 use crate::cli::history_writer::{ClientName, OpOutcome, Operation, Recorder};
 use crate::cli::interrupt::interrupted;
+use crate::cli::workload::{KeyRange, Request, RequestGenerator, name_of};
 use quorate_server::client::{Connection, Reply, Verb};
 use quorate_server::tls::Socket;
 

@@ -18,7 +18,7 @@ pub(crate) mod current_exe;
 mod debugger;
 #[cfg(feature = "store")]
 pub(crate) mod error_reply;
-pub(crate) mod escape;
+mod escape;
 mod events;
 pub(crate) mod examples;
 pub(crate) mod exit;
@@ -29,7 +29,7 @@ pub(crate) mod history_writer;
 mod html;
 #[cfg(feature = "store")]
 pub(crate) mod http;
-pub(crate) mod input_file;
+mod input_file;
 #[cfg(feature = "store")]
 pub(crate) mod interrupt;
 #[cfg(feature = "store")]
@@ -41,7 +41,7 @@ pub(crate) mod kv;
 #[cfg(feature = "store")]
 mod new_file;
 #[cfg(feature = "store")]
-pub(crate) mod node_config;
+mod node_config;
 pub(crate) mod panics;
 mod recording;
 pub(crate) mod replay;
@@ -60,3 +60,5 @@ pub(crate) mod unused_flags;
 pub(crate) mod user;
 pub(crate) mod version;
 mod why;
+#[cfg(feature = "store")]
+pub(crate) mod workload;

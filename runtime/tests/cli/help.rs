@@ -4,10 +4,11 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 66] = [
+const COMMANDS: [&str; 67] = [
     "",
     "sim",
     "sim list",
+    "sim experiment",
     "sim shrink",
     "sim branch",
     "sim merge",

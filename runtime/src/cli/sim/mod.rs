@@ -4,6 +4,8 @@
 
 mod artefacts;
 mod branch;
+#[cfg(feature = "store")]
+mod experiment;
 mod failures;
 pub(crate) mod history;
 mod list;
@@ -41,7 +43,7 @@ pub(crate) struct Sim {
 enum SimCommand {
     List(list::List),
     #[cfg(feature = "store")]
-    Experiment(crate::experiment::Experiment),
+    Experiment(experiment::Experiment),
     Shrink(shrink::Shrink),
     Branch(branch::Branch),
     Merge(merge::Merge),

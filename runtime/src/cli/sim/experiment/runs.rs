@@ -76,8 +76,7 @@ fn explain(stop: Stop, (setup, seed): (&Setup, u64), out: &Path) -> Failure {
             return Failure { exit: Exit::Unknown, error };
         }
     };
-    let (file, origin) =
-        (out.join(TRACE), Origin { seed, commit: crate::build_info::COMMIT.to_owned(), ..Origin::default() });
+    let (file, origin) = (out.join(TRACE), Origin { seed, commit: version::COMMIT.to_owned(), ..Origin::default() });
     if let Err(failure) = trace("violation", version::core(), &plan, &report, origin).save(&file).or_exit(Exit::Io) {
         return failure;
     }

@@ -1,4 +1,4 @@
-//! Request generation for the benchmark: chooses the operation, the key and the value.
+//! Request generation for benchmarks and experiments: chooses the operation, the key and the value.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ use quorate_traces::internal::{MessageDelays, Quantiles};
 use super::file::Settings;
 use super::values::{self, count, micros, one_of, positive_micros, size};
 use super::{cluster, delays};
-use crate::bench::workload::{Distribution, Mix, RequestOptions, Workload as Ycsb};
+use crate::cli::workload::{Distribution, Mix, RequestOptions, Workload as Ycsb};
 
 /// The largest number of requests in one run, and of bytes that they write.
 const RUN_REQUESTS_MAX: u64 = 100_000;

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::plan::replicas;
 use super::setup::Setup;
-use crate::bench::workload::key;
+use crate::cli::workload::key;
 
 const TRIALS: u32 = 20_000;
 

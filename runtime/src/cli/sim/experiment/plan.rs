@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::setup::{Coordinator, Event, Setup};
-use crate::bench::workload::{self, KeyRange, RequestGenerator, RequestOptions};
+use crate::cli::workload::{self, KeyRange, RequestGenerator, RequestOptions};
 
 const SECOND: u64 = 1_000_000;
 const WARM_UP_READS: u64 = 200;
