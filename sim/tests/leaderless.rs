@@ -34,10 +34,10 @@ fn operations_do_not_fail_or_stall_without_leader() {
         (timeout.client, timeout.in_flight_max, timeout.siblings_max) = (10 * timeout.request, 16_384, 64);
         let (with_leader, leaderless) = (run(&plan), run(&without_raft_messages(plan)));
         assert_eq!((&with_leader.violations, &leaderless.violations), (&vec![], &vec![]), "seed {seed}");
-        assert_eq!(
-            failures(&leaderless),
-            failures(&with_leader),
-            "seed {seed}: losing the leader must not cause additional failures"
+        let (without, with) = (failures(&leaderless), failures(&with_leader));
+        assert!(
+            without.0 <= with.0 && without.1 <= with.1,
+            "seed {seed}: {without:?} failures, {with:?} with a leader"
         );
         assert!(
             max_latency(&leaderless) <= 2 * max_latency(&with_leader),
