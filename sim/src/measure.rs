@@ -1,10 +1,14 @@
 //! Runs a plan, and records what an experiment needs beyond the report. The oracles stay on.
 
+use crate::generate::realistic::deployment::Deployment;
+use crate::layout::Layout;
 use crate::report::Report;
 use crate::run::{EVENTS_MAX, build_report, catch_panic};
-use crate::world::{CHECKER_GAVE_UP, Load, World};
+use crate::world::{CHECKER_GAVE_UP, Load, World, bootstrap_config_of};
 use bytes::Bytes;
+use quorate_node::cluster::ClusterState;
 use quorate_traces::Plan;
+use quorate_traces::internal::PlanSteps;
 
 /// The observations of one run.
 #[derive(Clone, Debug)]
@@ -43,4 +47,13 @@ pub fn measure(plan: &Plan, times: &[u64]) -> Result<Measurement, String> {
         return Err("a key has too many concurrent operations for the linearizability check".to_owned());
     }
     Ok(Measurement { report, values, loads })
+}
+
+impl Deployment {
+    /// Returns the cluster's initial state, which places the replicas.
+    pub fn placement(&self) -> ClusterState {
+        let steps = PlanSteps { layout: Some(self.layout.clone()), ..PlanSteps::default() };
+        let bootstrap = bootstrap_config_of(0, &self.cluster, &Layout::of(&self.cluster, &steps));
+        ClusterState::bootstrapped(bootstrap.expect("renumbering keeps a configuration valid"))
+    }
 }

@@ -8,16 +8,13 @@ use super::{SECOND, THIN_BANDWIDTH, Theme, shape, timeouts, workload};
 use crate::generate::topology::GeneratedShape;
 use crate::generate::{GenerateOptions, chains, sort_and_renumber_ops};
 use crate::keys::keyspace_of;
-use crate::layout::Layout;
 use crate::oracle::has_documented_timing;
 use crate::rng::{Purpose, Stream};
-use crate::world::bootstrap_config_of;
-use quorate_node::cluster::ClusterState;
 use quorate_node::types::config::{BootstrapConfig, Config, Member};
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::{Keyspace, Mode, Regional};
 use quorate_node::types::time::Duration;
-use quorate_traces::internal::{ExperimentPlan, LayoutPlan, MemberPlan, PlanSteps, RealisticPlan};
+use quorate_traces::internal::{ExperimentPlan, LayoutPlan, MemberPlan, RealisticPlan};
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, Cluster, FaultKind, KeyspacePlan, Latency, Level, Plan, WorkloadStep};
 
@@ -115,13 +112,6 @@ impl Deployment {
             Regional::LocalQuorum => Level::LocalQuorum,
             Regional::EachQuorum => Level::EachQuorum,
         })
-    }
-
-    /// Returns the cluster's initial state, which places the replicas.
-    pub fn placement(&self) -> ClusterState {
-        let steps = PlanSteps { layout: Some(self.layout.clone()), ..PlanSteps::default() };
-        let bootstrap = bootstrap_config_of(0, &self.cluster, &Layout::of(&self.cluster, &steps));
-        ClusterState::bootstrapped(bootstrap.expect("renumbering keeps a configuration valid"))
     }
 
     /// Returns whether the oracles check the deadlines of the manual, which hold only for the default timeouts.
