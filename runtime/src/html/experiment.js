@@ -1,4 +1,4 @@
-// Report for an experiment: bars for one figure, and lines for availability over time and for freshness.
+// Report for an experiment: bars for one metric, and lines for availability over time and for freshness.
 const LABELS = ['case', 'keyspace', 'region', 'phase', 'node'];
 const STYLES = [['ok', []], ['bad', [7, 3]], ['strip', [2, 2]], ['need', [9, 3, 2, 3]], ['unknown', []], ['soft', [4, 4]]];
 const short = (value) => grouped(Number(value.toPrecision(4)));
@@ -22,13 +22,13 @@ function label(c, text, x, y, align, colour = C.soft) {
   c.fillText(text, x, y);
 }
 
-function bars(title, rows, figure, top) {
+function bars(title, rows, metric, top) {
   const names = varying(rows, LABELS);
   plot(title, rows.length * 20 + 4, (c, width) => {
     const left = Math.min(width / 2, Math.max(...rows.map((it) => c.measureText(nameOf(it, names)).width)) + 10);
     const x = (value) => left + (width - left - 60) * Math.max(value, 0) / top;
     rows.forEach((it, at) => {
-      const [{ mean, margin, reference }, y] = [it[figure], at * 20 + 12];
+      const [{ mean, margin, reference }, y] = [it[metric], at * 20 + 12];
       label(c, fit(c, nameOf(it, names), left - 6), 0, y, 'left', C.ink);
       line(c, x(0), y, Math.max(x(mean), x(0) + 1), y, C.okfill, 14);
       line(c, x(mean - margin), y, x(Math.min(mean + margin, top)), y, C.ok, 2);
@@ -62,11 +62,11 @@ function lines(title, series, xTicks) {
 }
 
 const heading = (text) => $('plots').append(el('h2', null, text));
-const unitOf = (figure) => (D.units[figure] ? `${figure} (${D.units[figure]})` : figure);
-function figureBars(rows, figure, by) {
-  const top = Math.max(...rows.flatMap((it) => [it[figure].mean, it[figure].reference || 0]), 1e-9);
+const unitOf = (metric) => (D.units[metric] ? `${metric} (${D.units[metric]})` : metric);
+function metricBars(rows, metric, by) {
+  const top = Math.max(...rows.flatMap((it) => [it[metric].mean, it[metric].reference || 0]), 1e-9);
   const groups = rows.length > 16 ? groupBy(rows, varying(rows, by)) : [['', rows]];
-  for (const [name, own] of groups) bars(name, own, figure, top);
+  for (const [name, own] of groups) bars(name, own, metric, top);
 }
 function timeline() {
   const rows = D.tables.timeline;
@@ -83,7 +83,7 @@ function freshness() {
   heading('Fresh reads by time since the write');
   for (const [name, own] of groupBy(rows, varying(rows, ['case', 'keyspace', 'phase']))) {
     const ages = [...new Set(own.map((it) => it.since_write))].sort((a, b) => millis(a) - millis(b));
-    const points = (group, figure) => group.map((it) => [ages.indexOf(it.since_write), it[figure]]);
+    const points = (group, metric) => group.map((it) => [ages.indexOf(it.since_write), it[metric]]);
     const regions = groupBy(own, ['region']);
     const series = regions.map(([region, group]) => [regions.length > 1 ? region : 'measured', points(group, 'fresh')]);
     if (own[0].model) series.push(['model', points(regions[0][1], 'model')]);
@@ -92,20 +92,20 @@ function freshness() {
 }
 
 const summaries = [...D.tables.requests, ...D.tables.cluster];
-const available = [...new Set([...D.shown, ...Object.keys(D.units)])].filter((figure) => summaries.some((it) => it[figure]));
-$('figure').append(...available.map((figure, at) => el('option', { value: at ? figure : '' }, unitOf(figure))));
-const showFigure = control('figure', 'figure');
-keys([['f', 'choose the figure', () => $('figure').focus()], HELP]);
+const available = [...new Set([...D.shown, ...Object.keys(D.units)])].filter((metric) => summaries.some((it) => it[metric]));
+$('metric').append(...available.map((metric, at) => el('option', { value: at ? metric : '' }, unitOf(metric))));
+const showMetric = control('metric', 'metric');
+keys([['f', 'choose the metric', () => $('metric').focus()], HELP]);
 startPage(() => {
-  showFigure();
+  showMetric();
   painters = [];
   $('plots').replaceChildren();
-  const figure = available.includes(view.figure) ? view.figure : available[0];
-  heading(`${unitOf(figure)}: mean, 95% interval, and ✕ for a reference`);
-  figureBars(summaries.filter((it) => it[figure]), figure, ['case', 'keyspace']);
+  const metric = available.includes(view.metric) ? view.metric : available[0];
+  heading(`${unitOf(metric)}: mean, 95% interval, and ✕ for a reference`);
+  metricBars(summaries.filter((it) => it[metric]), metric, ['case', 'keyspace']);
   timeline();
   freshness();
   heading('Requests and messages per second, by node');
-  figureBars(D.tables.nodes, 'load', ['case', 'phase']);
+  metricBars(D.tables.nodes, 'load', ['case', 'phase']);
   painters.forEach((paint) => paint());
 });

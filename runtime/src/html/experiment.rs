@@ -1,4 +1,4 @@
-//! The page of an experiment: its tables as text, and plots of its figures.
+//! The page of an experiment: its tables as text, and plots of its metrics.
 
 use serde_json::Value;
 

@@ -15,7 +15,7 @@
 //! | plots.rs | latency and throughput over time |
 //! | history.rs, history.js | a checked history |
 //! | sweep.rs, sweep.js | the results of a sweep |
-//! | experiment.rs, experiment.js | the figures of an experiment |
+//! | experiment.rs, experiment.js | the metrics of an experiment |
 
 #[cfg(feature = "store")]
 pub(crate) mod experiment;

@@ -36,19 +36,19 @@ fn shipped(name: &str, settings: &[&str]) -> Value {
     experiment(TempDir::new().unwrap().path(), &[name], settings)
 }
 
-/// Returns the mean of a figure over the rows that have all these labels.
-fn mean(results: &Value, table: &str, labels: &[&str], figure: &str) -> f64 {
+/// Returns the mean of a metric over the rows that have all these labels.
+fn mean(results: &Value, table: &str, labels: &[&str], metric: &str) -> f64 {
     let has_labels = |row: &&Value| labels.iter().all(|label| row.as_object().unwrap().values().any(|it| it == label));
     let rows = results["tables"][table].as_array().unwrap().iter().filter(has_labels);
-    let values: Vec<f64> = rows.filter_map(|row| row[figure]["mean"].as_f64()).collect();
-    assert!(!values.is_empty(), "no {figure} in {table} for {labels:?}");
+    let values: Vec<f64> = rows.filter_map(|row| row[metric]["mean"].as_f64()).collect();
+    assert!(!values.is_empty(), "no {metric} in {table} for {labels:?}");
     values.iter().sum::<f64>() / values.len() as f64
 }
 
 #[test]
 fn staleness_follows_the_pbs_model_once_the_value_arrives_first() {
     let results = shipped("pbs", &["seeds=1", "workload.time=20s"]);
-    let at = |case, age, figure| mean(&results, "freshness", &[case, age], figure);
+    let at = |case, age, metric| mean(&results, "freshness", &[case, age], metric);
     for (case, paper) in [("SSD", 97.4), ("DISK", 43.9), ("YMMR", 89.3), ("WAN", 33.0)] {
         assert!((at(case, "0ms", "model") - paper).abs() < 2.0, "{case}");
         assert!(at(case, "0ms", "fresh") > paper - 4.0, "{case}");
@@ -94,7 +94,7 @@ fn isolated_region_serves_only_sloppy_and_local_requests() {
 }
 
 #[test]
-fn own_cluster_loses_a_region_and_gives_the_same_figures_on_any_number_of_threads() {
+fn own_cluster_loses_a_region_and_gives_the_same_metrics_on_any_number_of_threads() {
     let folder = TempDir::new().unwrap();
     let keyspace = "[[keyspace]]\nprefix = '=a,<b>'\nmode = 'lww'\nregions = { eu = 3 }\nlevel = 'local_quorum'";
     std::fs::write(folder.path().join("n1.toml"), node_file(keyspace)).unwrap();

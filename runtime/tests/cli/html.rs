@@ -97,7 +97,7 @@ fn key_press_script(keys: &str) -> String {
 
 #[test]
 #[cfg(feature = "store")]
-fn experiment_page_plots_figures_availability_and_freshness() {
+fn experiment_page_plots_metrics_availability_and_freshness() {
     let folder = TempDir::new().unwrap();
     let file = format!(
         "seeds = 2\ncluster.partitions = 16\nworkload = {{ time = '6s', level = 'one', keys = 2 }}\ndelay.write = 'exp(50ms)'\n\
@@ -108,7 +108,7 @@ fn experiment_page_plots_figures_availability_and_freshness() {
     let (code, output) = quorate(folder.path(), &["sim", "experiment", "e.toml", "--report", "html", "--out", "."]);
     assert_eq!(code, 0, "{output}");
     let Some(browser) = browser() else { return };
-    let dom = render_dom(&browser, &folder.path().join("report.html"), "figure=write_p99");
+    let dom = render_dom(&browser, &folder.path().join("report.html"), "metric=write_p99");
     let plots = element(&dom, "plots", "div");
     for heading in ["write_p99 (ms): mean", "Successful requests over time", "Fresh reads by time", "by node"] {
         assert!(plots.contains(heading), "{heading}");

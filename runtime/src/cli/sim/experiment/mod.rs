@@ -5,14 +5,14 @@
 //! | file.rs, values.rs, delays.rs | the experiment file: its lines, cases and sweeps, and the syntax of its values |
 //! | cluster.rs, setup.rs | the checked settings of one case |
 //! | plan.rs, runs.rs | the plan for a case and a seed, and the threads that run them |
-//! | figures.rs, model.rs | the figures of one run, and the prediction of the PBS model |
+//! | metrics.rs, model.rs | the metrics of one run, and the prediction of the PBS model |
 //! | results.rs, output.rs | means and intervals over seeds, and their formats |
 //! | shipped/ | the experiments that are built into the binary |
 
 mod cluster;
 mod delays;
-mod figures;
 mod file;
+mod metrics;
 mod model;
 mod output;
 mod plan;
@@ -43,7 +43,7 @@ const SHIPPED: [(&str, &str); 4] = [
     ("dynamo", include_str!("shipped/dynamo.toml")),
     ("region-loss", include_str!("shipped/region-loss.toml")),
 ];
-const USUAL_FIGURES: [&str; 10] =
+const USUAL_METRICS: [&str; 10] =
     ["ok", "outage", "read_p50", "read_p99", "write_p50", "write_p99", "fresh", "load", "balance", "wan"];
 /// The largest numbers of runs and of scheduled requests, over all cases and seeds.
 const RUNS_MAX: u64 = 2_000;
@@ -74,7 +74,7 @@ pub(crate) struct Experiment {
     /// Number of runs in parallel; defaults to the number of cores
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..), value_name = "N")]
     jobs: Option<u16>,
-    /// Files with all figures to write to --out
+    /// Files with all metrics to write to --out
     #[arg(long, value_delimiter = ',', value_enum, value_name = "LIST")]
     report: Vec<ReportFormat>,
     /// Directory for the reports, and for the trace of a violation
@@ -196,7 +196,7 @@ impl Experiment {
             title: settings.get(&["title"], values::text)?.unwrap_or(subject) + &events,
             about: settings.get(&["about"], values::text)?.unwrap_or_default(),
             seeds: settings.get(&["seeds"], values::count(1..=RUNS_MAX))?.unwrap_or(5),
-            shown: settings.list(&["show"], results::figure)?.unwrap_or(USUAL_FIGURES.into()),
+            shown: settings.list(&["show"], results::metric)?.unwrap_or(USUAL_METRICS.into()),
             measures_staleness: false,
             rows: Vec::new(),
         };

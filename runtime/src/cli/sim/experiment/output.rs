@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::results::{Estimate, FIGURES, Row, Table};
+use super::results::{Estimate, METRICS, Row, Table};
 use crate::cli::escape::escape;
 use crate::cli::units;
 
@@ -12,7 +12,7 @@ pub(super) struct Results {
     pub(super) title: String,
     pub(super) about: String,
     pub(super) seeds: u64,
-    /// The figures that the text shows.
+    /// The metrics that the text shows.
     pub(super) shown: Vec<&'static str>,
     /// Whether the workload reads at given times after a write.
     pub(super) measures_staleness: bool,
@@ -37,14 +37,14 @@ impl Results {
         if is_verbose {
             text += &self.table(Table::Nodes, &["load"]);
         }
-        let has_references = self.rows.iter().flat_map(|row| row.figures.values()).any(|it| it.reference.is_some());
+        let has_references = self.rows.iter().flat_map(|row| row.metrics.values()).any(|it| it.reference.is_some());
         let margins = if self.seeds > 1 { "; mean ±95% confidence interval" } else { "" };
         let references = if has_references { "; [reference]" } else { "" };
         text + &format!("\nOK  no violation in {} per case{margins}{references}\n", units::seeds(self.seeds))
     }
 
-    /// Lays out a table. It leaves out the figures that no row has, and the labels that all rows share.
-    fn table(&self, table: Table, figures: &[&'static str]) -> String {
+    /// Lays out a table. It leaves out the metrics that no row has, and the labels that all rows share.
+    fn table(&self, table: Table, metrics: &[&'static str]) -> String {
         let rows: Vec<&Row> = self.rows(table).collect();
         let mut columns: Vec<(bool, Vec<String>)> = Vec::new();
         for (at, name) in table.columns().iter().enumerate() {
@@ -54,12 +54,12 @@ impl Results {
                 columns.push((false, [(*name).to_owned()].into_iter().chain(rows.iter().map(label)).collect()));
             }
         }
-        for name in figures.iter().filter(|name| rows.iter().any(|row| row.figures.contains_key(*name))) {
+        for name in metrics.iter().filter(|name| rows.iter().any(|row| row.metrics.contains_key(*name))) {
             let head = format!("{name} {}", unit(name)).trim_end().to_owned();
-            let cells = rows.iter().map(|row| row.figures.get(name).map_or("-".to_owned(), Estimate::text));
+            let cells = rows.iter().map(|row| row.metrics.get(name).map_or("-".to_owned(), Estimate::text));
             columns.push((true, [head].into_iter().chain(cells).collect()));
         }
-        if !columns.iter().any(|(is_figure, _)| *is_figure) {
+        if !columns.iter().any(|(is_metric, _)| *is_metric) {
             return String::new();
         }
         let widths: Vec<usize> =
@@ -71,16 +71,16 @@ impl Results {
         format!("\n{}", (0..=rows.len()).map(line).collect::<String>())
     }
 
-    /// Returns one line per row and figure.
+    /// Returns one line per row and metric.
     pub(super) fn csv(&self) -> String {
         const LABELS: [&str; 7] = ["case", "keyspace", "region", "phase", "since_write", "node", "time"];
-        let mut csv = format!("table,{},figure,unit,mean,margin,reference\n", LABELS.join(","));
+        let mut csv = format!("table,{},metric,unit,mean,margin,reference\n", LABELS.join(","));
         let number = |value: Option<f64>| value.map(|value| rounded(value).to_string()).unwrap_or_default();
         for row in Table::ALL.into_iter().flat_map(|table| self.rows(table)) {
             let position = |name| row.table.columns().iter().position(|column| *column == name);
             let labels =
                 LABELS.map(|name| position(name).map(|at| csv_field(&row.labels[at])).unwrap_or_default()).join(",");
-            for (name, it) in &row.figures {
+            for (name, it) in &row.metrics {
                 let numbers = [Some(it.mean), it.margin, it.reference].map(number).join(",");
                 csv += &format!("{},{labels},{name},{},{numbers}\n", row.table.name(), unit(name));
             }
@@ -92,13 +92,13 @@ impl Results {
         let row = |row: &Row| {
             let labels = row.table.columns().iter().zip(&row.labels).map(|(name, label)| (*name, json!(label)));
             let estimate = |it: &Estimate| json!({"mean": rounded(it.mean), "margin": it.margin.map(rounded), "reference": it.reference});
-            let figures = row.figures.iter().map(|(name, it)| (*name, estimate(it)));
-            labels.chain(figures).collect::<Value>()
+            let metrics = row.metrics.iter().map(|(name, it)| (*name, estimate(it)));
+            labels.chain(metrics).collect::<Value>()
         };
         let table = |table: Table| (table.name().to_owned(), self.rows(table).map(row).collect());
         json!({
             "schema": "quorate.experiment/1", "title": self.title, "about": self.about, "seeds": self.seeds,
-            "shown": self.shown, "units": FIGURES.into_iter().collect::<Value>(),
+            "shown": self.shown, "units": METRICS.into_iter().collect::<Value>(),
             "tables": Table::ALL.into_iter().map(table).collect::<Map<_, _>>(),
         })
     }
@@ -119,8 +119,8 @@ impl Estimate {
     }
 }
 
-fn unit(figure: &str) -> &'static str {
-    FIGURES.iter().find(|(name, _)| *name == figure).map_or("", |(_, unit)| unit)
+fn unit(metric: &str) -> &'static str {
+    METRICS.iter().find(|(name, _)| *name == metric).map_or("", |(_, unit)| unit)
 }
 
 fn rounded(value: f64) -> f64 {

@@ -1,11 +1,11 @@
-//! Combines the figures of all runs into tables of means, with confidence intervals and reference values.
+//! Combines the metrics of all runs into tables of means, with confidence intervals and reference values.
 
 use std::collections::BTreeMap;
 
 use super::file::Settings;
 
-/// Each figure with its unit.
-pub(super) const FIGURES: [(&str, &str); 24] = [
+/// Each metric with its unit.
+pub(super) const METRICS: [(&str, &str); 24] = [
     ("requests", ""),
     ("reads", ""),
     ("throughput", "1/s"),
@@ -44,20 +44,20 @@ pub(super) enum Table {
     Timeline,
 }
 
-/// The figures of one row in one run. A figure has no value if nothing was there to measure.
+/// The metrics of one row in one run. A metric has no value if nothing was there to measure.
 #[derive(Debug)]
 pub(super) struct Sample {
     pub(super) table: Table,
     /// One for each of the table's columns after `case`.
     pub(super) labels: Vec<String>,
-    pub(super) figures: Vec<(&'static str, Option<f64>)>,
+    pub(super) metrics: Vec<(&'static str, Option<f64>)>,
 }
 
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) table: Table,
     pub(super) labels: Vec<String>,
-    pub(super) figures: BTreeMap<&'static str, Estimate>,
+    pub(super) metrics: BTreeMap<&'static str, Estimate>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -68,10 +68,10 @@ pub(super) struct Estimate {
     pub(super) reference: Option<f64>,
 }
 
-/// An expected value of a figure, in the rows that have all of these labels.
+/// An expected value of a metric, in the rows that have all of these labels.
 #[derive(Debug)]
 pub(super) struct Reference {
-    figure: &'static str,
+    metric: &'static str,
     labels: Vec<String>,
     value: f64,
 }
@@ -100,21 +100,21 @@ impl Table {
     }
 }
 
-pub(super) fn figure(text: &str) -> Result<&'static str, String> {
-    super::values::one_of(&FIGURES.map(|(name, _)| (name, name)), text)
+pub(super) fn metric(text: &str) -> Result<&'static str, String> {
+    super::values::one_of(&METRICS.map(|(name, _)| (name, name)), text)
 }
 
-/// Reads the entries of the form `reference.FIGURE.LABEL... = VALUE`.
+/// Reads the entries of the form `reference.METRIC.LABEL... = VALUE`.
 pub(super) fn references(settings: &Settings) -> Result<Vec<Reference>, String> {
     let number = |text: &str| {
         text.replace('_', "").parse().ok().filter(|it: &f64| it.is_finite()).ok_or(format!("'{text}' is not a number"))
     };
     let mut references = Vec::new();
     for entry in settings.under(&["reference"]) {
-        let figure = figure(&entry.path[1]).map_err(|problem| entry.problem(format!("is invalid: {problem}")))?;
+        let metric = metric(&entry.path[1]).map_err(|problem| entry.problem(format!("is invalid: {problem}")))?;
         let path: Vec<&str> = entry.path.iter().map(String::as_str).collect();
         references.extend(settings.get(&path, number)?.map(|value| Reference {
-            figure,
+            metric,
             labels: entry.path[2..].to_vec(),
             value,
         }));
@@ -127,14 +127,14 @@ pub(super) fn combine<'a>(case: &str, runs: &'a [Vec<Sample>], references: &[Ref
     let mut values: BTreeMap<_, BTreeMap<&'static str, Vec<f64>>> = BTreeMap::new();
     for sample in runs.iter().flatten() {
         let row = values.entry((sample.table, &sample.labels)).or_default();
-        for &(name, value) in &sample.figures {
+        for &(name, value) in &sample.metrics {
             value.into_iter().for_each(|value| row.entry(name).or_default().push(value));
         }
     }
     let row = |sample: &'a Sample| {
         let estimate = |(name, values): (&'static str, Vec<f64>)| {
             let applies =
-                |it: &&Reference| it.figure == name && it.labels.iter().all(|label| sample.labels.contains(label));
+                |it: &&Reference| it.metric == name && it.labels.iter().all(|label| sample.labels.contains(label));
             let reference = references.iter().filter(applies).max_by_key(|it| it.labels.len());
             (
                 name,
@@ -144,10 +144,10 @@ pub(super) fn combine<'a>(case: &str, runs: &'a [Vec<Sample>], references: &[Ref
                 },
             )
         };
-        let figures = values.remove(&(sample.table, &sample.labels))?.into_iter().map(estimate).collect();
-        Some(Row { table: sample.table, labels: [&[case.to_owned()], &sample.labels[..]].concat(), figures })
+        let metrics = values.remove(&(sample.table, &sample.labels))?.into_iter().map(estimate).collect();
+        Some(Row { table: sample.table, labels: [&[case.to_owned()], &sample.labels[..]].concat(), metrics })
     };
-    runs.iter().flatten().filter_map(row).filter(|row| !row.figures.is_empty()).collect()
+    runs.iter().flatten().filter_map(row).filter(|row| !row.metrics.is_empty()).collect()
 }
 
 impl Estimate {

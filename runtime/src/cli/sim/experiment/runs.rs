@@ -11,7 +11,7 @@ use quorate_traces::Origin;
 
 use super::results::Sample;
 use super::setup::Setup;
-use super::{figures, plan};
+use super::{metrics, plan};
 use crate::cli::console::{Console, print_stderr};
 use crate::cli::escape::escape;
 use crate::cli::exit::{Exit, Failure, OrExit};
@@ -20,7 +20,7 @@ use crate::cli::version;
 /// The name of the trace of a run that violates a property.
 pub(super) const TRACE: &str = "violation.trace.jsonl";
 
-/// The reason why a run has no figures.
+/// The reason why a run has no results.
 enum Stop {
     Violation(Box<(Plan, Report)>),
     Incomplete(String),
@@ -61,7 +61,7 @@ fn run(setup: &Setup, seed: u64) -> Result<Vec<Sample>, Stop> {
     let measurement = measure(&plan, &times).map_err(Stop::Incomplete)?;
     match measurement.report.first() {
         Some(_) => Err(Stop::Violation(Box::new((plan, measurement.report)))),
-        None => Ok(figures::of_run(setup, &plan, &measurement)),
+        None => Ok(metrics::of_run(setup, &plan, &measurement)),
     }
 }
 
@@ -72,7 +72,7 @@ fn explain(stop: Stop, (setup, seed): (&Setup, u64), out: &Path) -> Failure {
         Stop::Violation(failed) => *failed,
         Stop::Incomplete(problem) => {
             let error =
-                anyhow::anyhow!("{run}: {problem}, so there are no figures; make the workload or the cluster smaller");
+                anyhow::anyhow!("{run}: {problem}, so there are no results; make the workload or the cluster smaller");
             return Failure { exit: Exit::Unknown, error };
         }
     };
@@ -82,7 +82,7 @@ fn explain(stop: Stop, (setup, seed): (&Setup, u64), out: &Path) -> Failure {
     }
     let trace_file = file.display().to_string();
     let error =
-        anyhow::anyhow!("{run} violates a property, so there are no figures; run: quorate sim shrink {trace_file}");
+        anyhow::anyhow!("{run} violates a property, so there are no results; run: quorate sim shrink {trace_file}");
     let context = FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
     print_stderr(format_failure(&plan, &report, &context));
     Failure { exit: Exit::Violation, error }

@@ -1,4 +1,4 @@
-//! Computes the figures of one run from its history.
+//! Computes the metrics of one run from its history.
 
 use std::collections::BTreeMap;
 
@@ -52,16 +52,16 @@ pub(super) fn of_run(setup: &Setup, plan: &Plan, measurement: &Measurement) -> V
             let own = between(phase.from, phase.to);
             let served =
                 requests.iter().filter(|it| it.done.is_some_and(|done| (phase.from..phase.to).contains(&done)));
-            let mut figures = vec![("throughput", Some(per_second(served.count() as u64, phase)))];
-            figures.extend(request_figures(own, phase));
+            let mut metrics = vec![("throughput", Some(per_second(served.count() as u64, phase)))];
+            metrics.extend(request_metrics(own, phase));
             let stable_from = if phase.from == 0 { 0 } else { phase.from + SETTLE_TIME };
             let stable = between(stable_from, phase.to.saturating_sub(plan.shape.patience.request).max(stable_from));
-            figures.push(("ok_stable", percent(stable.iter().map(|request| request.done.is_some()))));
-            samples.push(Sample { table: Table::Requests, labels: labels(&[&phase.name]), figures });
+            metrics.push(("ok_stable", percent(stable.iter().map(|request| request.done.is_some()))));
+            samples.push(Sample { table: Table::Requests, labels: labels(&[&phase.name]), metrics });
             for (at, &age) in ages.iter().enumerate() {
                 let range = age..ages.get(at + 1).copied().unwrap_or(u64::MAX);
                 let reads = || own.iter().filter_map(|it| it.freshness).filter(|(age, _)| range.contains(age));
-                let figures = vec![
+                let metrics = vec![
                     ("reads", Some(reads().count() as f64)),
                     ("fresh", percent(reads().map(|(_, is_fresh)| is_fresh))),
                     ("model", predictions.as_ref().map(|predictions| predictions[at])),
@@ -69,14 +69,14 @@ pub(super) fn of_run(setup: &Setup, plan: &Plan, measurement: &Measurement) -> V
                 samples.push(Sample {
                     table: Table::Freshness,
                     labels: labels(&[&phase.name, &show_micros(age)]),
-                    figures,
+                    metrics,
                 });
             }
         }
         let interval = setup.workload.time.div_ceil(INTERVALS);
         for from in (0..setup.workload.time).step_by(interval as usize) {
-            let figures = vec![("ok", percent(between(from, from + interval).iter().map(|it| it.done.is_some())))];
-            samples.push(Sample { table: Table::Timeline, labels: labels(&[&show_micros(from)]), figures });
+            let metrics = vec![("ok", percent(between(from, from + interval).iter().map(|it| it.done.is_some())))];
+            samples.push(Sample { table: Table::Timeline, labels: labels(&[&show_micros(from)]), metrics });
         }
     }
     samples.extend(load_samples(setup, &phases, measurement));
@@ -117,10 +117,10 @@ fn requests(setup: &Setup, plan: &Plan, measurement: &Measurement) -> BTreeMap<(
     groups
 }
 
-fn request_figures(requests: &[Request], phase: &Phase) -> Vec<(&'static str, Option<f64>)> {
+fn request_metrics(requests: &[Request], phase: &Phase) -> Vec<(&'static str, Option<f64>)> {
     let share = |ending| percent(requests.iter().map(|request| request.ending == ending));
     let versions = || requests.iter().map(|request| request.versions).filter(|&versions| versions > 0);
-    let mut figures = vec![
+    let mut metrics = vec![
         ("requests", Some(requests.len() as f64)),
         ("ok", share(Ending::Ok)),
         ("failed", share(Ending::Failed)),
@@ -140,9 +140,9 @@ fn request_figures(requests: &[Request], phase: &Phase) -> Vec<(&'static str, Op
         times.sort_unstable();
         let at = |per_mille: usize| Some(*times.get((times.len() * per_mille).div_ceil(1_000).checked_sub(1)?)? as f64);
         let micros = [mean(times.iter().map(|&time| time as f64)), at(500), at(990), at(999)];
-        figures.extend(names.into_iter().zip(micros.map(|micros| Some(micros? / 1e3))));
+        metrics.extend(names.into_iter().zip(micros.map(|micros| Some(micros? / 1e3))));
     }
-    figures
+    metrics
 }
 
 /// Returns the longest time from a request that did not succeed to the next one that did, or to `end`.
@@ -164,16 +164,16 @@ fn load_samples(setup: &Setup, phases: &[Phase], measurement: &Measurement) -> V
         let loads: Vec<f64> = inputs.map(|(before, after)| per_second(after - before, phase)).collect();
         let (average, highest) =
             (mean(loads.iter().copied()).unwrap_or(0.0), loads.iter().copied().fold(0.0, f64::max));
-        let figures = vec![
+        let metrics = vec![
             ("load", Some(average)),
             ("balance", (highest > 0.0).then(|| average / highest)),
             ("unbalanced", percent(loads.iter().map(|load| (load - average).abs() > IMBALANCE_MAX * average))),
             ("wan", Some(per_second(ends[1].wan_bytes - ends[0].wan_bytes, phase) / 1e3)),
         ];
-        samples.push(Sample { table: Table::Cluster, labels: vec![phase.name.clone()], figures });
+        samples.push(Sample { table: Table::Cluster, labels: vec![phase.name.clone()], metrics });
         for (member, load) in setup.deployment.layout.members.iter().zip(loads) {
             let labels = vec![phase.name.clone(), member.name.clone()];
-            samples.push(Sample { table: Table::Nodes, labels, figures: vec![("load", Some(load))] });
+            samples.push(Sample { table: Table::Nodes, labels, metrics: vec![("load", Some(load))] });
         }
     }
     samples
