@@ -6,6 +6,9 @@ mod commit;
 use std::error::Error;
 use std::path::PathBuf;
 
+/// The fields that the messages have gained since release 0.2.0. Its public structs cannot gain a field.
+const LATER_FIELDS: [(&str, &str); 1] = [("CompareAndSetRequest", "ttl_ms")];
+
 fn main() -> Result<(), Box<dyn Error>> {
     commit::main();
     println!("cargo::rerun-if-changed=proto");
@@ -13,6 +16,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     compiler.include_source_info(true).open_file("quorate/v1/kv.proto")?;
     let out_dir = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets it"));
     std::fs::write(out_dir.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
-    tonic_prost_build::configure().build_transport(false).bytes(".").compile_fds(compiler.file_descriptor_set())?;
+    let generator = || tonic_prost_build::configure().build_transport(false).bytes(".");
+    let current_dir = out_dir.join("current");
+    std::fs::create_dir_all(&current_dir)?;
+    generator().build_client(false).out_dir(current_dir).compile_fds(compiler.file_descriptor_set())?;
+    let mut released = compiler.file_descriptor_set();
+    for message in released.file.iter_mut().flat_map(|file| &mut file.message_type) {
+        let name = message.name().to_owned();
+        message.field.retain(|field| !LATER_FIELDS.contains(&(&name, field.name())));
+    }
+    generator().compile_fds(released)?;
     Ok(())
 }

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `cli` | flags, output and exit codes, with one module per command |
 //! | `backup` | `quorate backup` and `quorate restore` |
+//! | `import` | `quorate import`: copies keys from Redis |
 //! | `bench` | `quorate bench`: the load generator |
 //! | `demo` | `quorate demo`: a local cluster with fault injection |
 //! | `html` | self-contained HTML reports |
@@ -22,6 +23,8 @@ mod cli;
 #[cfg(feature = "store")]
 mod demo;
 mod html;
+#[cfg(feature = "store")]
+mod import;
 
 use std::process::ExitCode;
 
@@ -90,6 +93,8 @@ enum Command {
     Backup(backup::Backup),
     #[cfg(feature = "store")]
     Restore(backup::Restore),
+    #[cfg(feature = "store")]
+    Import(import::Import),
     #[cfg(feature = "store")]
     Bench(bench::Bench),
     Version(cli::version::Version),
@@ -160,6 +165,8 @@ fn dispatch(command: Command, console: &Console) -> CommandResult {
         Command::Backup(backup) => backup.run(console),
         #[cfg(feature = "store")]
         Command::Restore(restore) => restore.run(console),
+        #[cfg(feature = "store")]
+        Command::Import(import) => import.run(console),
         #[cfg(feature = "store")]
         Command::Bench(bench) => bench.run(console),
         Command::Version(version) => version.run(console),

@@ -8,7 +8,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand, TargetKind};
 
 /// For each crate: its name, its directory, the workspace crates it may depend on, and the strings forbidden in its
 /// sources.
-const CRATES: [(&str, &str, &[&str], &[&str]); 9] = [
+const CRATES: [(&str, &str, &[&str], &[&str]); 10] = [
     ("quorate-node", "core/node", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
     ("quorate-core", "core", &["quorate-node"], &["std::", "tokio"]),
     ("quorate-checker", "checker", &[], &["quorate_core", "quorate_sim", "quorate_traces", "quorate_runtime"]),
@@ -24,12 +24,13 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 9] = [
         &["quorate-node", "quorate-core", "quorate-traces", "quorate-checker"],
         &["quorate_runtime", "tokio", "std::net", "std::time", "SystemTime", "HashMap", "HashSet"],
     ),
+    ("quorate-client", "runtime/client", &[], &[]),
     ("quorate-console", "runtime/console", &[], &[]),
     ("quorate-storage", "runtime/storage", &["quorate-node", "quorate-core", "quorate-console"], &[]),
     (
         "quorate-server",
         "runtime/server",
-        &["quorate-node", "quorate-core", "quorate-traces", "quorate-console", "quorate-storage"],
+        &["quorate-node", "quorate-core", "quorate-traces", "quorate-client", "quorate-console", "quorate-storage"],
         &[],
     ),
     (
@@ -41,6 +42,7 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 9] = [
             "quorate-traces",
             "quorate-sim",
             "quorate-checker",
+            "quorate-client",
             "quorate-console",
             "quorate-storage",
             "quorate-server",

@@ -9,11 +9,12 @@ use std::fs;
 use std::path::Path;
 
 /// The crates that are checked.
-const CRATES: [&str; 9] = [
+const CRATES: [&str; 10] = [
     "checker",
     "core",
     "core/node",
     "runtime",
+    "runtime/client",
     "runtime/console",
     "runtime/server",
     "runtime/storage",

@@ -102,6 +102,11 @@ pub(super) struct Hex(pub(super) u64);
 impl Manifest {
     /// Reads the manifest of a finished backup, and checks its list of files.
     pub(super) fn of_finished(directory: &Path) -> Result<Self, Failure> {
+        if directory.extension().is_some_and(|extension| extension == "rdb") && directory.is_file() {
+            let advice =
+                "a Redis dump is not a backup; load it into redis-server, and copy its keys with quorate import";
+            return Err(io_failure(directory, std::io::Error::other(advice)));
+        }
         fs::read_dir(directory).map_err(|error| io_failure(directory, error))?;
         let path = directory.join(MANIFEST);
         let Some(manifest) = Self::read(&path)? else {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use quorate_client::{Builder, Client};
 use quorate_server::client::{Connection, Connector};
 use quorate_server::secret::Secret;
 use quorate_server::tls::{ClientTls, Socket};
@@ -80,6 +81,15 @@ impl AccessArgs {
 }
 
 impl Access {
+    /// Returns the settings of a client of the cluster at `addresses`.
+    pub(crate) fn client(&self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Builder {
+        let builder = self.connector.client_tls().into_iter().fold(Client::builder(addresses), Builder::tls);
+        match &self.password {
+            Some(password) => builder.login(self.user.as_deref().unwrap_or("default"), password.bytes()),
+            None => builder,
+        }
+    }
+
     /// Opens a RESP connection, without logging in.
     pub(crate) async fn open(&self, address: &str, timeout: Duration) -> io::Result<Connection<Socket>> {
         self.connector.open(address, timeout).await

@@ -36,6 +36,17 @@ pub(crate) fn reply_failure(error_reply: &str) -> Failure {
     failure(error_reply_exit(error_reply), error_reply)
 }
 
+/// Converts an error of the client library into a failure.
+pub(crate) fn client_failure(error: &quorate_client::Error) -> Failure {
+    use quorate_client::{Cause, Error};
+    match error {
+        Error::NotApplied { cause: Cause::Denied, message, .. } => failure(Exit::Permission, message),
+        Error::NotApplied { cause: Cause::Invalid, message, .. } => failure(Exit::Usage, message),
+        Error::NotApplied { message, .. } => failure(Exit::Unreachable, message),
+        _ => failure(Exit::Temporary, &error.to_string()),
+    }
+}
+
 /// Converts the error of a connection into a failure, with advice if TLS refused it.
 pub(crate) fn connection_failure(error: io::Error) -> Failure {
     failure(if is_tls_refusal(&error) { Exit::Permission } else { Exit::Unreachable }, &error.to_string())

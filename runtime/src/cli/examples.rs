@@ -169,6 +169,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ),
     ("backup verify", &[("quorate backup verify monday", "")]),
     ("restore", &[("quorate restore monday --addr 10.0.1.1:6379", "run it again to resume")]),
+    ("import", &[("quorate import redis://10.0.2.1:6379 --addr 10.0.0.1:6379", "run it again to resume")]),
     (
         "bench",
         &[

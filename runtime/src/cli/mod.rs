@@ -39,7 +39,7 @@ pub(crate) mod keys;
 #[cfg(feature = "store")]
 pub(crate) mod kv;
 #[cfg(feature = "store")]
-mod new_file;
+pub(crate) mod new_file;
 #[cfg(feature = "store")]
 mod node_config;
 pub(crate) mod panics;

@@ -22,6 +22,7 @@ use super::transport::Endpoint;
 use crate::cli::access::Access;
 use crate::cli::current_exe;
 use crate::cli::http;
+use quorate_node::types::keyspace::Mode;
 
 /// The parameters of a demo cluster.
 #[derive(Clone, Debug)]
@@ -451,9 +452,8 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          memtable = \"1MiB\"\n",
         me + 1,
     );
-    if non_atomic_multi {
-        text += "\n[redis]\nnon_atomic_multi = true\n";
-    }
+    let is_ordered = keyspaces.default_mode == Mode::Chain;
+    text += &format!("\n[redis]\nnon_atomic_multi = {non_atomic_multi}\nordered_pipelines = {is_ordered}\n");
     text += &keyspaces.configuration([rf, r, w], &layout.replicas_per_region);
     for (other, ports) in ports.iter().enumerate() {
         let peer = if other == me { peer } else { links.port(me, other) };

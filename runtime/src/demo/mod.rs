@@ -11,9 +11,11 @@ mod certificates;
 mod chaos;
 mod cleanup;
 mod cluster;
+mod counters;
 mod introduction;
 mod keyspaces;
 mod levels;
+mod library;
 mod load;
 mod local_quorum;
 mod locks;
@@ -46,8 +48,10 @@ use carts::CartWorkload;
 use chaos::{ActiveFaults, Chaos, Kind, Kinds, Until};
 use cleanup::CleanupProcess;
 use cluster::Cluster;
+use counters::CounterWorkload;
 use introduction::print_introduction;
 use levels::LevelWorkload;
+use library::LibraryWorkload;
 use load::{Client, Load};
 use local_quorum::LocalQuorumWorkload;
 use locks::LockWorkload;
@@ -273,6 +277,8 @@ impl Demo {
             carts: None,
             locals: None,
             locks: None,
+            counter: None,
+            library_operations: None,
             levels: None,
         };
         print_introduction(console, &cluster, &layout);
@@ -285,6 +291,7 @@ impl Demo {
         let [siblings, chain, lww] = [Mode::Siblings, Mode::Chain, Mode::Lww].map(|mode| keyspaces.prefix_of(mode));
         let carts = self.chaos.then(|| CartWorkload::start(cluster.endpoints(), siblings, &protocols, layout.w, seed));
         let locks = self.chaos.then(|| LockWorkload::start(cluster.endpoints(), chain, seed));
+        let counter = self.chaos.then(|| CounterWorkload::start(cluster.endpoints(), chain));
         if self.chaos {
             let has_regions = layout.regions.len() > 1;
             stats.levels =
@@ -296,6 +303,7 @@ impl Demo {
                 trackers.clone().for_each(|tracker| tracker.observe(cluster, faults));
                 locks.iter().for_each(|locks| locks.observe_clocks(faults.has(Kind::Clock)));
             };
+            let library = LibraryWorkload::start(Rc::clone(&load), &stats.endpoints, seed).await.or_exit(Exit::Bug)?;
             load.set_rate(self.rate.max(1));
             stats.chaos = Some(
                 self.inject_faults(console, &mut cluster, (&load, &observe), (kinds, seed), &stop)
@@ -303,6 +311,7 @@ impl Demo {
                     .or_exit(Exit::Bug)?,
             );
             load.set_rate(0);
+            stats.library_operations = Some(library.stop().await);
             if let Some(levels) = &stats.levels {
                 levels.stop().await;
             }
@@ -312,6 +321,9 @@ impl Demo {
         }
         if let Some(locks) = &locks {
             locks.stop().await;
+        }
+        if let Some(counter) = &counter {
+            counter.stop().await;
         }
         if !self.yes && stop.exit().is_none() {
             tokio::select! {
@@ -341,6 +353,9 @@ impl Demo {
         }
         if let Some(locks) = &locks {
             stats.locks = Some(locks.check(READY_TIMEOUT).await);
+        }
+        if let Some(counter) = &counter {
+            stats.counter = Some(counter.check(READY_TIMEOUT).await);
         }
         let (outcome, check_exit) = stats.check(&load, &history, LwwKeyModel::Lww, Some(FINAL_READER))?;
         Ok((Some(outcome), if check_exit == Exit::Ok { exit } else { check_exit }))

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::carts::CartResults;
 use super::chaos::{ChaosResults, Kind};
 use super::cluster::Layout;
+use super::counters::CounterResults;
 use super::levels::{LevelResults, LevelWorkload};
 use super::load::Load;
 use super::locks::LockResults;
@@ -38,6 +39,9 @@ pub(super) struct RunStats {
     pub(super) chaos: Option<ChaosResults>,
     pub(super) carts: Option<CartResults>,
     pub(super) locks: Option<LockResults>,
+    pub(super) counter: Option<CounterResults>,
+    /// The number of operations that users of the client library completed.
+    pub(super) library_operations: Option<u64>,
     pub(super) levels: Option<Rc<LevelWorkload>>,
     /// The requests at a local consistency level in isolated regions.
     pub(super) locals: Option<AvailabilityCounts>,
@@ -60,10 +64,12 @@ impl RunStats {
         result.add(self.chaos.iter().flat_map(|chaos| chaos.findings.iter().cloned()));
         result.add(self.carts.iter().flat_map(|carts| carts.findings.iter().cloned()));
         result.add(self.locks.iter().flat_map(|locks| locks.findings.iter().cloned()));
+        result.add(self.counter.iter().flat_map(|counter| counter.findings.iter().cloned()));
         let completed = load.completed_by_protocol().unwrap_or_default();
         let is_mixed = completed.iter().any(|(protocol, _)| *protocol != Protocol::Resp);
         let is_incomplete = is_mixed && completed.iter().any(|(_, count)| *count == 0)
             || self.locks.as_ref().is_some_and(|locks| !locks.is_complete)
+            || self.counter.as_ref().is_some_and(|counter| counter.verdict == Verdict::Unknown)
             || levels.as_ref().is_some_and(|levels| !levels.is_complete());
         if is_incomplete && result.verdict == Verdict::Ok {
             result.verdict = Verdict::Unknown;
@@ -105,6 +111,11 @@ impl RunStats {
             headline.extend(carts.availability.describe("requests during partitions").map(|text| format!(" ({text})")));
         }
         headline.extend(self.locks.as_ref().map(|locks| format!(", {}", locks.describe())));
+        headline.extend(
+            self.counter.as_ref().map(|counter| format!(", {} scripted increments", grouped(counter.increments))),
+        );
+        headline
+            .extend(self.library_operations.map(|count| format!(", {} operations of the Rust client", grouped(count))));
         let locals = self.locals.and_then(|locals| locals.describe("local_quorum requests in isolated regions"));
         headline.extend(locals.map(|text| format!(", {text}")));
         if result.lww_keys > 0 {
@@ -113,6 +124,16 @@ impl RunStats {
         if is_mixed {
             headline += &describe_protocols(&completed);
         }
+        let chaos = self.chaos.as_ref().map(|chaos| json!({
+            "seed": self.seed, "kills": chaos.count(Kind::Kill), "pauses": chaos.count(Kind::Pause),
+            "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
+            "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
+            "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
+            "region_link_cuts": chaos.count(Kind::RegionLink), "region_restarts": chaos.count(Kind::RegionRestart),
+            "memory_early_bytes": chaos.memory.warm_up_peaks, "memory_end_bytes": chaos.memory.final_bytes(),
+            "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
+            "restarts": chaos.restarts.len(), "costs": chaos.costs.to_json(),
+}));
         let object = json!({
             "schema": "quorate.demo/1", "verdict": result.verdict.name(), "findings": result.findings,
             "operations": result.operations, "acknowledged_writes": done.acknowledged_writes,
@@ -125,19 +146,12 @@ impl RunStats {
             "behind_cuts": self.carts.as_ref().map(|carts| carts.availability.to_json()),
             "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
             "locks": self.locks.as_ref().map(LockResults::to_json),
+            "scripted_increments": self.counter.as_ref().map(|counter| counter.increments),
+            "rust_client_operations": self.library_operations,
             "ledger_writes": result.writes_checked, "us": took.as_micros() as u64,
             "longest_gap_us": done.longest_gap.as_micros() as u64,
             "longest_gap_faults": done.longest_gap_faults.names(),
-            "chaos": self.chaos.as_ref().map(|chaos| json!({
-                "seed": self.seed, "kills": chaos.count(Kind::Kill), "pauses": chaos.count(Kind::Pause),
-                "cuts": chaos.count(Kind::Cut), "lost_logs": chaos.count(Kind::Log),
-                "full_disks": chaos.count(Kind::Full), "flipped_bits": chaos.count(Kind::Flip),
-                "clock_jumps": chaos.count(Kind::Clock), "region_cuts": chaos.count(Kind::Region),
-                "region_link_cuts": chaos.count(Kind::RegionLink), "region_restarts": chaos.count(Kind::RegionRestart),
-                "memory_early_bytes": chaos.memory.warm_up_peaks, "memory_end_bytes": chaos.memory.final_bytes(),
-                "slowest_restart_us": chaos.slowest_restart().unwrap_or_default().as_micros() as u64,
-                "restarts": chaos.restarts.len(), "costs": chaos.costs.to_json(),
-            })),
+            "chaos": chaos,
         });
         let mut table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
         table.extend(levels.as_ref().map(LevelResults::table));

@@ -4,7 +4,7 @@
 use assert_cmd::Command;
 
 /// All commands and subcommands.
-const COMMANDS: [&str; 67] = [
+const COMMANDS: [&str; 68] = [
     "",
     "sim",
     "sim list",
@@ -68,6 +68,7 @@ const COMMANDS: [&str; 67] = [
     "backup",
     "backup verify",
     "restore",
+    "import",
     "bench",
     "version",
     "completion",

@@ -1,4 +1,5 @@
-// The Node.js uses of `applications`. Arguments: a port and the names of uses. Prints each one's error, or null, as JSON.
+// The Node.js uses of `applications`. Arguments: a port, a number of keys, and the names of uses.
+// Prints each one's error, or null, as JSON.
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
 const express = require("express");
@@ -10,9 +11,19 @@ const url = `redis://${host}:${port}`;
 // Longer than any run, so that no result depends on speed.
 const TTL_SECONDS = 3600;
 const TTL_MS = 1000 * TTL_SECONDS;
-const USE_MS_MAX = 120_000;
-// Enough keys to cover every node of a cluster.
-const MANY = Array.from({ length: 100 }, (_, number) => `item${number}`);
+const USE_MS_MAX = 300_000;
+const MANY = Array.from({ length: Number(process.argv[3]) }, (_, number) => `item${number}`);
+const [CLIENTS, ROUNDS] = [4, 50];
+
+// Runs concurrent clients, each with the step that `makeStep` returns. Returns how many steps have returned true.
+async function countConcurrently(makeStep) {
+  let count = 0;
+  const run = async (step) => {
+    for (let round = 0; round < ROUNDS; round++) if (await step()) count++;
+  };
+  await Promise.all(Array.from({ length: CLIENTS }, () => run(makeStep())));
+  return count;
+}
 
 async function serve(app) {
   const server = app.listen(0, host);
@@ -64,7 +75,7 @@ const uses = {
   },
 
   async "Keyv: setMany"() {
-    const [cache, keys] = [keyv("many"), ["a", "b", "c"]];
+    const [cache, keys] = [keyv("many"), MANY];
     await cache.setMany(keys.map((key) => ({ key, value: key, ttl: TTL_MS })));
     assert.deepEqual(await cache.get(keys), keys);
   },
@@ -74,6 +85,11 @@ const uses = {
     const limiter = new RateLimiterRedis({ storeClient: new Redis(url), points: 1, duration: TTL_SECONDS });
     assert.equal((await limiter.consume("ada")).remainingPoints, 0);
     await assert.rejects(limiter.consume("ada"), (refusal) => refusal.consumedPoints === 2);
+    const allowed = await countConcurrently(() => {
+      const shared = new RateLimiterRedis({ storeClient: new Redis(url), points: 150, duration: TTL_SECONDS });
+      return () => shared.consume("crowd").catch((refusal) => assert.ok(refusal.consumedPoints > 150, String(refusal)));
+    });
+    assert.equal(allowed, 150);
   },
 
   async "rate-limit-redis: requests"() {
@@ -81,9 +97,10 @@ const uses = {
     const { RedisStore } = require("rate-limit-redis");
     const client = await createClient({ url }).connect();
     const store = new RedisStore({ sendCommand: (...command) => client.sendCommand(command) });
-    const app = express().use(rateLimit({ store, limit: 1, windowMs: TTL_MS }));
+    const app = express().use(rateLimit({ store, limit: 150, windowMs: TTL_MS }));
     const site = await serve(app.get("/", (_, response) => response.end()));
-    assert.deepEqual([(await fetch(site)).status, (await fetch(site)).status], [200, 429]);
+    assert.equal(await countConcurrently(() => async () => (await fetch(site)).ok), 150);
+    assert.equal((await fetch(site)).status, 429);
   },
 
   async "redlock: lock"() {
@@ -92,7 +109,16 @@ const uses = {
     const lock = await redlock.lock("resource", TTL_MS);
     await assert.rejects(redlock.lock("resource", TTL_MS));
     await lock.unlock();
-    await redlock.lock("resource", TTL_MS);
+    await countConcurrently(() => {
+      const client = new Redis(url);
+      const patient = new Redlock([client], { retryCount: -1, retryDelay: 5, retryJitter: 5 });
+      return async () => {
+        const held = await patient.lock("resource", TTL_MS);
+        await client.set("guarded", Number(await client.get("guarded")) + 1);
+        await held.unlock();
+      };
+    });
+    assert.equal(Number(await new Redis(url).get("guarded")), CLIENTS * ROUNDS);
   },
 
   async "BullMQ: add"() {
@@ -115,7 +141,7 @@ function errorOf(use) {
 
 async function main() {
   const errors = {};
-  for (const name of process.argv.slice(3).filter((name) => name in uses)) errors[name] = await errorOf(uses[name]);
+  for (const name of process.argv.slice(4).filter((name) => name in uses)) errors[name] = await errorOf(uses[name]);
   // Exiting closes the connections and servers that the uses leave open.
   process.stdout.write(`${JSON.stringify(errors)}\n`, () => process.exit(0));
 }

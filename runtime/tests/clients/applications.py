@@ -1,8 +1,9 @@
-"""The Python uses of `applications`. Arguments: a port and the names of uses. Prints each one's error, or null, as JSON.
+"""The Python uses of `applications`. Arguments: a port, a number of keys, and the names of uses.
 
-Each use imports its own library, so that a subset needs only its packages.
+Prints each one's error, or null, as JSON. Each use imports its own library, so that a subset needs only its packages.
 """
 import asyncio, http.server, json, signal, sys, threading, time
+from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
@@ -10,9 +11,10 @@ PORT = int(sys.argv[1])
 URL = f"redis://127.0.0.1:{PORT}/0"
 # Longer than any run, so that no result depends on speed.
 TTL = 3600
-USE_SECONDS_MAX = 120
-# Enough keys to cover every node of a cluster.
-MANY = {f"item{number}": number for number in range(100)}
+USE_SECONDS_MAX = 300
+MANY = {f"item{number}": number for number in range(int(sys.argv[2]))}
+THREADS, ROUNDS = 4, 50
+TOTAL = THREADS * ROUNDS
 FEW = {"a": 1, "b": 2, "c": 3}
 USES = {}
 
@@ -23,6 +25,12 @@ def use(name):
 
 def connect():
     return redis.Redis(host="127.0.0.1", port=PORT)
+
+
+def concurrently(step):
+    """Returns the results of TOTAL calls of `step` from several threads."""
+    with ThreadPoolExecutor(THREADS) as pool:
+        return list(pool.map(lambda _: step(), range(TOTAL)))
 
 
 def assert_expires(key):
@@ -73,7 +81,7 @@ def redis_py_counter():
     client = connect()
     assert client.incr("hits") == 1
     assert client.expire("hits", TTL)
-    assert client.incr("hits") == 2
+    assert sorted(concurrently(lambda: client.incr("hits"))) == list(range(2, 2 + TOTAL))
     assert_expires("hits")
 
 
@@ -102,6 +110,14 @@ def redis_py_lock(name, timeout):
     with connect().lock(name, timeout=timeout):
         assert not connect().lock(name).acquire(blocking=False)
     assert not connect().lock(name).locked()
+    client = connect()
+
+    def add_one():
+        with client.lock(name, timeout=timeout, sleep=0.005):
+            client.set(f"{name}-total", int(client.get(f"{name}-total") or 0) + 1)
+
+    concurrently(add_one)
+    assert int(client.get(f"{name}-total")) == TOTAL
 
 
 use("redis-py: Lock with a timeout")(lambda: redis_py_lock("timed-lock", TTL))
@@ -148,14 +164,15 @@ def django_incr():
     cache = django_cache()
     cache.set("views", 1)
     assert [cache.incr("views"), cache.incr("views", 10), cache.decr("views")] == [2, 12, 11]
+    assert max(concurrently(lambda: django_cache().incr("views"))) == 11 + TOTAL
     assert_expires(cache.make_key("views"))
 
 
 @use("Django: set_many")
 def django_set_many():
     cache = django_cache()
-    cache.set_many(FEW)
-    assert cache.get_many(FEW) == FEW
+    cache.set_many(FEW | MANY)
+    assert cache.get_many(FEW | MANY) == FEW | MANY
     assert_expires(cache.make_key("c"))
 
 
@@ -174,6 +191,15 @@ def django_redis_basics():
     cache = django_cache("other")
     assert cache.set("profile", {"name": "ada"})
     assert cache.get("profile") == {"name": "ada"} and 0 < cache.ttl("profile") <= TTL
+
+
+@use("django-redis: incr")
+def django_redis_incr():
+    cache = django_cache("other")
+    cache.set("clicks", 0)
+    concurrently(lambda: django_cache("other").incr("clicks"))
+    assert cache.get("clicks") == TOTAL
+    assert_expires(str(cache.make_key("clicks")))
 
 
 @use("django-redis: delete_pattern")
@@ -277,6 +303,7 @@ def limits_hit():
 
     limiter = limits.strategies.FixedWindowRateLimiter(limits.storage.storage_from_string(URL))
     assert [limiter.hit(limits.parse("2/hour"), "ada") for _ in range(3)] == [True, True, False]
+    assert sum(concurrently(lambda: limiter.hit(limits.parse("150/hour"), "crowd"))) == 150
 
 
 @use("python-redis-lock: acquire")
@@ -340,4 +367,4 @@ def error_of(function):
 
 
 signal.signal(signal.SIGALRM, on_timeout)
-print(json.dumps({name: error_of(USES[name]) for name in sys.argv[2:] if name in USES}))
+print(json.dumps({name: error_of(USES[name]) for name in sys.argv[3:] if name in USES}))

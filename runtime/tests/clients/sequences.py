@@ -3,7 +3,7 @@
 No result may depend on time. Every expiry is therefore in the past or hours away, and no two relative TTLs of a sequence
 are close, since GT and LT would compare them to the millisecond.
 """
-import dataclasses, random
+import dataclasses, hashlib, random
 
 KEYS = ["a", "b", "{a}c]"]
 I64_MAX = 2**63 - 1
@@ -12,6 +12,17 @@ INTEGERS = [0, 1, -1, 7, 100, I64_MAX, I64_MAX - 1, -I64_MAX, -I64_MAX - 1]
 FLOATS = ["0.5", "-1.25", "3", "5.0e3", "1E-2", ".5", "5.", "+1.5", "-0", "0100", "0.1", "", " 1", "1 ", "1e", ".", "nan"]
 VALUES = ["", "v", "hello world", "\r\n", "\x00\xff", "\xff\xff", "\x00", "10", "-3", "1.5", *NOT_INTEGERS[:3], *INTEGERS]
 PATTERNS = ["*", "a", "?", "[ab]", "[^a]*", "[a-c]", "[c-a]", "{a}*", "*[\\]]", "\\a", "*c]", "[", "[]", "**b", "A", ""]
+# Lua expressions. `r` is the reply of the script's last command, and `t` a text.
+RESULTS = [
+    "r", "r", "r", "{r, 7}", "type(r)", "{1, 2.9, -2.9, 'x', false, true, nil, 7}", "{{}, {r}}", "2^63, 1", "tonumber(t)",
+    "redis.status_reply('FINE')", "redis.error_reply('MY problem')", "redis.error_reply('problem')", "{err = 'a b'}",
+    "redis.sha1hex(t)", "#KEYS + #ARGV", "{unpack(ARGV)}", "cjson.encode({t, 10 / 4, {a = true}, {}})",
+    "cjson.decode('[1.5, \"a\", {\"b\": null}, [2]]')", "{t:find('%d+')}", "{t:match('^(.-)(%d*)$')}", "{t:gsub('%W', '%%')}",
+    "{pcall(error, t)}", "{pcall(redis.call, 'get')}", "redis.pcall('get', {})", "redis.pcall()", "error(t)", "nosuch",
+    "string.format('%5.1f|%s', 1 / 3, 2^53)", "table.concat({t:byte(1, 3)}, t:rep(2))", "redis.replicate_commands()",
+    "{xpcall(function() error('x', 0) end, string.upper)}", "redis.call('echo', 0.1)", "#redis.call('time')", "+",
+]
+INEXACT = ["TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "INCRBYFLOAT", "BITCOUNT", "BITPOS", "GETEX"]
 # Absolute expiry times start in the year 2200, beyond every relative TTL.
 ABSOLUTE_SECONDS_MIN = 7_258_118_400
 TTL_STEP_SECONDS = 20_000
@@ -52,6 +63,8 @@ class Generator:
 
     def group(self):
         kind = self.random.random()
+        if kind < 0.15:
+            return self.script()
         if kind < 0.76:
             return [self.data_command(self.keys)]
         if kind < 0.84:
@@ -65,6 +78,23 @@ class Generator:
             # Redis counts an expired key until something reads it.
             return [self.command("MGET", *KEYS, is_required=True), self.command("DBSIZE")]
         return [self.command(*(self.listing() if kind < 0.96 else self.connection_command()))]
+
+    def script(self):
+        """Returns a call of a script that sends a few commands on one key, and then computes a result."""
+        key, lines = self.pick(*self.keys), ["local r, t = nil, ARGV[1]"]
+        for _ in range(self.pick(0, 1, 1, 2, 4)):
+            words = self.data_command([key]).words
+            # Such a reply depends on the time, on rounding, or on the order of argument checks.
+            is_comparable = words[0].upper() not in INEXACT and "extra" not in words
+            quoted = ("'" + "".join(f"\\{ord(each):03}" for each in word) + "'" for word in words)
+            lines += [f"r = redis.{self.pick('call', 'pcall')}({', '.join(quoted)})"] if is_comparable else []
+        source = "\n".join([*lines, f"return {self.pick(*RESULTS)}"])
+        arguments, suffix = [1, key, self.pick("", "v", "a 12", "10", "a/b\t")], self.pick("", "", "", "_RO")
+        if self.chance(0.7):
+            return [self.command(f"EVAL{suffix}", source, *arguments)]
+        digest = hashlib.sha1(source.encode()).hexdigest()
+        load = [self.command("SCRIPT", "LOAD", source, is_required=True)] if self.chance(0.8) else []
+        return [*load, self.command("SCRIPT", "EXISTS", digest), self.command(f"EVALSHA{suffix}", digest, *arguments)]
 
     def transaction(self, keys):
         queued = [self.data_command(keys) for _ in range(self.pick(0, 1, 2, 3, 5))]
@@ -160,6 +190,7 @@ class Generator:
             ["SELECT", self.integer(0)], ["AUTH", "x"], ["AUTH", "default", "x"], ["HELLO", self.integer(1, 4)],
             ["CLIENT", "SETNAME", self.pick("app", "", "a b")], ["CLIENT", "GETNAME"], ["ACL", "WHOAMI"],
             ["EXEC"], ["DISCARD"], ["UNWATCH"], ["WATCH"], ["NOSUCH"], ["NOSUCH", "a", "b"], ["DBSIZE", "x"], ["KEYS"],
+            ["EVAL", "return 1", self.integer(0, 1, -1)], ["SCRIPT", "FLUSH"], ["COMMAND", "GETKEYS", "MSET", "a", "b"],
         )
 
     def value(self):

@@ -50,6 +50,7 @@ fn drop_in_settings_are_written_only_on_request() {
         let file = fs::read_to_string(folder.path().join("n2.toml")).unwrap();
         assert!(file.contains(&format!("prefix = \"\"\nmode = \"{mode}\"")), "{file}");
         assert_eq!(file.contains("\nnon_atomic_multi = true"), is_non_atomic, "{file}");
+        assert_eq!(file.contains("\nordered_pipelines = true"), mode == "chain", "{file}");
         assert_eq!(file.contains("\ncluster_client = \"10.0.0.2:6380\""), has_cluster_port, "{file}");
     }
 }

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_server::client::{Connector, GrpcChannel};
 use quorate_server::grpc::proto::compare_and_set_request::Condition;
-use quorate_server::grpc::proto::{BatchGetRequest, CompareAndSetRequest, GetRequest, Level, PutRequest, PutResponse};
+use quorate_server::grpc::proto::{
+    BatchGetRequest, CompareAndSetRequest, CompareAndSetResponse, GetRequest, Level, PutRequest, PutResponse,
+};
 use quorate_server::grpc::{OUTCOME_TRAILER, RETRY_TOKEN_TRAILER, is_not_applied};
 use tonic::{Code, Status};
 
@@ -137,4 +140,36 @@ fn invalid_calls_have_their_status_code_and_trailer() {
     ] {
         assert!(status.code() == code && status.message().contains(message) && is_not_applied(&status), "{status:?}");
     }
+}
+
+#[test]
+fn compare_and_set_takes_a_lock_with_a_ttl() {
+    /// The fields of `CompareAndSetRequest` that a lock needs. The released struct lacks the last.
+    #[derive(Clone, PartialEq, prost::Message)]
+    struct Acquire {
+        #[prost(string, tag = "1")]
+        key: String,
+        #[prost(string, tag = "2")]
+        value: String,
+        #[prost(bool, tag = "5")]
+        expected_absent: bool,
+        #[prost(uint64, tag = "7")]
+        ttl_ms: u64,
+    }
+    let (cluster, mut resp) = super::strings::start(Setup::THREE);
+    let acquire = async |owner: &str| {
+        let address = format!("127.0.0.1:{}", cluster.first().grpc);
+        let mut client =
+            tonic::client::Grpc::new(GrpcChannel::open(&Connector::default(), &address, TIMEOUT).await.unwrap());
+        let request = Acquire { key: "cas:lock".into(), value: owner.into(), expected_absent: true, ttl_ms: 900_000 };
+        let (path, codec) = ("/quorate.v1.Kv/CompareAndSet".parse().unwrap(), tonic_prost::ProstCodec::default());
+        client.ready().await.unwrap();
+        let response: CompareAndSetResponse =
+            client.unary(tonic::Request::new(request), path, codec).await.unwrap().into_inner();
+        (response.applied, response.previous_value)
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    assert_eq!(runtime.block_on(acquire("a")), (true, None));
+    assert_eq!(runtime.block_on(acquire("b")), (false, Some("a".into())));
+    assert!((1..=900).contains(&resp.run("TTL cas:lock").integer()));
 }

@@ -12,6 +12,7 @@ mod wire;
 mod admin;
 mod bad_input;
 mod cases;
+mod client_library;
 mod connections;
 mod embedding;
 mod failures;
@@ -20,6 +21,7 @@ mod http_keys;
 mod introspection;
 mod listings;
 mod scan;
+mod scripts;
 mod strings;
 mod topology;
 

@@ -167,15 +167,17 @@ impl Cluster {
 
     /// Stops all nodes except node 0 with SIGSTOP.
     pub(crate) fn pause_others(&self) {
-        for node in 1..self.setup.nodes {
-            self.signal(node, "STOP");
-            // The signal takes effect asynchronously, thread by thread.
-            wait_until("the node has stopped", || {
-                fs::read_dir(format!("/proc/{}/task", self.pid(node))).unwrap().all(|thread| {
-                    fs::read_to_string(thread.unwrap().path().join("stat")).is_ok_and(|stat| stat.contains(") T "))
-                })
-            });
-        }
+        (1..self.setup.nodes).for_each(|node| self.pause(node));
+    }
+
+    pub(crate) fn pause(&self, node: usize) {
+        self.signal(node, "STOP");
+        // The signal takes effect asynchronously, thread by thread.
+        wait_until("the node has stopped", || {
+            fs::read_dir(format!("/proc/{}/task", self.pid(node))).unwrap().all(|thread| {
+                fs::read_to_string(thread.unwrap().path().join("stat")).is_ok_and(|stat| stat.contains(") T "))
+            })
+        });
     }
 
     pub(crate) fn resume_others(&self) {

@@ -5,7 +5,7 @@ use super::wire::{Reply, RespClient};
 use super::{in_parallel, wait_until};
 
 /// Starts a cluster and waits until it has finalized its version, which TTLs on chains need.
-fn start(setup: Setup) -> (Cluster, RespClient) {
+pub(super) fn start(setup: Setup) -> (Cluster, RespClient) {
     let cluster = setup.start();
     for ports in &cluster.ports {
         let mut client = RespClient::connect(ports.client);
@@ -15,7 +15,7 @@ fn start(setup: Setup) -> (Cluster, RespClient) {
     (cluster, client)
 }
 
-fn show(reply: &Reply) -> String {
+pub(super) fn show(reply: &Reply) -> String {
     match reply {
         Reply::String(bytes) => bytes.escape_ascii().to_string(),
         Reply::Error(text) => format!("-{text}"),
@@ -25,13 +25,13 @@ fn show(reply: &Reply) -> String {
     }
 }
 
-fn run(client: &mut RespClient, line: &str) -> String {
+pub(super) fn run(client: &mut RespClient, line: &str) -> String {
     show(&client.call(&line.split(' ').collect::<Vec<_>>()))
 }
 
 /// Runs lines of the form `commands => reply of the last`. `K` stands for `key`, and an error matches by its start.
 #[track_caller]
-fn check(client: &mut RespClient, key: &str, script: &str) {
+pub(super) fn check(client: &mut RespClient, key: &str, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (commands, expected) = line.split_once(" => ").unwrap();
         let commands = commands.replace(" K ", &format!(" {key} ")).replace(" K;", &format!(" {key};"));

@@ -1,6 +1,7 @@
 //! End-to-end tests of TLS, peer authentication, users and rights, on real `quorate serve` processes.
 #![cfg(all(feature = "store", unix))]
 
+mod applications;
 mod certificates;
 mod client;
 mod cluster_secret;

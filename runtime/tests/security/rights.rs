@@ -11,7 +11,7 @@ use quorate_server::grpc::proto::{
 use super::client::{Client, Resp, run_grpc};
 use super::harness::{ALL_KEYS, Node, PASSWORD, assert_refused, certificate_user, members, password_user};
 use super::pki::Ca;
-use Need::{Admin, Login, Nothing, Read, ReadWrite, Write};
+use Need::{Admin, Login, Nothing, Read, ReadWrite, Scripts, Write};
 
 /// What a request requires of its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +22,7 @@ enum Need {
     Write,
     ReadWrite,
     Admin,
+    Scripts,
 }
 
 /// The key that requests use. It holds `1` before each of them.
@@ -30,13 +31,14 @@ const KEY: &str = "app:k";
 const CHAIN_KEY: &str = "cas:app:k";
 
 /// Each user's name and rights, and the needs beyond a login that these meet.
-const USERS: [(&str, &str, &[Need]); 6] = [
+const USERS: [(&str, &str, &[Need]); 7] = [
     ("none", "", &[]),
     ("reader", "read = ['app:', 'cas:app:']", &[Read]),
     ("writer", "write = ['app:', 'cas:app:']", &[Write]),
     ("app", "read = ['app:', 'cas:app:']\nwrite = ['app:', 'cas:app:']", &[Read, Write, ReadWrite]),
     ("neighbour", "read = ['apple:', 'cas:apple:']\nwrite = ['apple:', 'cas:apple:']", &[]),
     ("admin", "admin = true", &[Admin]),
+    ("scripter", "scripts = true", &[Scripts]),
 ];
 
 /// `K` stands for the key and `P` for the password. A request whose result depends on the value reveals it, and so needs both rights.
@@ -47,6 +49,9 @@ const COMMANDS: &[(Need, &[&str])] = &[
     (Login, &["KEYS *", "Q.SCAN 0", "CLIENT LIST"]),
     (Admin, &["FLUSHDB x", "FLUSHALL x", "SLOWLOG LEN", "CLIENT KILL ID 1"]),
     (Login, &["Q.REGISTER", "Q.CONSISTENCY", "Q.SESSION", "Q.CLUSTER", "Q.EPOCH"]),
+    (Login, &["ROLE", "Q.GOAWAY"]),
+    (Scripts, &["EVAL return 0", "EVAL_RO return 0", "EVALSHA x 0", "EVALSHA_RO x 0", "SCRIPT EXISTS x"]),
+    (Read, &["MEMORY USAGE K"]),
     (Read, &["GET K", "EXISTS K", "MGET K", "STRLEN K", "TYPE K", "TTL K", "PTTL K", "Q.GET K", "Q.SIBLINGS K"]),
     (Read, &["Q.VERSION K", "Q.HELD K", "Q.MISSED K", "Q.WAITSYNC K 30000", "Q.EXPLAIN K"]),
     (Write, &["SET K 2", "MSET K 2", "DEL K", "UNLINK K", "SETEX K 900 2", "PSETEX K 900000 2", "Q.PUT K 2"]),

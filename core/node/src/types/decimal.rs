@@ -38,8 +38,14 @@ impl Decimal {
         Some(Self { is_negative: mantissa.starts_with('-'), digits, scale: scale.max(0) as usize })
     }
 
-    /// Returns the sum as text, or `None` if it is out of range.
+    /// Returns the sum as text, or `None` if it is out of range. `other` is rounded first, so that adding its negative
+    /// restores the number.
     pub(crate) fn add(self, other: Self) -> Option<Bytes> {
+        let other = if other.scale > PLACES { Self::parse(&Self::default().rounded_sum(other)?)? } else { other };
+        self.rounded_sum(other)
+    }
+
+    fn rounded_sum(self, other: Self) -> Option<Bytes> {
         let scale = self.scale.max(other.scale).max(PLACES + 1);
         // One more digit holds the carry.
         let width = scale + self.whole_digits().max(other.whole_digits()) + 1;
@@ -104,6 +110,7 @@ mod tests {
             ("99.", "1", "100"),
             ("1e30", "1e-17", "1000000000000000000000000000000.00000000000000001"),
             ("0", "-4e-18", "0"),
+            ("0.02439024390243903", "-0.024390243902439025", "0"),
             ("9.999999999999999995", "0", "10"),
         ] {
             assert_eq!(sum(left, right).unwrap(), expected, "{left} + {right}");

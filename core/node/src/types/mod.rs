@@ -10,6 +10,7 @@ pub mod dedup;
 pub(crate) mod fingerprint;
 pub mod id;
 pub(crate) mod key_hash;
+pub mod key_view;
 pub mod keyspace;
 pub mod member_state;
 pub mod non_empty;

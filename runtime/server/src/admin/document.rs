@@ -164,6 +164,8 @@ pub struct NodeDetails {
     pub repair_keys: u64,
     pub clients: u64,
     pub in_flight: u64,
+    /// The number of refusals of each unsupported command since the node started.
+    pub refused_commands: BTreeMap<String, u64>,
     pub load: LoadStatus,
     pub minute: LoadHistory,
 }

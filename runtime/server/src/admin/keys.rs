@@ -192,7 +192,7 @@ async fn write_if(
                 current.map_or(Condition::Absent, Condition::Version)
             }
         };
-        let result = client.write_if(key.clone(), condition, edit.clone()).await?;
+        let result = client.write_if(key.clone(), condition, edit.clone(), None).await?;
         match result.written {
             Some(written) if is_put && result.previous.is_none() => {
                 return Ok(with_metadata(StatusCode::CREATED, written, true));

@@ -242,6 +242,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         repair_keys: metrics.repair_keys.get(),
         clients: unsigned(metrics.clients_connected()),
         in_flight: unsigned(metrics.in_flight.get()),
+        refused_commands: metrics.refusal_counts().into_iter().map(|(name, count)| (name.to_owned(), count)).collect(),
         load: load(&seconds[seconds.len().saturating_sub(LOAD_SECONDS)..]),
         minute: load_history(&seconds),
     }

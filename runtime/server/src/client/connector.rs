@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::connection::{Connection, dial};
+use super::{Connection, dial};
 use crate::tls::{ClientTls, Socket, explain};
 
 /// The way in which a client connects to nodes. The default is without TLS.
@@ -40,6 +40,12 @@ impl Connector {
     /// The same as for [`Self::connect`].
     pub async fn open(&self, address: &str, timeout: Duration) -> io::Result<Connection<Socket>> {
         Ok(Connection::over(self.connect(address, timeout).await?))
+    }
+
+    /// Returns its TLS configuration, for `quorate-client`.
+    #[doc(hidden)]
+    pub fn client_tls(&self) -> Option<quorate_client::Tls> {
+        self.tls.as_ref().map(ClientTls::shared)
     }
 
     /// Returns a connector that negotiates HTTP/2.

@@ -11,13 +11,12 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-mod connection;
 mod connector;
 mod grpc;
 
-pub use connection::{Connection, Reply, dial, encode};
 pub use connector::{Connector, explain_error};
 pub use grpc::GrpcChannel;
+pub use quorate_client::internal::connection::{Connection, Reply, dial, encode};
 
 /// The kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -355,6 +355,7 @@ impl Settings {
     pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
         let announce_cluster = self.sections.redis.announce == "cluster";
         cluster.allows_non_atomic_multi.set(self.sections.redis.non_atomic_multi);
+        cluster.orders_pipelines.set(self.sections.redis.ordered_pipelines);
         Endpoint {
             cluster,
             limits: Cell::new(self.session),

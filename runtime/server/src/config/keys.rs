@@ -339,6 +339,9 @@ sections! {
         /// Whether `MULTI` may span several keys, or keys outside chain keyspaces. Its commands then run in order, but
         /// not atomically: other clients see intermediate states, and a failure can leave some of them unapplied.
         non_atomic_multi: bool = false;
+        /// Whether the pipelined commands of a connection take effect in order, as in Redis. Each then starts when the
+        /// one before it has finished. Otherwise only commands on the same key keep their order.
+        ordered_pipelines: bool = false;
         /// `SLOWLOG` records the commands that take at least this long, including the wait for replicas.
         slowlog_threshold: Span = Span::millis(100);
         /// Number of commands that `SLOWLOG` keeps; 0 disables it; at most 10,000.

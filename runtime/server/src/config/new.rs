@@ -84,7 +84,8 @@ impl NewCluster {
         Self { uses_tls: true, ..self }
     }
 
-    /// Sets the mode of the keys that have none of the other keyspaces' prefixes.
+    /// Sets the mode of the keys that have none of the other keyspaces' prefixes. `Mode::Chain` also sets
+    /// `redis.ordered_pipelines`.
     #[must_use]
     pub fn with_default_mode(self, default_mode: Mode) -> Self {
         Self { default_mode, ..self }
@@ -94,6 +95,12 @@ impl NewCluster {
     #[must_use]
     pub fn with_non_atomic_multi(self) -> Self {
         Self { allows_non_atomic_multi: true, ..self }
+    }
+
+    fn redis_section(&self) -> String {
+        let ordered = if self.default_mode == Mode::Chain { ORDERED_PIPELINES_TEMPLATE } else { "" };
+        let keys = [ordered, if self.allows_non_atomic_multi { NON_ATOMIC_MULTI_TEMPLATE } else { "" }].concat();
+        if keys.is_empty() { keys } else { format!("\n[redis]\n{keys}") }
     }
 
     /// Sets `listen.cluster_client` to the port after each member's client port.
@@ -187,7 +194,7 @@ impl NewCluster {
             ("{scheme}", if self.uses_tls { "https" } else { "http" }.to_owned()),
             ("{peer_authentication}", peer_authentication.to_owned()),
             ("{auth}", auth),
-            ("{redis}", if self.allows_non_atomic_multi { REDIS_TEMPLATE } else { "" }.to_owned()),
+            ("{redis}", self.redis_section()),
             ("{secret}", secret),
             ("{partitions}", self.partitions().to_string()),
             ("{rf}", self.replication_factor().to_string()),
@@ -266,8 +273,12 @@ password_file = "{password_file}"
 admin_token_file = "{token_file}"
 "#;
 
-const REDIS_TEMPLATE: &str = "
-[redis]
+const ORDERED_PIPELINES_TEMPLATE: &str = "\
+# Pipelined commands take effect in order, as in Redis. With false, those on different keys overlap, which is faster.
+ordered_pipelines = true
+";
+
+const NON_ATOMIC_MULTI_TEMPLATE: &str = "\
 # MULTI may span several keys. Its commands then run in order, but not atomically.
 non_atomic_multi = true
 ";

@@ -12,6 +12,8 @@ pub(super) enum CallOrigin {
     Resp(ConnectionId),
     /// An HTTP or gRPC request, through the service's queue.
     Service,
+    /// A read or commit on behalf of scripts.
+    Scripts,
 }
 
 /// Identifies a connection among those of its kind: its slot in their table, plus a generation that makes it unique
@@ -27,6 +29,7 @@ const CONNECTION_BITS: u32 = 56;
 
 const RESP: u64 = 0;
 const SERVICE: u64 = 1;
+const SCRIPTS: u64 = 2;
 
 impl ConnectionId {
     /// Creates the id of the `generation`th connection, which occupies `slot`.
@@ -53,6 +56,7 @@ impl CallOrigin {
         let connection = match self {
             Self::Resp(ConnectionId(connection)) => RESP << CONNECTION_BITS | connection,
             Self::Service => SERVICE << CONNECTION_BITS,
+            Self::Scripts => SCRIPTS << CONNECTION_BITS,
         };
         CallId { connection, sequence }
     }
@@ -66,6 +70,7 @@ impl CallOrigin {
         match call.connection >> CONNECTION_BITS {
             RESP => Self::Resp(connection),
             SERVICE => Self::Service,
+            SCRIPTS => Self::Scripts,
             other => unreachable!("unknown client kind {other} in call id"),
         }
     }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use quorate_node::Node;
 use quorate_node::cluster::Change;
 use quorate_node::io::effect::ClientResponse;
@@ -188,6 +188,14 @@ impl Clients {
         self.mark_dirty(slot);
     }
 
+    /// Passes the reply of a script to its session.
+    pub(super) fn complete_script(&mut self, now: Now, id: ConnectionId, sequence: u64, reply: Bytes) {
+        let Some(slot) = self.slot(id) else { return };
+        self.table[slot].session.finish_script(sequence, reply);
+        self.table[slot].session.record_finished(now);
+        self.mark_dirty(slot);
+    }
+
     /// Retries the requests that were blocked by backpressure. Returns true if any was submitted or answered.
     pub(super) fn advance_blocked(&mut self, now: Now, calls: &mut Vec<(ConnectionId, HostCall)>) -> bool {
         let mut progress = false;
@@ -306,6 +314,7 @@ impl Clients {
             step |= has_input;
         }
         step |= client.session.poll_login(cx);
+        step |= is_draining && client.session.send_goaway();
         if client.is_finished(is_draining) && !has_input {
             return Poll::Ready(());
         }

@@ -40,7 +40,7 @@ use crate::cluster_identity::ClusterIdentity;
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
-use crate::resp::{Arrival, Endpoint, HostCall, SessionLimits};
+use crate::resp::{Arrival, Endpoint, HostCall, Scripts, SessionLimits};
 use crate::security::{Remote, Security};
 use crate::service::Service;
 use crate::stream::Stream;
@@ -91,7 +91,8 @@ impl Host {
             Service::new(&endpoint.cluster, endpoint.tokens.clone(), Arc::clone(&security), Arc::clone(&wakeup));
         let SessionLimits { batch_max, all_bytes_max, idle, .. } = endpoint.limits.get();
         service.set_limits(batch_max, all_bytes_max, idle);
-        let clock = Clock::start();
+        let (clock, cluster) = (Clock::start(), Rc::clone(&endpoint.cluster));
+        let clients = Clients::new(endpoint, security, Arc::clone(&service.memory));
         let mut driver = Driver {
             clock,
             now: clock.now(),
@@ -105,8 +106,9 @@ impl Host {
             peers,
             replica_requests: ReplicaRequestTracker::default(),
             listings: Listings::default(),
-            cluster: Rc::clone(&endpoint.cluster),
-            clients: Clients::new(endpoint, security, Arc::clone(&service.memory)),
+            scripts: Scripts::new(Rc::clone(&cluster), Rc::clone(&clients.shared), Arc::clone(&wakeup)),
+            cluster,
+            clients,
             client_slots: Arc::clone(&service.slots),
             service_calls: ServiceCalls::new(queue),
             effects: Effects::without_tracing(),
@@ -183,9 +185,10 @@ impl Host {
         self.driver.borrow().clients.shared.update_facts(|facts| facts.clients_max = Some(clients_max));
     }
 
-    /// Sets the limit that clients are told about. The node enforces its own configuration.
-    pub(crate) fn set_value_bytes_max(&self, bytes_max: usize) {
-        self.driver.borrow().clients.shared.update_facts(|facts| facts.value_bytes_max = bytes_max);
+    /// Sets the limits that clients are told about and that scripts obey. The node enforces its own configuration.
+    pub(crate) fn set_request_limits(&self, value_bytes_max: usize, timeout: Duration) {
+        let shared = &self.driver.borrow().clients.shared;
+        shared.update_facts(|facts| (facts.value_bytes_max, facts.request_timeout) = (value_bytes_max, timeout));
     }
 
     pub(crate) fn configure_slowlog(&self, threshold: Duration, entries_max: usize) {

@@ -63,7 +63,7 @@ use quorate_storage::{Engine, StorageStats};
 
 use crate::peer::{PeerCounters, Peers};
 use crate::recorder::Recorder;
-use crate::resp::{HostCall, HostRequest};
+use crate::resp::{HostCall, HostRequest, Scripts};
 use crate::service::ClientSlots;
 use crate::view::Cluster;
 use admission::AdmissionControl;
@@ -115,6 +115,7 @@ struct Driver {
     clients: Clients,
     client_slots: Arc<ClientSlots>,
     service_calls: ServiceCalls,
+    scripts: Scripts,
     cluster: Rc<Cluster>,
     effects: Effects,
     recorder: Option<Recorder>,

@@ -255,7 +255,7 @@ impl Driver {
     fn complete_listing(&mut self, call: CallId, listed: Result<ListingResult, String>) {
         match CallOrigin::from_call_id(call) {
             CallOrigin::Resp(id) => self.clients.complete_listing(self.now, id, call.sequence, listed),
-            CallOrigin::Service => unreachable!("only RESP sessions request listings"),
+            CallOrigin::Service | CallOrigin::Scripts => unreachable!("only RESP sessions request listings"),
         }
     }
 

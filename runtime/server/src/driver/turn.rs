@@ -14,7 +14,7 @@ use super::admission::LONG_ITERATION;
 use super::callers::{CallOrigin, ConnectionId};
 use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
-use crate::resp::{HostCall, HostRequest};
+use crate::resp::{HostCall, HostRequest, ScriptEffect};
 use crate::service::memory;
 
 /// Idle time after which a commit marker is appended to the WAL, so that corruption of its newest records is detected
@@ -109,6 +109,7 @@ impl Driver {
                 self.queue_follow_up_calls(id, calls);
             }
             CallOrigin::Service => self.service_calls.complete(call.sequence, response),
+            CallOrigin::Scripts => self.scripts.on_response(self.now, call.sequence, response),
         }
     }
 
@@ -142,9 +143,25 @@ impl Driver {
                 self.on_storage_completion(token, outcome);
             } else if let Some((call, request)) = self.follow_up_calls.pop_front() {
                 self.submit_call(call, request);
+            } else if let Some(effect) = self.scripts.effects.pop_front() {
+                self.execute_script_effect(effect);
             } else {
                 // Writes complete in order, so these must stay ahead of those that the next commit completes.
                 return self.completions.extend(self.immediate_completions.drain(..));
+            }
+        }
+    }
+
+    fn execute_script_effect(&mut self, effect: ScriptEffect) {
+        match effect {
+            ScriptEffect::Request(number, request) => {
+                self.submit_request(CallOrigin::Scripts.call_id(number), request.into());
+            }
+            ScriptEffect::Reply(call, reply) => {
+                let CallOrigin::Resp(id) = CallOrigin::from_call_id(call) else {
+                    unreachable!("only RESP has scripts")
+                };
+                self.clients.complete_script(self.now, id, call.sequence, reply);
             }
         }
     }
@@ -159,6 +176,7 @@ impl Driver {
             HostRequest::Node(request) => self.submit_request(call, request),
             HostRequest::Keys(wanted) => self.begin_listing(call, wanted),
             HostRequest::Missed(key) => self.search_hints(call, key),
+            HostRequest::Script(script) => self.scripts.submit(self.now, call, *script),
         }
     }
 
@@ -227,6 +245,7 @@ impl Driver {
             self.run_housekeeping();
         }
         self.submit_service_calls();
+        self.scripts.poll(self.now);
         let mut blocked = Vec::new();
         let deadline = self.now.monotonic + LONG_ITERATION;
         loop {
@@ -299,8 +318,10 @@ impl Driver {
         let queued = (self.service_calls_due() > 0).then_some(self.now.monotonic);
         let poll = Duration::from_micros(memory::POLL_INTERVAL.as_micros() as u64);
         let memory = self.clients.waits_for_memory().then(|| self.now.monotonic + poll);
-        let earliest =
-            [mark, deadline, commit, queued, memory].into_iter().flatten().fold(self.next_housekeeping, Instant::min);
+        let earliest = [mark, deadline, commit, queued, memory, self.scripts.next_deadline()]
+            .into_iter()
+            .flatten()
+            .fold(self.next_housekeeping, Instant::min);
         // The node names work that is due at once with a deadline of zero, which must not count as timer lag.
         earliest.max(self.now.monotonic)
     }

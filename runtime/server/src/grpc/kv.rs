@@ -6,9 +6,9 @@ use quorate_node::types::keyspace::{Consistency, Regional};
 use quorate_node::types::time::Duration;
 use tonic::{Request, Response, Status};
 
-use super::proto::compare_and_set_request::Condition as Expected;
-use super::proto::kv_server::Kv;
-use super::proto::{
+use super::current::compare_and_set_request::Condition as Expected;
+use super::current::kv_server::Kv;
+use super::current::{
     BatchGetRequest, BatchGetResponse, CompareAndSetRequest, CompareAndSetResponse, DeleteRequest, DeleteResponse,
     ExpireRequest, ExpireResponse, GetRequest, GetResponse, IncrementRequest, IncrementResponse, Level, PutRequest,
     PutResponse, ScanEntry, ScanRequest, ScanResponse, ScanValue,
@@ -61,7 +61,7 @@ impl Kv for KvAdapter {
     }
 
     async fn compare_and_set(&self, request: Request<CompareAndSetRequest>) -> Reply<CompareAndSetResponse> {
-        let (client, CompareAndSetRequest { key, value, condition, delete }) = split(request);
+        let (client, CompareAndSetRequest { key, value, condition, delete, ttl_ms }) = split(request);
         let condition = match condition {
             Some(Expected::ExpectedValue(value)) => Condition::Value(value),
             Some(Expected::ExpectedVersion(version)) => Condition::Version(checks::version(version.as_bytes())?),
@@ -72,7 +72,11 @@ impl Kv for KvAdapter {
         if delete && !value.is_empty() {
             return Err(ServiceError::invalid("set value or delete, not both").into());
         }
-        let result = client.write_if(key, condition, if delete { Edit::Delete } else { Edit::Put(value) }).await?;
+        if delete && ttl_ms > 0 {
+            return Err(ServiceError::invalid("set ttl_ms or delete, not both").into());
+        }
+        let edit = if delete { Edit::Delete } else { Edit::Put(value) };
+        let result = client.write_if(key, condition, edit, ttl(ttl_ms)).await?;
         let version = result.written.as_ref().map(|written| written.version.to_string()).unwrap_or_default();
         Ok(Response::new(CompareAndSetResponse {
             applied: result.written.is_some(),

@@ -396,7 +396,7 @@ fn create_host(
         host.set_own_address(address_record::update(settings, was_member));
     }
     limit_clients(&host, settings.sections.limits.max_clients);
-    host.set_value_bytes_max(settings.node.value_bytes_max);
+    host.set_request_limits(settings.node.value_bytes_max, settings.node.request_timeout);
     host.configure_slowlog(settings.sections.redis.slowlog_threshold.0, settings.sections.redis.slowlog_length);
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     host

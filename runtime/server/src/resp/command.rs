@@ -2,6 +2,7 @@
 
 use super::decode::Request;
 use super::exchange::{Access, CallContext, Exchange};
+use quorate_node::types::chain_update::parse_integer;
 
 /// Executes a command and writes its reply, immediately or once the earlier replies have been written.
 pub(super) type Handler = fn(&mut Exchange, &mut CallContext<'_>, &Request<'_>);
@@ -17,6 +18,8 @@ pub(super) enum Action {
     Write(KeyHandler),
     /// Reads keys, then writes them.
     ReadThenWrite(KeyHandler),
+    /// Runs a script, whose third argument is the number of its keys.
+    Script(Access, KeyHandler),
     /// Replies immediately.
     Immediate(Handler),
     /// Like `Immediate`, but needs the admin right.
@@ -34,6 +37,7 @@ impl Action {
             Self::Read(_) => Some(Access::Read),
             Self::Write(_) => Some(Access::Write),
             Self::ReadThenWrite(_) => Some(Access::ReadThenWrite),
+            Self::Script(access, _) => Some(*access),
             Self::Immediate(_) | Self::Admin(_) | Self::Connection(_) | Self::Handshake(_) => None,
         }
     }
@@ -48,7 +52,7 @@ pub(super) struct Command {
     pub(super) arity: i32,
     pub(super) action: Action,
     /// Positions of the first and last key (negative counts from the end) and the step between keys; all zero if there
-    /// are no keys.
+    /// are no keys, or if they vary.
     pub(super) keys: [i32; 3],
     pub(super) group: &'static str,
     pub(super) summary: &'static str,
@@ -71,10 +75,17 @@ impl Command {
         if self.arity < 0 { args >= wanted } else { args == wanted }
     }
 
-    /// Returns the positions of the keys in a request with `args` arguments.
-    pub(super) fn key_positions(&self, args: usize) -> impl Iterator<Item = usize> + use<> {
-        let [first, last, step] = self.keys;
-        let end = if last < 0 { args as i32 + last } else { last };
+    /// Returns the positions of the keys in a request.
+    pub(super) fn key_positions(&self, request: &Request<'_>) -> impl Iterator<Item = usize> + use<> {
+        let last_arg = request.len() as i32 - 1;
+        let [first, last, step] = match self.action {
+            Action::Script(..) => {
+                let count = request.arg_if(2).and_then(parse_integer).filter(|count| *count < last_arg.into());
+                [3, 2 + count.unwrap_or(0).max(0) as i32, 1]
+            }
+            _ => self.keys,
+        };
+        let end = if last < 0 { last_arg + 1 + last } else { last.min(last_arg) };
         let positions = if step == 0 { 0..0 } else { first..end + 1 };
         positions.step_by(step.max(1) as usize).map(|position| position as usize)
     }
@@ -84,6 +95,8 @@ impl Command {
         match self.action {
             Action::Read(_) => &["readonly", "fast"],
             Action::Write(_) | Action::ReadThenWrite(_) => &["write"],
+            Action::Script(Access::Read, _) => &["readonly", "noscript", "movablekeys"],
+            Action::Script(..) => &["noscript", "movablekeys"],
             Action::Immediate(_) => &["loading", "stale"],
             Action::Admin(_) => &["admin", "loading", "stale"],
             Action::Connection(_) => &["noscript", "loading", "stale"],

@@ -514,6 +514,11 @@ impl<'a> Request<'a> {
         (index < self.len()).then(|| self.arg(index))
     }
 
+    /// Returns the request without its first `count` arguments.
+    pub(super) fn skip(&self, count: usize) -> Self {
+        Self { args: &self.args[count..], ..*self }
+    }
+
     /// Returns an argument as owned bytes.
     pub fn own(&self, index: usize) -> Bytes {
         let range = self.range(index);

@@ -24,6 +24,7 @@
 //! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: `MULTI` state      |
 //! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
 //! | listings    | `listing/`: runs a `listing_command`, such as `SCAN` or `KEYS`, as rounds of calls       |
+//! | scripts     | `script`: sources and calls; `scripting/`: runs the calls, as part of the host           |
 //! | session     | `session`: the interface for the host; `tracker`: times and counts its commands          |
 //!
 //! The complete sequence for a host:
@@ -61,6 +62,8 @@ mod released;
 mod render;
 mod reply;
 mod restored_puts;
+mod script;
+mod scripting;
 mod session;
 mod shared;
 mod slowlog;
@@ -83,5 +86,6 @@ pub use output::Output;
 pub(crate) use registry::Arrival;
 pub use released::{CallRequest, SessionCall};
 pub use reply::{Protocol, Writer};
+pub(crate) use scripting::{ScriptEffect, Scripts};
 pub use session::Session;
 pub(crate) use shared::SharedState;

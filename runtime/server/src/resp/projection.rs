@@ -18,6 +18,8 @@ pub(super) enum Projection {
     Length,
     /// `string` or `none`.
     Type,
+    /// The size of the value plus this size of its key, or null.
+    Size(usize),
     /// The remaining TTL, or the expiry as a Unix time.
     Ttl {
         in_millis: bool,
@@ -66,6 +68,8 @@ impl Projection {
             }
             Self::Count(count) => writer.integer(if exists { count as i64 } else { 0 }),
             Self::Length => writer.integer(bytes.len() as i64),
+            Self::Size(_) if !exists => writer.null(),
+            Self::Size(key_bytes) => writer.integer((key_bytes + bytes.len()) as i64),
             Self::Type => writer.simple(if exists { "string" } else { "none" }),
             Self::Ttl { in_millis, is_absolute } => writer.integer(match ttl {
                 _ if !exists => -2,

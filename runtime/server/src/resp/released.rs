@@ -53,6 +53,7 @@ impl Session {
             }
             HostRequest::Keys(wanted) => CallRequest::Keys(wanted),
             HostRequest::Missed(key) => CallRequest::Missed(key),
+            HostRequest::Script(_) => unreachable!("a session of such a host has no script cache"),
         };
         SessionCall { sequence, request }
     }

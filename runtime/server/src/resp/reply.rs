@@ -1,7 +1,7 @@
 //! Reply encoding: RESP2, or RESP3 if the client requested it.
 //!
-//! A [`Writer`] appends to a buffer and has no other state. Untrusted text is written only through [`Writer::error`] or
-//! as a bulk string, so client input cannot break the framing of a reply.
+//! A [`Writer`] appends to a buffer and has no other state. Untrusted text is written only as an error, a status or
+//! a bulk string, so client input cannot break the framing of a reply.
 
 use bytes::{BufMut, BytesMut};
 use std::fmt::{self, Display, Write};
@@ -51,6 +51,13 @@ impl<'a> Writer<'a> {
     pub fn simple(&mut self, text: &'static str) {
         self.out.put_u8(b'+');
         self.out.put_slice(text.as_bytes());
+        self.end();
+    }
+
+    /// Writes a simple string, replacing any line endings in `text` with spaces.
+    pub(super) fn status(&mut self, text: &str) {
+        self.out.put_u8(b'+');
+        OneLine(self.out).write_str(text).expect("writing to a buffer cannot fail");
         self.end();
     }
 

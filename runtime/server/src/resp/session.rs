@@ -16,18 +16,18 @@ use super::command::{Action, Command};
 use super::commands;
 use super::decode::{ARG_BYTES_MAX, Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
-use super::exchange::{CallContext, Close, CloseReason, Exchange, HostCall, ListingResult};
+use super::exchange::{Access, CallContext, Close, CloseReason, Exchange, HostCall, ListingResult};
 use super::listing::{Answer, Listing};
 use super::login::Authentication;
 use super::output::Output;
 use super::registry::Arrival;
 use super::shared::SharedState;
 use super::tracker::Tracker;
-use super::unsupported;
+use super::unsupported::Unsupported;
 use crate::security::{Remote, Right, Security, User};
 use crate::service::ServiceError;
 use crate::service::memory::{SLOWEST_BYTES_PER_SECOND, SMALL_BYTES, STALL_TIME_MAX};
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::types::time::{Duration, Instant, Now};
 use quorate_node::v2::client::RequestKind;
@@ -373,7 +373,23 @@ impl Session {
         }
     }
 
-    /// Records the duration of the commands that [`Self::finish_listing`] has completed.
+    /// Completes a script with its encoded reply.
+    pub(crate) fn finish_script(&mut self, sequence: u64, reply: Bytes) {
+        self.exchange.complete_encoded(sequence, reply);
+    }
+
+    /// Tells a client that has sent `Q.GOAWAY` that no further request will be executed, once all others are answered.
+    /// Returns whether it has.
+    pub(crate) fn send_goaway(&mut self) -> bool {
+        let is_due = self.exchange.client.wants_goaway && self.exchange.close == Close::No && self.owes_nothing();
+        if is_due {
+            self.exchange.error("TRYAGAIN this node is stopping; nothing was done, use another node");
+            self.exchange.close = Close::AfterOutput;
+        }
+        is_due
+    }
+
+    /// Records the duration of the commands that the host has completed.
     pub(crate) fn record_finished(&mut self, now: Now) {
         if self.listing.is_none() {
             self.tracker.finish_before(now, self.exchange.first_slot);
@@ -502,12 +518,12 @@ impl Session {
             // A command that changes the connection must wait for all earlier requests.
             Action::Connection(_) | Action::Handshake(_) => self.exchange.can_accept(true),
             Action::Immediate(_) | Action::Admin(_) => self.exchange.can_accept(false),
-            Action::Read(_) | Action::Write(_) | Action::ReadThenWrite(_) => {
+            Action::Read(_) | Action::Write(_) | Action::ReadThenWrite(_) | Action::Script(..) => {
                 let Some(access) = command.access(request).filter(|_| command.accepts_arg_count(request.len())) else {
                     // The request is invalid and will only produce an error reply.
                     return self.exchange.can_accept(false);
                 };
-                let keys = command.key_positions(request.len()).map(|position| request.arg(position));
+                let keys = command.key_positions(request).map(|position| request.arg(position));
                 self.exchange.can_accept_keys(access, keys, request)
             }
         }
@@ -544,7 +560,7 @@ fn execute(
         return false;
     }
     match command.action {
-        Action::Read(handle) | Action::Write(handle) | Action::ReadThenWrite(handle) => {
+        Action::Read(handle) | Action::Write(handle) | Action::ReadThenWrite(handle) | Action::Script(_, handle) => {
             if let Err(text) = handle(exchange, turn, request) {
                 exchange.error(text);
             }
@@ -562,7 +578,11 @@ fn check(
     command: Option<&'static Command>,
     request: &Request<'_>,
 ) -> Result<&'static Command, String> {
-    let command = command.ok_or_else(|| unknown_command_error(request.arg(0)))?;
+    let command = command.ok_or_else(|| {
+        let Unsupported { name, reason, error } = Unsupported::new(request.arg(0));
+        exchange.endpoint.cluster.metrics.count_refused_command(name, reason);
+        error
+    })?;
     if !command.accepts_arg_count(request.len()) {
         return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
     }
@@ -582,24 +602,23 @@ fn check(
 
 /// Checks the rights that the command table demands, for all keys before any is accessed.
 fn authorize(exchange: &Exchange, command: &Command, request: &Request<'_>) -> Result<(), ServiceError> {
-    let mut keys = command.key_positions(request.len()).map(|position| request.arg(position));
+    let mut keys = command.key_positions(request).map(|position| request.arg(position));
     match command.action {
         Action::Read(_) => keys.try_for_each(|key| exchange.auth.authorize(Right::Read(key))),
         Action::Write(_) | Action::ReadThenWrite(_) => {
             keys.try_for_each(|key| exchange.auth.authorize(Right::Write(key)))
+        }
+        Action::Script(access, _) => {
+            exchange.auth.authorize(Right::Scripts)?;
+            keys.try_for_each(|key| {
+                exchange.auth.authorize(Right::Read(key))?;
+                if access == Access::Read { Ok(()) } else { exchange.auth.authorize(Right::Write(key)) }
+            })
         }
         Action::Admin(_) => exchange.auth.authorize(Right::Admin),
         Action::Immediate(_) | Action::Connection(_) | Action::Handshake(_) => Ok(()),
     }
 }
 
-fn unknown_command_error(name: &[u8]) -> String {
-    let shown = name[..name.len().min(64)].escape_ascii();
-    match unsupported::alternative_to(name) {
-        Some(hint) => format!("ERR '{shown}' is not supported: {hint}"),
-        None => format!("ERR unknown command '{shown}'"),
-    }
-}
-
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

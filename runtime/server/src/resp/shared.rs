@@ -3,11 +3,13 @@
 use super::bookmarks::Bookmarks;
 use super::registry::Registry;
 use super::restored_puts::RestoredPuts;
+use super::script::ScriptCache;
 use super::slowlog::Slowlog;
 use super::stats::Stats;
 use crate::observe::process::ProcessUsage;
 use crate::service::memory::MemoryBudget;
 use quorate_node::types::config::Config;
+use quorate_node::types::time::Duration;
 use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -20,6 +22,8 @@ pub(crate) struct SharedState {
     pub(crate) registry: Registry,
     pub(crate) restored_puts: RestoredPuts,
     pub(super) bookmarks: RefCell<Bookmarks>,
+    /// `None` under a host that runs no scripts.
+    pub(super) scripts: Option<RefCell<ScriptCache>>,
     /// `None` under a host that does not retry sessions which wait for memory. They then never wait.
     pub(super) memory: Option<Arc<MemoryBudget>>,
     /// The connection that may exceed the budget to finish its large request, so that those which hold all of it do not
@@ -33,6 +37,7 @@ pub(crate) struct HostFacts {
     /// The limit on clients that is in effect, if there is one.
     pub(crate) clients_max: Option<usize>,
     pub(crate) value_bytes_max: usize,
+    pub(crate) request_timeout: Duration,
     /// Whether writes go to a write-ahead log.
     pub(crate) is_durable: bool,
     pub(crate) expiring_keys: ExpiringKeys,
@@ -45,6 +50,7 @@ impl Default for HostFacts {
         Self {
             clients_max: None,
             value_bytes_max: Config::VALUE_BYTES_LIMIT,
+            request_timeout: Duration::from_secs(2),
             is_durable: true,
             expiring_keys: ExpiringKeys::default(),
             process: None,
@@ -54,7 +60,7 @@ impl Default for HostFacts {
 
 impl SharedState {
     pub(crate) fn within(memory: Arc<MemoryBudget>) -> Self {
-        Self { memory: Some(memory), ..Self::default() }
+        Self { memory: Some(memory), scripts: Some(RefCell::default()), ..Self::default() }
     }
 
     pub(crate) fn update_facts(&self, change: impl FnOnce(&mut HostFacts)) {

@@ -34,6 +34,8 @@ pub(super) enum StepReply {
     After(Projection),
     /// The new value, as an integer.
     Sum,
+    /// The time of the evaluation.
+    Time,
     /// Replies that do not depend on the key.
     Status(&'static str),
     Text(Bytes),
@@ -53,6 +55,11 @@ impl Step {
     /// Creates a step that writes nothing.
     pub(super) const fn replying(reply: StepReply) -> Self {
         Self { operation: Operation::Read, reply }
+    }
+
+    /// Returns whether the step reads or writes a key.
+    pub(super) fn uses_key(&self) -> bool {
+        self.operation != Operation::Read || matches!(self.reply, StepReply::Before(_))
     }
 
     /// Returns whether the reply reveals the key's state, so that the right to write is not enough.
@@ -138,7 +145,7 @@ fn write_condition(reply: &StepReply, is_applied: bool, writer: &mut Writer<'_>)
     }
 }
 
-fn write_result(reply: &StepReply, result: OperationResult, protocol: Protocol, output: &mut Output) {
+pub(super) fn write_result(reply: &StepReply, result: OperationResult, protocol: Protocol, output: &mut Output) {
     let OperationResult { is_applied, before, after, now, .. } = result;
     let mut writer = Writer::new(output.tail(), protocol);
     let is_applied = match is_applied {
@@ -153,9 +160,17 @@ fn write_result(reply: &StepReply, result: OperationResult, protocol: Protocol, 
             writer.integer(after.value.and_then(|sum| parse_integer(&sum)).expect("an addition writes an integer"))
         }
         StepReply::Status(text) => writer.simple(text),
+        StepReply::Time => write_time(now, &mut writer),
         StepReply::Text(text) => write_value_or_null(Some(text.clone()), protocol, output),
         StepReply::Error(text) => writer.error(text),
     }
+}
+
+/// Writes the reply of `TIME`.
+pub(super) fn write_time(now: WallTime, writer: &mut Writer<'_>) {
+    writer.array(2);
+    writer.bulk((now.as_micros() / 1_000_000).to_string().as_bytes());
+    writer.bulk((now.as_micros() % 1_000_000).to_string().as_bytes());
 }
 
 fn reading(state: KeyState, now: WallTime) -> Reading {

@@ -64,7 +64,7 @@ impl Tracker {
         if matches!(command.action, Action::Connection(_) | Action::Handshake(_)) {
             self.publish_identity(exchange);
         }
-        let key = command.key_positions(request.len()).next().map_or(&[][..], |position| request.arg(position));
+        let key = command.key_positions(request).next().map_or(&[][..], |position| request.arg(position));
         let (key_bytes, arguments) = (key.len(), request.len() - 1);
         let started = Started { command, at: now.monotonic, slot: slot.unwrap_or_default(), key_bytes, arguments };
         let key = &key[..started.recorded_bytes()];

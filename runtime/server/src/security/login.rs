@@ -174,6 +174,7 @@ impl Security {
             Right::Read(_) => "read",
             Right::Write(_) => "write",
             Right::Admin => "admin",
+            Right::Scripts => "scripts",
         };
         if self.should_log(&format!("{} {right}", user.name)) {
             warn!(ev = "auth.denied", user = user.name, right, "refused a request for which the user has no right");

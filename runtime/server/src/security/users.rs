@@ -35,6 +35,8 @@ pub(crate) enum Right<'a> {
     Write(&'a [u8]),
     /// Change the cluster. It gives no access to keys.
     Admin,
+    /// Run Lua scripts, on the keys that the other rights cover.
+    Scripts,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +56,7 @@ pub(crate) struct User {
     pub(super) read: Vec<String>,
     pub(super) write: Vec<String>,
     pub(super) is_admin: bool,
+    pub(super) may_run_scripts: bool,
     /// Whether this is `default` without an entry in the users file.
     pub(crate) is_unlisted: bool,
     /// A fast hash of the password once it has been verified. HTTP and gRPC clients send it with every request.
@@ -67,6 +70,7 @@ impl User {
             Right::Read(key) => covers(&self.read, key),
             Right::Write(key) => covers(&self.write, key),
             Right::Admin => self.is_admin,
+            Right::Scripts => self.may_run_scripts,
         }
     }
 
@@ -118,7 +122,15 @@ impl Users {
             if current.is_none_or(Self::has_unlisted_default) {
                 let (name, all) = (DEFAULT.to_owned(), vec![String::new()]);
                 let (read, write) = (all.clone(), all);
-                users.push(User { name, read, write, is_admin: true, is_unlisted: true, ..User::default() });
+                users.push(User {
+                    name,
+                    read,
+                    write,
+                    is_admin: true,
+                    may_run_scripts: true,
+                    is_unlisted: true,
+                    ..User::default()
+                });
             } else {
                 problem = Some(DEFAULT_REMOVED);
             }

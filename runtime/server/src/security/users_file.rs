@@ -3,7 +3,7 @@
 use super::password::StoredHash;
 use super::users::{Password, User};
 
-const KEYS: [&str; 6] = ["name", "password_hash", "certificate", "read", "write", "admin"];
+const KEYS: [&str; 7] = ["name", "password_hash", "certificate", "read", "write", "admin", "scripts"];
 const NAME_BYTES_MAX: usize = 64;
 
 /// Checks the contents of a users file, and returns the names of its users.
@@ -66,6 +66,7 @@ fn parse_user(entry: &toml::Table) -> Result<User, String> {
         read: prefixes("read")?,
         write: prefixes("write")?,
         is_admin: flag("admin")?,
+        may_run_scripts: flag("scripts")?,
         ..User::default()
     })
 }

@@ -20,6 +20,7 @@ pub(crate) fn authorize(security: &Security, user: &User, right: Right<'_>) -> R
         Right::Read(_) => "may not read this key",
         Right::Write(_) => "may not write this key",
         Right::Admin => "does not have the admin right",
+        Right::Scripts => "does not have the scripts right",
     };
     Err(ServiceError::new(ErrorKind::Denied, "NOPERM", format!("user {} {what}; nothing was done", user.name)))
 }

@@ -11,7 +11,9 @@ use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::{Consistency, Mode};
+use quorate_node::types::operation::{Operation, Ttl};
 use quorate_node::types::time::Duration;
+use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::{CausalContext, Version};
 
 use super::checks;
@@ -159,29 +161,39 @@ impl Client {
         }
     }
 
-    /// Applies `edit` atomically if `condition` holds.
+    /// Applies `edit` atomically if `condition` holds, and gives the value `ttl` if that is set.
     pub(crate) async fn write_if(
         &self,
         key: Bytes,
         condition: Condition,
         edit: Edit,
+        ttl: Option<Duration>,
     ) -> Result<Attempted, ServiceError> {
         self.check_conditional_write(&key)?;
         let key = checks::key(key)?;
         let edit = if let Edit::Put(value) = &edit { Edit::Put(owned(value)) } else { edit };
-        let command = Command::Attempt(Attempt { when: condition, then: edit, tells: true });
+        let command = match ttl {
+            None => Command::Attempt(Attempt { when: condition, then: edit, tells: true }),
+            Some(ttl) => {
+                let write = Operation::Write { when: condition, then: edit, ttl: Ttl::After(ttl) };
+                Transaction::new(vec![write]).with_results().into()
+            }
+        };
         let response = self.execute(&key, Consistency::Keyspace, command).await?;
         let written = self.written(&key, &response);
         Ok(match response.outcome {
             Outcome::Unmet { held } => Attempted { written: None, previous: held },
             Outcome::Changed { before } => Attempted { written: Some(written), previous: before },
+            Outcome::Evaluated { is_applied, observation } => {
+                Attempted { written: is_applied.then_some(written), previous: observation.value().cloned() }
+            }
             _ => Attempted { written: Some(written), previous: None },
         })
     }
 
     /// Adds to an integer value. Returns the new value and its version.
     pub(crate) async fn increment(&self, key: Bytes, delta: i64) -> Result<(i64, Version), ServiceError> {
-        let Attempted { written, previous } = self.write_if(key, Condition::Always, Edit::Add(delta)).await?;
+        let Attempted { written, previous } = self.write_if(key, Condition::Always, Edit::Add(delta), None).await?;
         let sum = checks::sum(written.is_some(), previous.as_deref(), delta)?;
         Ok((sum, written.map_or(Version::ABSENT, |written| written.version)))
     }

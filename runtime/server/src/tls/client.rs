@@ -4,14 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::UnixTime;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use super::authorities::Authorities;
-use super::errors::{TlsError, explain_connect};
+use super::errors::TlsError;
 use super::{Socket, pem, provider};
 
 /// The CAs that a client trusts, and its own certificate if it has one.
@@ -51,12 +50,10 @@ impl ClientTls {
 
     /// Performs the handshake with the server at `address`, whose certificate must be valid for its host.
     pub(crate) async fn handshake(&self, socket: TcpStream, address: &str) -> io::Result<Socket> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is not a valid host name")))?;
-        match TlsConnector::from(Arc::clone(&self.0)).connect(name, socket).await {
-            Ok(stream) => Ok(Socket::Right(Box::new(stream.into()))),
-            Err(error) => Err(explain_connect(error)),
-        }
+        Ok(Socket::Right(Box::new(quorate_client::internal::handshake(&self.shared(), socket, address).await?.into())))
+    }
+
+    pub(crate) fn shared(&self) -> quorate_client::Tls {
+        Arc::clone(&self.0).into()
     }
 }

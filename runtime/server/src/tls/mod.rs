@@ -13,7 +13,7 @@
 //! | `authorities` | the trusted CAs, and the verification of chains |
 //! | `node` | a node's configurations, for its listeners and for dialing peers |
 //! | `client` | the configuration of a client |
-//! | `errors` | explains handshake failures |
+//! | `errors` | the error type |
 
 mod authorities;
 mod certificate;

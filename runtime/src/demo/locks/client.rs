@@ -1,5 +1,7 @@
 //! A lock client: `SET NX PX` acquires, `SET IFEQ PX` renews and `DELEX IFEQ` releases.
 //!
+//! Every second pair of clients does the same with scripts, as lock libraries do.
+//!
 //! No request is retried. Without a definite reply, an acquisition counts as failed and a renewal extends nothing; any
 //! lock that they leave behind expires.
 
@@ -21,8 +23,14 @@ const RENEWALS: u32 = 3;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(300);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
+const ACQUIRE: &str =
+    "if redis.call('exists', KEYS[1]) == 1 then return 0 end return redis.call('psetex', KEYS[1], ARGV[2], ARGV[1])";
+const RENEW: &str = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('pexpire', KEYS[1], ARGV[2])";
+const RELEASE: &str = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('del', KEYS[1])";
+
 pub(super) struct LockClient {
     name: String,
+    uses_scripts: bool,
     attempts: u64,
     started: Instant,
     rng: ChaCha8Rng,
@@ -35,7 +43,7 @@ impl LockClient {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(u64::MAX / 2 + u64::from(number));
         let transports = endpoints.iter().map(|endpoint| Transport::new(endpoint, CONNECT_TIMEOUT)).collect();
-        Self { name: format!("l{number}"), attempts: 0, started, rng, transports }
+        Self { name: format!("l{number}"), uses_scripts: number / 2 % 2 == 1, attempts: 0, started, rng, transports }
     }
 
     /// Tries once to acquire the lock, and reads its fencing token.
@@ -43,7 +51,7 @@ impl LockClient {
         self.attempts += 1;
         let owner = format!("{}-{}", self.name, self.attempts);
         let sent = self.started.elapsed();
-        if !self.write(&["SET", key, &owner, "NX", "PX", &TTL.as_millis().to_string()]).await? {
+        if !self.write(&["SET", key, &owner, "NX", "PX", &TTL.as_millis().to_string()], (ACQUIRE, &owner)).await? {
             return None;
         }
         let acknowledged = self.started.elapsed();
@@ -61,7 +69,7 @@ impl LockClient {
         }
         tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..60))).await;
         let sent = self.started.elapsed();
-        if self.write(&["DELEX", key, "IFEQ", &hold.owner]).await == Some(false) {
+        if self.write(&["DELEX", key, "IFEQ", &hold.owner], (RELEASE, &hold.owner)).await == Some(false) {
             self.on_refused(hold);
         }
         hold.until = hold.until.min(sent);
@@ -79,7 +87,10 @@ impl LockClient {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let sent = self.started.elapsed();
             let owner = &hold.owner;
-            match self.write(&["SET", key, owner, "IFEQ", owner, "PX", &TTL.as_millis().to_string()]).await {
+            match self
+                .write(&["SET", key, owner, "IFEQ", owner, "PX", &TTL.as_millis().to_string()], (RENEW, owner))
+                .await
+            {
                 Some(true) => hold.until = sent + SAFE_TTL,
                 Some(false) => return self.on_refused(hold),
                 // This renewal may still be applied, and must not overtake a later one.
@@ -98,8 +109,11 @@ impl LockClient {
         read.version?.parse().ok()
     }
 
-    /// Sends a conditional write to a random node. Returns whether its condition held, if the reply says so.
-    async fn write(&mut self, command: &[&str]) -> Option<bool> {
+    /// Sends a conditional write to a random node: `command`, or the script that does the same. Returns whether its
+    /// condition held, if the reply says so.
+    async fn write(&mut self, command: &[&str], (script, owner): (&str, &str)) -> Option<bool> {
+        let scripted = ["EVAL", script, "1", command[1], owner, &TTL.as_millis().to_string()];
+        let command = if self.uses_scripts { &scripted } else { command };
         let response = KeyResponse::from_conditional_reply(self.transport().command(command).await.ok()?);
         response.is_served().then_some(response.answer == Answer::Stored)
     }

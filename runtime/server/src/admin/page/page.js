@@ -154,7 +154,11 @@ const showRing = report => {
 };
 
 const showTables = report => {
-  const keyspaces = report.keyspaces.map(({ prefix, mode, n, r, w }) => [prefix || "(default)", mode, `${n}`, `${r}`, `${w}`]);
+  const refused = Object.entries(report.members.find(member => member.node).node.refused_commands);
+  byId("refusals").hidden = !refused.length;
+  table("refused", ["Command", "Times"], refused.map(([name, count]) => [name.toUpperCase(), grouped(count)]));
+  const quorums = ({ mode, r, w }) => mode === "chain" ? ["one member", "all members"] : [`${r}`, `${w}`];
+  const keyspaces = report.keyspaces.map(keyspace => [keyspace.prefix || "(default)", keyspace.mode, `${keyspace.n}`, ...quorums(keyspace)]);
   table("keyspaces", ["Key prefix", "Mode", "Replicas (N)", "Read quorum (R)", "Write quorum (W)"], keyspaces);
   const log = report.log.toReversed().map(line => [line.time.slice(11, 19), { text: line.level, kind: line.level }, line.event, line.text]);
   table("log", ["Time (UTC)", "Level", "Event", "Message"], log);

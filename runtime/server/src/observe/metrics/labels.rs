@@ -202,6 +202,11 @@ pub(super) struct CauseLabel {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct CommandLabel {
+    pub(super) command: &'static str,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(super) struct OpLabel {
     pub(super) op: &'static str,
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `labels` | label names and values |
 //! | `requests` | completed client requests |
+//! | `refusals` | commands that were refused as unsupported |
 //! | `members` | peer state and cluster health |
 //! | `replicas` | requests sent to other replicas on behalf of clients |
 //! | `background` | gossip, hinted handoff, anti-entropy and rebalancing |
@@ -16,6 +17,7 @@ mod background;
 mod labels;
 mod maintenance;
 mod members;
+mod refusals;
 mod replicas;
 mod requests;
 mod restart;
@@ -39,8 +41,8 @@ use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::Load;
 use crate::security::SecurityMetrics;
 use labels::{
-    ApiLabel, CauseLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, KindLabel, OpLabel, PeerLabel,
-    PeerStateLabels, ReasonLabel, ReplicaLabels, RequestLabels, ResultLabel, StateLabel, ToLabel,
+    ApiLabel, CauseLabel, CommandLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, KindLabel, OpLabel,
+    PeerLabel, PeerStateLabels, ReasonLabel, ReplicaLabels, RequestLabels, ResultLabel, StateLabel, ToLabel,
 };
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -121,6 +123,7 @@ macro_rules! metrics {
             full_disks: Mutex<Vec<String>>,
             copies: Mutex<ReplicationStatus>,
             clock_doubt: Mutex<Option<String>>,
+            refusal_counts: Mutex<BTreeMap<&'static str, u64>>,
             $(#[doc = concat!("`", $name, "`: ", $help, ".")] $visible $field: $kind,)+
         }
 
@@ -156,6 +159,7 @@ macro_rules! metrics {
                     full_disks: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
+                    refusal_counts: Mutex::default(),
                     $($field),+
                 }
             }
@@ -172,6 +176,8 @@ metrics! {
     pub in_flight: Gauge, "quorate_inflight_requests", "Client requests in progress";
     clients: Family<ApiLabel, Gauge>, "quorate_clients_connected", "Open client connections";
     pub connections_refused: Counter, "quorate_client_connections_refused", "Client connections rejected at the connection limit";
+    refused_commands: Family<CommandLabel, Counter>, "quorate_refused_commands",
+        "Redis commands that were refused because they, or their keys or options, are not supported";
     shortfalls: Family<OpLabel, Counter>, "quorate_quorum_shortfall", "Requests that did not reach a quorum of replicas";
     replica_requests: Family<ReplicaLabels, Counter>, "quorate_replica_requests",
         "Requests sent to other replicas on behalf of this node's clients, by result";

@@ -123,6 +123,12 @@ pub(super) fn quit(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request
     exchange.close = Close::AfterOutput;
 }
 
+/// Handles `Q.GOAWAY`.
+pub(super) fn goaway(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    exchange.client.wants_goaway = true;
+    exchange.reply(|writer| writer.ok());
+}
+
 /// Handles `RESET`.
 pub(super) fn reset(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     exchange.client.reset();
@@ -157,7 +163,11 @@ pub(super) fn client(exchange: &mut Exchange, turn: &mut CallContext<'_>, reques
         }
         (b"list", _) => client_list::list(exchange, now, request).unwrap_or_else(|error| exchange.error(error)),
         (b"kill", 3..) => client_list::kill(exchange, now, request).unwrap_or_else(|error| exchange.error(error)),
-        (b"no-evict" | b"no-touch", 3) => exchange.reply(|writer| writer.ok()),
+        // Neither connections nor keys are ever evicted.
+        (b"no-evict" | b"no-touch", 3) => match &request.arg(2).to_ascii_lowercase()[..] {
+            b"on" | b"off" => exchange.reply(|writer| writer.ok()),
+            _ => exchange.error("ERR syntax error"),
+        },
         (b"reply", 3) => set_reply_mode(exchange, request),
         _ => {
             let shown = subcommand.escape_ascii();

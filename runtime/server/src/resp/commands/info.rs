@@ -177,5 +177,8 @@ fn quorate(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
     fields.add("epoch", cluster.metrics.epoch.get());
     fields.add("cluster_version", view.state().version());
     fields.add("keyspaces", view.keyspaces());
+    for (name, count) in cluster.metrics.refusal_counts() {
+        fields.add(format_args!("refused_{name}"), count);
+    }
     fields.add("disk_bytes", cluster.metrics.tree_bytes.get() + cluster.metrics.wal_kept_bytes.get());
 }

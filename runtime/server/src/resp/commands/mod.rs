@@ -7,11 +7,13 @@ mod client_list;
 mod cluster;
 mod connection;
 mod data;
+mod describe;
 mod explain;
 mod info;
 mod listing;
 mod operator;
 mod overview;
+mod scripts;
 mod server;
 mod single_key;
 mod slowlog;
@@ -21,13 +23,12 @@ mod transaction;
 mod ttl;
 
 pub(super) use connection::finish_login;
+pub(super) use steps::parse as parse_step;
 pub(super) use transaction::queue;
 
-use super::command::Action::{Admin, Connection, Handshake, Immediate, Read, ReadThenWrite, Write};
+use super::command::Action::{Admin, Connection, Handshake, Immediate, Read, ReadThenWrite, Script, Write};
 use super::command::{Action, Command};
-use super::decode::Request;
-use super::exchange::{CallContext, Exchange};
-use super::reply::Writer;
+use super::exchange::Access;
 
 const NO_KEY: [i32; 3] = [0, 0, 0];
 const ONE_KEY: [i32; 3] = [1, 1, 1];
@@ -265,6 +266,46 @@ pub(super) static COMMANDS: &[Command] = &[
     ),
     row("unwatch", 1, Connection(transaction::unwatch), NO_KEY, "transactions", "Forgets the watched key."),
     row(
+        "eval",
+        -3,
+        Script(Access::ReadThenWrite, scripts::eval),
+        NO_KEY,
+        "scripting",
+        "Runs a Lua script atomically on at most one chain key: script numkeys [key] [arg ...].",
+    ),
+    row(
+        "evalsha",
+        -3,
+        Script(Access::ReadThenWrite, scripts::eval),
+        NO_KEY,
+        "scripting",
+        "Like EVAL, with the SHA-1 hash of a cached script.",
+    ),
+    row(
+        "eval_ro",
+        -3,
+        Script(Access::Read, scripts::eval),
+        NO_KEY,
+        "scripting",
+        "Like EVAL, but the script may not write.",
+    ),
+    row(
+        "evalsha_ro",
+        -3,
+        Script(Access::Read, scripts::eval),
+        NO_KEY,
+        "scripting",
+        "Like EVALSHA, but the script may not write.",
+    ),
+    row(
+        "script",
+        -2,
+        Connection(scripts::script),
+        NO_KEY,
+        "scripting",
+        "Manages this node's cache of scripts: LOAD script | EXISTS hash ... | FLUSH.",
+    ),
+    row(
         "q.get",
         -2,
         Read(data::q_get),
@@ -296,7 +337,7 @@ pub(super) static COMMANDS: &[Command] = &[
         ONE_KEY,
         "quorate",
         "Compare-and-set. Sets a value if the key is missing, or has the given value or version: NIL|value|VALUE \
-         v|VERSION v new [ID client seq]. Returns 1 if set, otherwise 0. Chain keyspaces only.",
+         v|VERSION v new [TTL ms] [ID client seq]. Returns 1 if set, otherwise 0. Chain keyspaces only.",
     ),
     row(
         "q.register",
@@ -373,6 +414,14 @@ pub(super) static COMMANDS: &[Command] = &[
         "quorate",
         "Enables monotonic reads and read-your-writes on this connection. Returns a token with which another \
          connection can resume the session: [TOKEN t].",
+    ),
+    row(
+        "q.goaway",
+        1,
+        Connection(connection::goaway),
+        NO_KEY,
+        "quorate",
+        "Asks for a last TRYAGAIN error when the node stops. Requests that have no reply before it were not executed.",
     ),
     row(
         "q.repair",
@@ -512,10 +561,10 @@ pub(super) static COMMANDS: &[Command] = &[
     row(
         "command",
         -1,
-        Immediate(command),
+        Immediate(describe::command),
         NO_KEY,
         "server",
-        "Describes the supported commands: [COUNT | LIST | DOCS | INFO].",
+        "Describes the supported commands: [COUNT | LIST | DOCS | INFO | GETKEYS].",
     ),
     row(
         "config",
@@ -547,6 +596,15 @@ pub(super) static COMMANDS: &[Command] = &[
     row("flushdb", -1, Admin(listing::flush), NO_KEY, "server", "Deletes all keys, one by one: [ASYNC | SYNC]."),
     row("flushall", -1, Admin(listing::flush), NO_KEY, "server", "Alias of FLUSHDB."),
     row("slowlog", -2, Admin(slowlog::slowlog), NO_KEY, "server", "Shows slow commands: GET [n] | LEN | RESET."),
+    row(
+        "memory",
+        -2,
+        Read(strings::memory),
+        [2, 2, 1],
+        "server",
+        "MEMORY USAGE returns the size of a key and its value.",
+    ),
+    row("role", 1, Immediate(server::role), NO_KEY, "server", "Returns 'master': every node accepts writes."),
     row("time", 1, Immediate(server::time), NO_KEY, "server", "Returns this node's wall-clock time."),
     row(
         "cluster",
@@ -576,67 +634,10 @@ pub(super) fn row_of(command: &'static Command) -> usize {
     (std::ptr::from_ref(command).addr() - COMMANDS.as_ptr().addr()) / size_of::<Command>()
 }
 
-/// Handles `COMMAND`, which describes the entries of the table.
-fn command(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let lookup_args =
-        |from: usize| (from..request.len()).map(|at| lookup(request.arg(at))).collect::<Vec<Option<&Command>>>();
-    let all = || COMMANDS.iter().map(Some).collect::<Vec<_>>();
-    let subcommand = request.arg_if(1).unwrap_or(b"info").to_ascii_lowercase();
-    match &subcommand[..] {
-        b"count" => exchange.reply(|writer| writer.integer(COMMANDS.len() as i64)),
-        b"list" => exchange.reply(|writer| {
-            writer.array(COMMANDS.len());
-            COMMANDS.iter().for_each(|command| writer.bulk(command.name.as_bytes()));
-        }),
-        b"info" => {
-            let rows = if request.len() > 2 { lookup_args(2) } else { all() };
-            exchange.reply(|writer| {
-                writer.array(rows.len());
-                rows.into_iter().for_each(|row| command_row(writer, row));
-            });
-        }
-        b"docs" => {
-            let rows = if request.len() > 2 { lookup_args(2) } else { all() };
-            exchange.reply(|writer| {
-                writer.map(rows.iter().flatten().count());
-                rows.into_iter().flatten().for_each(|row| command_doc(writer, row));
-            });
-        }
-        other => {
-            let shown = other.escape_ascii();
-            exchange.error(format_args!("ERR unknown subcommand '{shown}'; supported: COUNT, LIST, DOCS, INFO"));
-        }
-    }
-}
-
-/// Writes one entry of the `COMMAND` reply, with the ten fields of Redis 7.
-fn command_row(writer: &mut Writer<'_>, row: Option<&Command>) {
-    let Some(command) = row else { return writer.null() };
-    writer.array(10);
-    writer.bulk(command.name.as_bytes());
-    writer.integer(i64::from(command.arity));
-    writer.set(command.flags().len());
-    command.flags().iter().for_each(|flag| writer.simple(flag));
-    command.keys.iter().for_each(|&position| writer.integer(i64::from(position)));
-    // Categories, tips, key specifications and subcommands.
-    writer.set(0);
-    writer.array(0);
-    writer.array(0);
-    writer.array(0);
-}
-
-fn command_doc(writer: &mut Writer<'_>, command: &Command) {
-    writer.bulk(command.name.as_bytes());
-    writer.map(3);
-    for (field, value) in [("summary", command.summary), ("since", "7.0.0"), ("group", command.group)] {
-        writer.bulk(field.as_bytes());
-        writer.bulk(value.as_bytes());
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::unsupported::alternative_to;
+    use super::super::decode::{Bounds, Decoder};
+    use super::super::unsupported::Unsupported;
     use super::*;
 
     #[test]
@@ -646,11 +647,12 @@ mod tests {
             let found = lookup(command.name.to_ascii_uppercase().as_bytes()).unwrap();
             assert!(std::ptr::eq(found, command), "{} is listed twice", command.name);
             assert!(
-                alternative_to(command.name.as_bytes()).is_none(),
+                Unsupported::new(command.name.as_bytes()).name == "unknown",
                 "{} is listed as both supported and unsupported",
                 command.name
             );
-            assert_eq!(command.action.access().is_some(), command.keys != NO_KEY, "{}", command.name);
+            let has_keys = command.keys != NO_KEY || matches!(command.action, Script(..));
+            assert_eq!(command.action.access().is_some(), has_keys, "{}", command.name);
         }
         for unknown in [&b""[..], b"ge", b"gett", b"get\0", b"q.case", b"a very long name indeed", b"\xff"] {
             assert!(lookup(unknown).is_none());
@@ -669,7 +671,7 @@ mod tests {
              [Listing keys](listing.md) and [Redis tools](redis.md#tools) have details. A key has 1 to 4,096 bytes: \
              unlike in Redis, it cannot be empty.\n",
         );
-        for group in ["string", "generic", "transactions", "quorate", "connection", "cluster", "server"] {
+        for group in ["string", "generic", "transactions", "scripting", "quorate", "connection", "cluster", "server"] {
             page.push_str(&format!("\n## {group}\n\n| command | description |\n|---|---|\n"));
             let rows = COMMANDS.iter().filter(|command| command.group == group);
             rows.for_each(|command| {
@@ -694,10 +696,19 @@ mod tests {
             (&["mset", "a", "1", "b", "2"], &[1, 3]),
             (&["q.put", "k", "v", "level", "one"], &[1]),
             (&["ping"], &[]),
+            (&["eval", "s", "2", "a", "b", "c"], &[3, 4]),
+            (&["eval", "s", "9223372036854775807"], &[]),
+            (&["memory", "doctor"], &[]),
             (&["echo", "x"], &[]),
         ] {
             let command = lookup(line[0].as_bytes()).unwrap();
-            assert_eq!(command.key_positions(line.len()).collect::<Vec<_>>(), expected, "{line:?}");
+            let (line, mut decoder) = (line.join(" ") + "\r\n", Decoder::default());
+            decoder.step(line.as_bytes(), Bounds { frame_bytes_max: 99, args_max: 9, skip_bytes_max: 0 }).unwrap();
+            assert_eq!(
+                command.key_positions(&decoder.request(line.as_bytes())).collect::<Vec<_>>(),
+                expected,
+                "{line:?}"
+            );
         }
     }
 }

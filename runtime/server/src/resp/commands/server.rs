@@ -1,13 +1,14 @@
 //! Server and administration commands. They are answered immediately from this node's state.
 
+use super::steps;
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::glob::matches;
+use crate::resp::step::write_time;
 use crate::security::{CLIENT_KEEPALIVE, Right};
 use crate::service::checks;
 use crate::service::client_ids;
 use quorate_node::cluster::Change;
-use quorate_node::types::chain_update::parse_integer;
 use quorate_node::types::id::ClientId;
 
 /// Handles `PING`.
@@ -28,11 +29,21 @@ pub(super) fn echo(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &R
 
 /// Handles `SELECT`.
 pub(super) fn select(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    match parse_integer(request.arg(1)) {
-        Some(0) => exchange.reply(|writer| writer.ok()),
-        Some(_) => exchange.error("ERR DB index is out of range: only database 0 exists"),
-        None => exchange.error("ERR value is not an integer or out of range"),
+    match steps::select(request) {
+        Ok(()) => exchange.reply(|writer| writer.ok()),
+        Err(error @ steps::NO_SUCH_DATABASE) => exchange.error(exchange.refuse(error)),
+        Err(error) => exchange.error(error),
     }
+}
+
+/// Handles `ROLE`. Every node accepts writes, and has no Redis replicas.
+pub(super) fn role(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    exchange.reply(|writer| {
+        writer.array(3);
+        writer.bulk(b"master");
+        writer.integer(0);
+        writer.array(0);
+    });
 }
 
 /// Handles `READONLY`, `READWRITE` and `ASKING`, which have no effect here.
@@ -78,12 +89,7 @@ pub(super) fn repair(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Reque
 
 /// Handles `TIME`.
 pub(super) fn time(exchange: &mut Exchange, turn: &mut CallContext<'_>, _: &Request<'_>) {
-    let micros = turn.now.wall.as_micros();
-    exchange.reply(|writer| {
-        writer.array(2);
-        writer.bulk((micros / 1_000_000).to_string().as_bytes());
-        writer.bulk((micros % 1_000_000).to_string().as_bytes());
-    });
+    exchange.reply(|writer| write_time(turn.now.wall, writer));
 }
 
 /// Handles `CONFIG`.
@@ -107,7 +113,8 @@ pub(super) fn config(exchange: &mut Exchange, _: &mut CallContext<'_>, request: 
         }
         b"get" => exchange.error("ERR wrong number of arguments for 'config|get' command"),
         b"set" | b"rewrite" => {
-            exchange.error("ERR settings cannot be changed with CONFIG; edit quorate.toml and restart the node");
+            let error = "ERR settings cannot be changed with CONFIG; edit quorate.toml and restart the node";
+            exchange.error(exchange.refuse(error));
         }
         other => {
             let shown = other.escape_ascii();

@@ -14,7 +14,7 @@ const SYNTAX_ERROR: &str = "ERR syntax error";
 
 /// Returns the step of the command `name`, or `None` if it has none. A command with several keys gets the step for the
 /// case that they are all the same.
-pub(super) fn parse(name: &str, request: &Request<'_>, now: WallTime) -> Result<Option<Step>, String> {
+pub(in crate::resp) fn parse(name: &str, request: &Request<'_>, now: WallTime) -> Result<Option<Step>, String> {
     let read = |projection| Step::replying(StepReply::Before(projection));
     let put = |when, at, reply| write(when, Edit::Put(request.own(at)), reply);
     let add = |by| write(Condition::Always, Edit::Add(by), StepReply::Sum);
@@ -69,18 +69,41 @@ pub(super) fn parse(name: &str, request: &Request<'_>, now: WallTime) -> Result<
         }
         "ping" if last == 0 => Step::replying(StepReply::Status("PONG")),
         "ping" | "echo" if last == 1 => Step::replying(StepReply::Text(request.own(1))),
+        "time" => Step::replying(StepReply::Time),
+        "select" => select(request).map(|()| Step::replying(StepReply::Status("OK")))?,
+        "memory" => read(memory_usage(request)?),
         "unwatch" => Step::replying(StepReply::Status("OK")),
         _ => return Ok(None),
     }))
 }
 
 /// Returns a write that keeps the TTL if it changes the value, and removes it if it replaces the value.
-pub(super) fn write(when: Condition, then: Edit, reply: StepReply) -> Step {
+fn write(when: Condition, then: Edit, reply: StepReply) -> Step {
     let ttl = match then {
         Edit::Put(_) | Edit::Delete => Ttl::Clear,
         Edit::Add(_) | Edit::Append(_) => Ttl::Keep,
     };
     Step { operation: Operation::Write { when, then, ttl }, reply }
+}
+
+/// The error of `SELECT` for a database other than 0.
+pub(super) const NO_SUCH_DATABASE: &str = "ERR DB index is out of range: only database 0 exists";
+
+/// Checks the argument of `SELECT`.
+pub(super) fn select(request: &Request<'_>) -> Result<(), &'static str> {
+    if integer(request.arg(1))? == 0 { Ok(()) } else { Err(NO_SUCH_DATABASE) }
+}
+
+/// Parses `MEMORY USAGE`. As in Redis, a string has no elements to sample.
+pub(super) fn memory_usage(request: &Request<'_>) -> Result<Projection, String> {
+    if request.len() < 3 || !request.arg(1).eq_ignore_ascii_case(b"usage") {
+        return Err("ERR only MEMORY USAGE key is supported; see INFO memory".to_owned());
+    }
+    let has_samples = request.len() == 5 && request.arg(3).eq_ignore_ascii_case(b"samples");
+    if request.len() > 3 && !(has_samples && integer(request.arg(4))? >= 0) {
+        return Err(SYNTAX_ERROR.to_owned());
+    }
+    Ok(Projection::Size(request.arg(2).len()))
 }
 
 fn delete_condition(request: &Request<'_>) -> Result<Condition, String> {

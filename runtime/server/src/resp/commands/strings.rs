@@ -18,8 +18,10 @@ use crate::service::checks::{key, version};
 use quorate_node::io::input::{Command, Lifetime};
 use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::id::Key;
-use quorate_node::types::operation::{Operation, TtlCondition};
+use quorate_node::types::operation::{Operation, Ttl, TtlCondition};
 use quorate_node::types::time::Duration;
+
+const NEEDS_CHAIN: &str = "it needs a key in a keyspace with mode \"chain\"; see config new --default-mode";
 
 /// Handles `SET`.
 pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
@@ -33,11 +35,18 @@ pub(super) fn step(exchange: &mut Exchange, turn: &mut CallContext<'_>, request:
     send(exchange, turn, request, step, Options::default())
 }
 
+/// Handles `MEMORY`.
+pub(super) fn memory(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    read(exchange, turn, ReplyShape::Read(steps::memory_usage(request)?), &request.skip(1))
+}
+
 /// Handles `MSETNX`.
 pub(super) fn msetnx(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let is_well_formed = !request.len().is_multiple_of(2);
     if is_well_formed && (3..request.len()).step_by(2).any(|at| request.arg(at) != request.arg(1)) {
-        return Err("ERR MSETNX cannot be atomic across keys; nothing was written: use SETNX for each key".to_owned());
+        return Err(
+            exchange.refuse("ERR MSETNX cannot be atomic across keys; nothing was written: use SETNX for each key")
+        );
     }
     step(exchange, turn, request)
 }
@@ -47,15 +56,26 @@ pub(super) fn cas(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: 
     let id_position =
         request.len().checked_sub(3).filter(|at| *at >= 4 && request.arg(*at).eq_ignore_ascii_case(b"id"));
     let id = id_position.map(|at| options::operation_id(request, at)).transpose()?;
-    let end = id_position.unwrap_or(request.len());
+    let mut end = id_position.unwrap_or(request.len());
+    let mut ttl = Ttl::Clear;
+    if end >= 6 && request.arg(end - 2).eq_ignore_ascii_case(b"ttl") {
+        let millis = options::number(request.arg(end - 1)).filter(|millis| *millis > 0);
+        ttl = Ttl::After(Duration::from_millis(millis.ok_or("ERR TTL must be a positive number of milliseconds")?));
+        end -= 2;
+    }
     let when = match (request.arg(2).to_ascii_lowercase().as_slice(), end) {
         (b"nil", 4) => Condition::Absent,
         (_, 4) => Condition::Value(request.own(2)),
         (b"value", 5) => Condition::Value(request.own(3)),
         (b"version", 5) => Condition::Version(version(request.arg(3))?),
-        _ => return Err("ERR syntax error: Q.CAS key NIL|value|VALUE v|VERSION v new [ID client seq]".to_owned()),
+        _ => {
+            return Err(
+                "ERR syntax error: Q.CAS key NIL|value|VALUE v|VERSION v new [TTL ms] [ID client seq]".to_owned()
+            );
+        }
     };
-    let step = steps::write(when, Edit::Put(request.own(end - 1)), StepReply::Flag);
+    let operation = Operation::Write { when, then: Edit::Put(request.own(end - 1)), ttl };
+    let step = Step { operation, reply: StepReply::Flag };
     send(exchange, turn, request, step, Options { id, ..Options::default() })
 }
 
@@ -94,6 +114,9 @@ fn send(
             (ReplyShape::Found, Command::Expire { after })
         }
         (operation, reply) => {
+            if !exchange.is_chain(key.bytes()) {
+                exchange.count_refusal(NEEDS_CHAIN);
+            }
             send_plan(exchange, turn, request, key, Plan::single(Step { operation, reply }), options);
             return Ok(());
         }

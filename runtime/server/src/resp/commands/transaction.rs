@@ -49,7 +49,7 @@ pub(in crate::resp) fn queue(
     }
     let queue = exchange.client.transaction.queue.as_mut().expect("checked above");
     if !queue.has_failed {
-        for key in command.key_positions(request.len()).map(|position| request.arg(position)) {
+        for key in command.key_positions(request).map(|position| request.arg(position)) {
             queue.has_several_keys |= queue.key.get_or_insert_with(|| Bytes::copy_from_slice(key)) != key;
         }
         // As in Redis, an invalid argument fails only its own command.
@@ -115,9 +115,9 @@ pub(super) fn watch(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
         Watch::Key(watched, _) if is_supported && watched == wanted => {}
         Watch::None | Watch::Key(..) | Watch::Refused => {
             *watch = Watch::Refused;
-            return Err("ERR WATCH supports only one key, in a keyspace with mode \"chain\"; EXEC fails until \
-                        UNWATCH or DISCARD"
-                .to_owned());
+            return Err(exchange.refuse(
+                "ERR WATCH supports only one key, in a keyspace with mode \"chain\"; EXEC fails until UNWATCH or DISCARD",
+            ));
         }
     }
     // A pipelined read must wait, or another member could answer it with a value older than the watched one.
@@ -154,15 +154,16 @@ fn execute(
         (Watch::Key(watched, state), key, Some(steps)) if key.as_ref().is_none_or(|key| *key == watched) => {
             send_atomic(exchange, turn, request, watched, (steps, state))
         }
-        (Watch::Key(..) | Watch::Refused, ..) => Err(NOT_WATCHABLE.to_owned()),
+        (Watch::Key(..) | Watch::Refused, ..) => Err(exchange.refuse(NOT_WATCHABLE)),
         (Watch::None, Some(key), Some(steps)) if count > 1 && exchange.is_chain(&key) => {
             send_atomic(exchange, turn, request, key, (steps, None))
         }
-        (Watch::None, key, steps) => {
+        (Watch::None, _, steps) => {
             // One command on one key, or commands that touch no data, need no atomicity.
-            let is_trivial = count <= 1 && !has_several_keys || key.is_none() && steps.is_some();
+            let uses_key_once = |steps: Vec<Step>| steps.iter().filter(|step| step.uses_key()).count() <= 1;
+            let is_trivial = count <= 1 && !has_several_keys || steps.is_some_and(uses_key_once);
             if !is_trivial && !exchange.endpoint.cluster.allows_non_atomic_multi.get() {
-                return Err(NOT_ATOMIC.to_owned());
+                return Err(exchange.refuse(NOT_ATOMIC));
             }
             exchange.reply(|writer| writer.array(count));
             let state = &mut exchange.client.transaction;

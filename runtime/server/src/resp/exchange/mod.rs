@@ -23,6 +23,7 @@ use super::pipeline::{self, KeyMarks, MARKS_KEPT, ReplyShape, SECOND_STEP, Slot,
 use super::registry::Connection;
 use super::render;
 use super::reply::Writer;
+use super::script::ScriptCall;
 use super::shared::SharedState;
 use crate::observe::metrics::Op;
 use crate::service::outcome::{self, RequestContext};
@@ -65,6 +66,8 @@ pub(crate) enum HostRequest {
     Keys(ScanRequest),
     /// A request to the host for the replicas that missed a write of this key. The result is returned the same way.
     Missed(Key),
+    /// A script for the host to run. Its reply is returned through `Session::finish_script`.
+    Script(Box<ScriptCall>),
 }
 
 /// The parameters of a `SCAN`.
@@ -280,7 +283,8 @@ impl Exchange {
         }
         // Marks are searched one by one, so a request with more keys than the limit runs alone.
         let (keys_max, is_alone) = (self.limits().in_flight_max, self.slots.is_empty());
-        if !is_alone && (self.endpoint.room.get() == 0 || self.marks.len() > 2 * keys_max) {
+        let is_ordered = self.endpoint.cluster.orders_pipelines.get();
+        if !is_alone && (is_ordered || self.endpoint.room.get() == 0 || self.marks.len() > 2 * keys_max) {
             return false;
         }
         let is_write = access != Access::Read;
@@ -416,7 +420,7 @@ impl Exchange {
         calls.push(HostCall { sequence: pipeline::sequence(slot, part), request: HostRequest::Node(request.into()) });
     }
 
-    /// Sends the host a request that it answers from its local storage.
+    /// Sends the host a request that it answers itself.
     pub(super) fn send_to_host(
         &mut self,
         turn: &mut CallContext<'_>,
@@ -432,8 +436,6 @@ impl Exchange {
 
     /// Completes a call to the host with its result.
     pub(super) fn complete_listing(&mut self, sequence: u64, listed: Result<ListingResult, String>) {
-        let (number, _) = pipeline::slot_and_part(sequence);
-        let index = usize::try_from(number - self.first_slot).expect("a slot index fits in usize");
         let (mut written, protocol) = (BytesMut::new(), self.client.protocol);
         let mut writer = Writer::new(&mut written, protocol);
         match listed {
@@ -446,10 +448,18 @@ impl Exchange {
             Err(error) => writer.error(&error),
             Ok(ListingResult::Unreadable) => writer.error(UNREADABLE),
         }
+        self.complete_encoded(sequence, written.freeze());
+    }
+
+    /// Completes a call to the host with its encoded reply.
+    pub(super) fn complete_encoded(&mut self, sequence: u64, written: Bytes) {
+        let (number, _) = pipeline::slot_and_part(sequence);
+        let index = usize::try_from(number - self.first_slot).expect("a slot index fits in usize");
+        self.read_bytes_estimate = written.len().max(self.read_bytes_estimate / 2);
         self.calls_in_flight -= 1;
         self.held_bytes += written.len();
         let slot = self.slots.get_mut(index).expect("a call completes only while its slot is open");
-        slot.state = State::Encoded(written.freeze());
+        slot.state = State::Encoded(written);
         self.in_flight_bytes -= mem::take(&mut slot.charge);
         self.write_finished();
         self.update_buffer_usage();
@@ -536,6 +546,17 @@ impl Exchange {
     /// Writes an error reply.
     pub(super) fn error(&mut self, text: impl std::fmt::Display) {
         self.reply(|writer| writer.error(text));
+    }
+
+    /// Counts the current command as refused, because it is not supported in this form.
+    pub(super) fn count_refusal(&self, reason: &str) {
+        self.endpoint.cluster.metrics.count_refused_command(self.connection.last_command.get().0, reason);
+    }
+
+    /// Like [`Self::count_refusal`], and returns `error`. It must contain no text of the client.
+    pub(super) fn refuse(&self, error: &str) -> String {
+        self.count_refusal(error);
+        error.to_owned()
     }
 
     /// Returns the limits of this connection.

@@ -24,7 +24,7 @@ mod memory;
 mod multi_key;
 mod siblings;
 
-fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
+pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
     let ids = [1, 2, 3].map(NodeId);
     let members = ids.map(|id| Member::new(id, "z", format!("r{id}")));
     let keyspace = |prefix: &'static str, mode| Keyspace::new(Bytes::from_static(prefix.as_bytes()), mode, [3, 2, 2]);
@@ -63,7 +63,7 @@ fn tokens() -> Tokens {
     Tokens::of("test", None)
 }
 
-fn at(micros: u64) -> Now {
+pub(in crate::resp) fn at(micros: u64) -> Now {
     Now { monotonic: Instant::from_micros(micros), wall: WallTime::from_micros(1_700_000_000_000_000 + micros) }
 }
 
@@ -241,7 +241,7 @@ fn rejected_command_names_an_alternative() {
         ("cluster meet 1.2.3.4 5", "-ERR CLUSTER commands cannot change the membership"),
         ("select 1", "-ERR DB index is out of range"),
         ("client pause x", "-ERR unknown subcommand"),
-        ("eval x 0", "-ERR 'eval' is not supported: there are no scripts"),
+        ("eval x 0", "-ERR this host does not run scripts"),
     ] {
         let reply = test.run(line);
         assert!(reply.starts_with(expected), "{line}: {reply}");

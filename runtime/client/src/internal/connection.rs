@@ -8,7 +8,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::tls::explain;
+use super::tls_errors::explain;
 
 /// A decoded RESP2 reply.
 pub type Reply = OwnedFrame;
@@ -117,6 +117,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let reply = result.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         self.is_poisoned = false;
         Ok(reply)
+    }
+
+    /// Returns whether the idle connection can take a request: the server has neither closed it nor sent anything.
+    pub(crate) fn is_reusable(&mut self) -> bool {
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        !self.is_poisoned && std::pin::pin!(self.read()).poll(&mut context).is_pending()
     }
 
     /// Sends `AUTH`. Returns the server's error message if the password is rejected.

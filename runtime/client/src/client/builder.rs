@@ -1,0 +1,68 @@
+//! The settings of a client.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Client;
+use crate::cluster::Cluster;
+use crate::error::{Cause, Error};
+use crate::internal::Tls;
+use crate::pool::{Login, Pool};
+use crate::retry::Sender;
+use crate::types::Level;
+
+/// The longest timeout. It keeps deadlines within the range of the clock.
+const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
+
+/// The settings of a client, from [`Client::builder`].
+#[derive(Clone)]
+#[must_use]
+pub struct Builder {
+    addresses: Vec<String>,
+    region: Option<String>,
+    login: Option<Login>,
+    tls: Option<Tls>,
+    timeout: Duration,
+}
+
+impl Builder {
+    pub(super) fn new(addresses: Vec<String>) -> Self {
+        Self { addresses, region: None, login: None, tls: None, timeout: Duration::from_secs(10) }
+    }
+
+    /// Sets the region whose nodes are preferred. The default is that of the first address that answers.
+    pub fn region(self, region: impl Into<String>) -> Self {
+        Self { region: Some(region.into()), ..self }
+    }
+
+    /// Logs in with a password. Without a users file, the user is `default`.
+    pub fn login(self, user: impl Into<String>, password: impl Into<Vec<u8>>) -> Self {
+        Self { login: Some(Login(user.into(), password.into())), ..self }
+    }
+
+    /// Connects with TLS.
+    pub fn tls(self, tls: Tls) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// Sets the time limit of a request, including its retries. The default is 10 s.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// Tries each address once, and learns the other members from the first that answers.
+    pub async fn connect(self) -> Result<Client, Error> {
+        if self.addresses.is_empty() {
+            return Err(Error::not_applied(Cause::Invalid, "a client needs the address of at least one node"));
+        }
+        let cluster = Cluster::discover(Pool::new(self.tls, self.login), self.addresses, self.region).await?;
+        Ok(Client { sender: Arc::new(Sender::new(cluster, self.timeout)), level: Level::Keyspace, session: None })
+    }
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("addresses", &self.addresses).finish_non_exhaustive()
+    }
+}

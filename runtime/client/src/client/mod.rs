@@ -1,0 +1,160 @@
+//! The client and its operations on keys.
+
+mod builder;
+mod lock;
+mod scan;
+mod write;
+
+pub use builder::Builder;
+pub use lock::Lock;
+pub use scan::Scan;
+pub use write::Write;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::pool;
+use crate::reply::{bytes, field, flag, number_field, strings, text_field};
+use crate::retry::{Kind, Sender};
+use crate::topology::Mode;
+use crate::types::{Entry, Expected, Level, Written, millis};
+
+/// The latest causal context of each key that a session has used.
+type Contexts = HashMap<Vec<u8>, Vec<u8>>;
+
+/// A client of one cluster. Clones are cheap and share their connections.
+#[derive(Clone)]
+pub struct Client {
+    sender: Arc<Sender>,
+    level: Level,
+    session: Option<Arc<Mutex<Contexts>>>,
+}
+
+impl Client {
+    /// Starts the settings of a client. Each address is the `HOST:PORT` of a node's client port.
+    pub fn builder(addresses: impl IntoIterator<Item = impl Into<String>>) -> Builder {
+        Builder::new(addresses.into_iter().map(Into::into).collect())
+    }
+
+    /// Returns a client whose requests have this consistency level.
+    #[must_use]
+    pub fn with_level(&self, level: Level) -> Self {
+        Self { level, ..self.clone() }
+    }
+
+    /// Returns a client with a new session. At any level, it reads its own writes and never an older value than before,
+    /// and its writes replace the siblings that it has seen.
+    ///
+    /// A session remembers every key that it has used. Its guarantees hold among requests that do not overlap.
+    #[must_use]
+    pub fn session(&self) -> Self {
+        Self { session: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// Reads a key, with all its siblings.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
+        let key = key.as_ref();
+        let options = self.options(key, None);
+        let request: Vec<&[u8]> = [&b"Q.GET"[..], key].into_iter().chain(options.iter().map(Vec::as_slice)).collect();
+        let parse = |reply: &_| {
+            Some(Entry {
+                values: strings(field(reply, "values")?)?,
+                version: text_field(reply, "version")?,
+                ttl: number_field(reply, "ttl").map(Duration::from_millis),
+                context: bytes(field(reply, "ctx")?)?.to_vec(),
+            })
+        };
+        let entry = self.sender.send((Kind::Read, Some(key)), &request, parse).await?;
+        self.remember(key, &entry.context);
+        Ok(entry)
+    }
+
+    /// Writes a value when the result is awaited. In a siblings keyspace it adds a sibling, unless it
+    /// [replaces](Write::replacing) the others.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Vec<u8>>) -> Write<'_> {
+        Write::new(self, key.as_ref(), Some(value.into()))
+    }
+
+    /// Deletes a key when the result is awaited.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Write<'_> {
+        Write::new(self, key.as_ref(), None)
+    }
+
+    /// Reads a key, and replaces its values with the one that `merge` makes of them.
+    ///
+    /// In a siblings keyspace, a concurrent write becomes a sibling, and the next update merges it. In other keyspaces
+    /// it can be lost; use [`Self::compare_and_set`] on a chain.
+    pub async fn update(
+        &self,
+        key: impl AsRef<[u8]>,
+        merge: impl FnOnce(&[Vec<u8>]) -> Vec<u8>,
+    ) -> Result<Written, Error> {
+        let entry = self.get(key.as_ref()).await?;
+        self.put(key, merge(&entry.values)).replacing(&entry).await
+    }
+
+    /// Writes a value, with an optional TTL, if a key of a chain keyspace is as expected. Returns whether it was.
+    pub async fn compare_and_set(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Expected<'_>,
+        value: impl AsRef<[u8]>,
+        ttl: Option<Duration>,
+    ) -> Result<bool, Error> {
+        let (key, ttl) = (key.as_ref(), ttl.map(millis));
+        let mut request: Vec<&[u8]> = match expected {
+            Expected::Missing => vec![b"Q.CAS", key, b"NIL"],
+            Expected::Value(value) => vec![b"Q.CAS", key, b"VALUE", value],
+            Expected::Version(version) => vec![b"Q.CAS", key, b"VERSION", version.as_bytes()],
+        };
+        request.push(value.as_ref());
+        request.extend(ttl.iter().flat_map(|ttl| [&b"TTL"[..], ttl.as_bytes()]));
+        self.sender.send((Kind::Write, Some(key)), &request, flag).await
+    }
+
+    /// Takes the lock on a key of a chain keyspace for `ttl`. Returns `None` if it is held. After an error, the lock may
+    /// stay taken until the TTL ends.
+    pub async fn try_lock(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
+        Lock::acquire(self, key.as_ref(), ttl).await
+    }
+
+    /// Starts to list the keys with a prefix. A key that exists throughout is listed once; it is not a snapshot.
+    pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Scan {
+        Scan::new(self, prefix.as_ref())
+    }
+
+    /// Returns whether concurrent writes of a key are kept as siblings.
+    pub fn keeps_siblings(&self, key: impl AsRef<[u8]>) -> bool {
+        self.sender.cluster.mode(key.as_ref()) == Some(Mode::Siblings)
+    }
+
+    /// Returns the options of a read or write. `context` takes the place of the session's.
+    fn options(&self, key: &[u8], context: Option<Vec<u8>>) -> Vec<Vec<u8>> {
+        let mut options = vec![b"META".to_vec()];
+        if !self.is_linearizable(key) {
+            let context = context.or_else(|| pool::lock(self.session.as_ref()?).get(key).cloned());
+            options.extend(context.into_iter().flat_map(|context| [b"CTX".to_vec(), context]));
+            options.extend(self.level.name().into_iter().flat_map(|level| [b"LEVEL".to_vec(), level.into_bytes()]));
+        }
+        options
+    }
+
+    fn remember(&self, key: &[u8], context: &[u8]) {
+        if let Some(session) = self.session.as_ref().filter(|_| !self.is_linearizable(key)) {
+            pool::lock(session).insert(key.to_vec(), context.to_vec());
+        }
+    }
+
+    fn is_linearizable(&self, key: &[u8]) -> bool {
+        matches!(self.sender.cluster.mode(key), Some(Mode::Register | Mode::Chain))
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("level", &self.level).finish_non_exhaustive()
+    }
+}

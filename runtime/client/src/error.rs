@@ -1,0 +1,57 @@
+//! The error of a request.
+
+/// A failed request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The request had no effect, and never will.
+    #[error("not applied: {message}")]
+    #[non_exhaustive]
+    NotApplied {
+        /// The class of the failure.
+        cause: Cause,
+        /// The last error of a node or a connection.
+        message: String,
+    },
+    /// The write may have been applied, or may still be. Read the key before you repeat it.
+    #[error("indeterminate: {message}")]
+    #[non_exhaustive]
+    Indeterminate {
+        /// The error that left the outcome open.
+        message: String,
+    },
+}
+
+/// The reason why a request was not applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// No node could serve the request within the timeout. A later attempt can succeed.
+    Unavailable,
+    /// The login or the certificate was refused, or the user lacks a right.
+    Denied,
+    /// The request breaks a limit, or the key's keyspace does not support it.
+    Invalid,
+}
+
+impl Error {
+    pub(crate) fn not_applied(cause: Cause, message: impl Into<String>) -> Self {
+        Self::NotApplied { cause, message: message.into() }
+    }
+
+    /// Classifies an error reply by its prefix.
+    pub(crate) fn of_reply(message: String) -> Self {
+        let cause = match message.split(' ').next().unwrap_or_default() {
+            _ if message.contains("(indeterminate)") => return Self::Indeterminate { message },
+            "NOAUTH" | "WRONGPASS" | "NOPERM" => Cause::Denied,
+            "ERR" if message.contains("max number of clients") => Cause::Unavailable,
+            "ERR" | "LEVEL" => Cause::Invalid,
+            _ => Cause::Unavailable,
+        };
+        Self::NotApplied { cause, message }
+    }
+
+    pub(crate) fn has_cause(&self, wanted: Cause) -> bool {
+        matches!(self, Self::NotApplied { cause, .. } if *cause == wanted)
+    }
+}

@@ -1,0 +1,7 @@
+//! RESP connections and TLS, which the `quorate` binary shares. They are not part of the stable API.
+
+pub mod connection;
+mod tls;
+pub mod tls_errors;
+
+pub use tls::{Tls, handshake};

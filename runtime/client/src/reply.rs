@@ -1,0 +1,34 @@
+//! Reads the parts of replies. Each function returns `None` for a reply of another form.
+
+use crate::internal::connection::Reply;
+
+/// Returns a field of a map, which RESP2 sends as an array of names and values.
+pub(crate) fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
+    items(map)?.chunks_exact(2).find(|pair| bytes(&pair[0]) == Some(name.as_bytes())).map(|pair| &pair[1])
+}
+
+pub(crate) fn text_field(map: &Reply, name: &str) -> Option<String> {
+    String::from_utf8(bytes(field(map, name)?)?.to_vec()).ok()
+}
+
+pub(crate) fn number_field(map: &Reply, name: &str) -> Option<u64> {
+    if let Reply::Integer(number) = field(map, name)? { u64::try_from(*number).ok() } else { None }
+}
+
+pub(crate) fn items(reply: &Reply) -> Option<&[Reply]> {
+    if let Reply::Array(items) = reply { Some(items) } else { None }
+}
+
+pub(crate) fn bytes(reply: &Reply) -> Option<&[u8]> {
+    if let Reply::BulkString(bytes) = reply { Some(bytes) } else { None }
+}
+
+/// Returns the strings of an array.
+pub(crate) fn strings(reply: &Reply) -> Option<Vec<Vec<u8>>> {
+    items(reply)?.iter().map(|item| bytes(item).map(<[u8]>::to_vec)).collect()
+}
+
+/// Returns whether a conditional write was applied.
+pub(crate) fn flag(reply: &Reply) -> Option<bool> {
+    if let Reply::Integer(number) = reply { Some(*number == 1) } else { None }
+}

@@ -1,0 +1,88 @@
+//! The arguments and results of requests.
+
+use std::time::Duration;
+
+/// A consistency level: how many replicas must answer. Linearizable keyspaces ignore it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Level {
+    /// The level of the key's keyspace.
+    #[default]
+    Keyspace,
+    /// One replica.
+    One,
+    /// A majority of the replicas.
+    Quorum,
+    /// All replicas.
+    All,
+    /// This number of replicas.
+    Replicas(u8),
+    /// One replica in the region of the node that serves the request.
+    LocalOne,
+    /// A majority of the replicas in that region.
+    LocalQuorum,
+    /// A majority of the replicas in each region.
+    EachQuorum,
+}
+
+/// A key as a read found it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The values, newest first: none if the key is missing, and several if it has siblings.
+    pub values: Vec<Vec<u8>>,
+    /// The version of the newest value or deletion.
+    pub version: String,
+    /// The remaining TTL of the newest value.
+    pub ttl: Option<Duration>,
+    pub(crate) context: Vec<u8>,
+}
+
+/// A durable write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Written {
+    /// The version of the write.
+    pub version: String,
+}
+
+/// The condition of a compare-and-set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Expected<'a> {
+    /// The key has no value.
+    Missing,
+    /// The key has this value.
+    Value(&'a [u8]),
+    /// The key has this version, from an [`Entry`] or a [`Written`].
+    Version(&'a str),
+}
+
+impl Level {
+    /// Returns the argument of the option `LEVEL`.
+    pub(crate) fn name(self) -> Option<String> {
+        let name = match self {
+            Self::Keyspace => return None,
+            Self::Replicas(count) => return Some(count.to_string()),
+            Self::One => "one",
+            Self::Quorum => "quorum",
+            Self::All => "all",
+            Self::LocalOne => "local_one",
+            Self::LocalQuorum => "local_quorum",
+            Self::EachQuorum => "each_quorum",
+        };
+        Some(name.to_owned())
+    }
+}
+
+impl Entry {
+    /// Returns the newest value.
+    pub fn value(&self) -> Option<&[u8]> {
+        self.values.first().map(Vec::as_slice)
+    }
+}
+
+/// Formats a duration in whole milliseconds, rounded up.
+pub(crate) fn millis(duration: Duration) -> String {
+    u64::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX).to_string()
+}

@@ -1,0 +1,293 @@
+//! Lua scripts on one chain key, as optimistic transactions. The chain replicates their effect, never the scripts.
+//!
+//! Each key with waiting scripts has a *cycle*: read the key, run all its waiting scripts in order on one view that
+//! buffers their writes, and commit the view if the key's version is still the same. The replies are sent after the
+//! commit. A conflict discards them, and the scripts run again. An indeterminate commit is never repeated.
+//!
+//! A hot key thus has one contender per node, and one chain write per batch. A node that keeps winning pauses between
+//! its cycles, so that the others do not starve. Plain writes to the key never pause.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `pool` | the threads that run batches, away from the event loop |
+//! | `interpreter`, `sandbox.lua`, `cjson.lua` | the Lua environment and its limits |
+//! | `patterns` | Lua's string patterns, with a limit on backtracking |
+//! | `redis_call` | the commands that a script sends |
+//! | `values` | conversions between Lua values, replies and JSON |
+//!
+//! See Taleb et al., *Amazon MemoryDB* (SIGMOD 2024), for the replication of effects.
+
+mod interpreter;
+mod patterns;
+mod pool;
+mod redis_call;
+mod values;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use quorate_node::io::effect::{ClientResponse, Outcome};
+use quorate_node::io::input::{Command, KeyRequest};
+use quorate_node::types::id::{CallId, Key};
+use quorate_node::types::key_view::KeyView;
+use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::time::{Duration, Instant, Now};
+use quorate_node::types::version::Version;
+use tokio::sync::Notify;
+
+use super::reply::{Protocol, Writer};
+use super::script::ScriptCall;
+use super::shared::SharedState;
+use crate::observe::metrics::{Api, Op};
+use crate::service::outcome::{self, RequestContext};
+use crate::view::Cluster;
+use interpreter::Execution;
+use pool::{Batch, FinishedBatch, Pool};
+
+/// Maximum memory of the calls that wait or run, including those whose client has gone.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Number of consecutive commits without a conflict after which a cycle pauses, in case another node keeps losing.
+const COMMITS_PER_PAUSE: u32 = 16;
+
+const OVERLOADED: &str = "TRYAGAIN overloaded with scripts, nothing was done";
+const TIMED_OUT: &str = "TRYAGAIN other writes or scripts kept the key busy for timeouts.request; nothing was written";
+
+/// Something that the host must do.
+#[derive(Debug)]
+pub(crate) enum ScriptEffect {
+    /// Submit a request, and pass its response to [`Scripts::on_response`] with this number.
+    Request(u64, KeyRequest),
+    /// Complete a session's call with an encoded reply.
+    Reply(CallId, Bytes),
+}
+
+/// The scripts that wait or run on this node. See the module documentation.
+#[derive(Debug)]
+pub(crate) struct Scripts {
+    cluster: Rc<Cluster>,
+    shared: Rc<SharedState>,
+    pool: Pool,
+    /// By number. A cycle has at most one request or batch in flight.
+    cycles: BTreeMap<u64, Cycle>,
+    by_key: BTreeMap<Key, u64>,
+    /// The paused cycles, by the end of their pause.
+    paused: BTreeSet<(Instant, u64)>,
+    /// The cycle of each request in flight, by the request's number.
+    requests: BTreeMap<u64, u64>,
+    last_request: u64,
+    last_cycle: u64,
+    waiting_bytes: usize,
+    pub(crate) effects: VecDeque<ScriptEffect>,
+}
+
+#[derive(Debug)]
+struct Cycle {
+    /// `None` for a call without a key, which has a cycle of its own.
+    key: Option<Key>,
+    jobs: VecDeque<Job>,
+    /// The number of leading jobs that arrived before the read began. Only for these is the read itself recent enough.
+    jobs_before_read: usize,
+    /// The replies to the leading jobs, while their commit is in flight.
+    uncommitted: Option<Vec<Execution>>,
+    request_sent_at: Instant,
+    commits_since_pause: u32,
+    has_conflicted: bool,
+}
+
+#[derive(Debug)]
+struct Job {
+    caller: CallId,
+    call: Arc<ScriptCall>,
+    deadline: Instant,
+}
+
+impl Scripts {
+    /// The host must call [`Self::poll`] whenever `wakeup` is notified, and at [`Self::next_deadline`].
+    pub(crate) fn new(cluster: Rc<Cluster>, shared: Rc<SharedState>, wakeup: Arc<Notify>) -> Self {
+        Self {
+            cluster,
+            shared,
+            pool: Pool::new(wakeup),
+            cycles: BTreeMap::new(),
+            by_key: BTreeMap::new(),
+            paused: BTreeSet::new(),
+            requests: BTreeMap::new(),
+            last_request: 0,
+            last_cycle: 0,
+            waiting_bytes: 0,
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Accepts a session's call.
+    pub(crate) fn submit(&mut self, now: Now, caller: CallId, call: ScriptCall) {
+        if self.waiting_bytes > WAITING_BYTES_MAX {
+            return self.effects.push_back(ScriptEffect::Reply(caller, error_reply(OVERLOADED)));
+        }
+        self.waiting_bytes += call.bytes();
+        let (key, deadline) = (call.key.clone(), now.monotonic + self.shared.facts.get().request_timeout);
+        let job = Job { caller, call: Arc::new(call), deadline };
+        if let Some(number) = key.as_ref().and_then(|key| self.by_key.get(key)) {
+            return self.cycles.get_mut(number).expect("a listed cycle exists").jobs.push_back(job);
+        }
+        self.last_cycle += 1;
+        self.by_key.extend(key.clone().map(|key| (key, self.last_cycle)));
+        let cycle = Cycle {
+            key,
+            jobs: VecDeque::from([job]),
+            jobs_before_read: 0,
+            uncommitted: None,
+            request_sent_at: now.monotonic,
+            commits_since_pause: 0,
+            has_conflicted: false,
+        };
+        self.cycles.insert(self.last_cycle, cycle);
+        self.begin(now, self.last_cycle);
+    }
+
+    /// Collects finished batches, and ends pauses.
+    pub(crate) fn poll(&mut self, now: Now) {
+        while let Some(finished) = self.pool.try_recv() {
+            self.on_batch(now, finished);
+        }
+        while self.next_deadline().is_some_and(|until| until <= now.monotonic) {
+            let (_, number) = self.paused.pop_first().expect("there is a deadline");
+            self.begin(now, number);
+        }
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.paused.first().map(|(until, _)| *until)
+    }
+
+    /// Handles the response to a cycle's read or commit.
+    pub(crate) fn on_response(&mut self, now: Now, request: u64, response: ClientResponse) {
+        let number = self.requests.remove(&request).expect("the node answers each request once");
+        let cycle = self.cycles.get_mut(&number).expect("a cycle outlives its request");
+        let (executions, took) = (cycle.uncommitted.take(), now.monotonic.since(cycle.request_sent_at));
+        let key = cycle.key.as_ref().expect("only a cycle with a key sends requests");
+        let context =
+            RequestContext::new(self.cluster.view().keyspace(key.bytes()), Consistency::Keyspace, executions.is_none());
+        let op = if executions.is_none() { Op::Get } else { Op::Put };
+        context.record(&self.cluster.metrics, (Api::Resp, op), &response, took.as_micros());
+        if let Some(error) = outcome::error(&response, &context, &self.cluster.metrics) {
+            let count = executions.map_or(cycle.jobs_before_read, |executions| executions.len());
+            self.fail(number, count, &error.to_string());
+            return self.begin(now, number);
+        }
+        match (executions, response.outcome) {
+            (None, outcome) => {
+                let value = if let Outcome::Values(values) = outcome { Some(values.first) } else { None };
+                self.run(number, self.view(now, (value, response.ttl), response.version));
+            }
+            (Some(_), Outcome::Unmet { .. }) => {
+                cycle.has_conflicted = true;
+                self.begin(now, number);
+            }
+            (Some(executions), _) => {
+                cycle.commits_since_pause += 1;
+                // A loser must finish its doomed commit and then read, so the pause must be able to outlast a commit.
+                let percent = match std::mem::take(&mut cycle.has_conflicted) {
+                    true => random_below(150),
+                    false if cycle.commits_since_pause >= COMMITS_PER_PAUSE => 100 + random_below(200),
+                    false => 0,
+                };
+                if percent > 0 {
+                    cycle.commits_since_pause = 0;
+                }
+                self.reply(number, executions);
+                self.paused.insert((now.monotonic + Duration::from_micros(took.as_micros() * percent / 100), number));
+                self.poll(now);
+            }
+        }
+    }
+
+    /// Starts a cycle with its read, or removes it if no job is left.
+    fn begin(&mut self, now: Now, number: u64) {
+        let overdue = self.cycles[&number].jobs.iter().take_while(|job| job.deadline < now.monotonic).count();
+        self.fail(number, overdue, TIMED_OUT);
+        let cycle = self.cycles.get_mut(&number).expect("it was just used");
+        cycle.jobs_before_read = cycle.jobs.len();
+        if cycle.jobs.is_empty() {
+            if let Some(key) = self.cycles.remove(&number).and_then(|cycle| cycle.key) {
+                self.by_key.remove(&key);
+            }
+        } else if cycle.key.is_some() {
+            self.request(now, number, Command::Get { context: None, newest_only: true });
+        } else {
+            self.run(number, self.view(now, (None, None), Version::ABSENT));
+        }
+    }
+
+    fn view(&self, now: Now, read: (Option<Bytes>, Option<Duration>), version: Version) -> KeyView {
+        KeyView::new(read, version, now.wall, self.shared.facts.get().value_bytes_max)
+    }
+
+    fn run(&mut self, number: u64, view: KeyView) {
+        let calls = self.cycles[&number].jobs.iter().map(|job| Arc::clone(&job.call)).collect();
+        self.pool.send(Batch { number, view, calls });
+    }
+
+    fn on_batch(&mut self, now: Now, FinishedBatch { number, view, mut executions }: FinishedBatch) {
+        let cycle = self.cycles.get_mut(&number).expect("a cycle outlives its batch");
+        if let Some(transaction) = view.into_commit() {
+            cycle.uncommitted = Some(executions);
+            return self.request(now, number, transaction.into());
+        }
+        executions.truncate(cycle.jobs_before_read);
+        self.reply(number, executions);
+        self.begin(now, number);
+    }
+
+    fn request(&mut self, now: Now, number: u64, command: Command) {
+        let cycle = self.cycles.get_mut(&number).expect("the caller has just used it");
+        cycle.request_sent_at = now.monotonic;
+        let key = cycle.key.clone().expect("a script without a key cannot write");
+        let request = KeyRequest { id: None, key, timeout: None, consistency: Consistency::Keyspace, command };
+        self.last_request += 1;
+        self.requests.insert(self.last_request, number);
+        self.effects.push_back(ScriptEffect::Request(self.last_request, request));
+    }
+
+    /// Answers the leading jobs with the results of their scripts.
+    fn reply(&mut self, number: u64, executions: Vec<Execution>) {
+        for Execution { reply, is_compiled, refused } in executions {
+            let call = self.answer_first(number, reply);
+            if let Some(cache) = self.shared.scripts.as_ref().filter(|_| !is_compiled) {
+                cache.borrow_mut().remove(&call.script);
+            }
+            if let Some((command, reason)) = refused {
+                self.cluster.metrics.count_refused_command(command, reason);
+            }
+        }
+    }
+
+    fn fail(&mut self, number: u64, count: usize, error: &str) {
+        for _ in 0..count {
+            self.answer_first(number, error_reply(error));
+        }
+    }
+
+    fn answer_first(&mut self, number: u64, reply: Bytes) -> Arc<ScriptCall> {
+        let job = self.cycles.get_mut(&number).and_then(|cycle| cycle.jobs.pop_front()).expect("a reply has its job");
+        self.waiting_bytes -= job.call.bytes();
+        self.effects.push_back(ScriptEffect::Reply(job.caller, reply));
+        job.call
+    }
+}
+
+fn error_reply(text: &str) -> Bytes {
+    let mut reply = BytesMut::new();
+    Writer::new(&mut reply, Protocol::Resp2).error(text);
+    reply.freeze()
+}
+
+fn random_below(end: u64) -> u64 {
+    RandomState::new().hash_one(()) % end
+}
+
+#[cfg(test)]
+mod tests;

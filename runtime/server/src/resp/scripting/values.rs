@@ -1,0 +1,131 @@
+//! Conversions between Lua values and replies, by the rules of Redis for RESP2, and from JSON and pattern matches.
+//!
+//! Tables are read without their metamethods, so no conversion runs a script's code.
+
+use bytes::BytesMut;
+use mlua::{IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+use redis_protocol::resp2::types::OwnedFrame;
+
+use super::patterns::{Capture, Match};
+use crate::resp::reply::{Protocol, Writer};
+
+/// A table can contain itself, or another one many times.
+const REPLY_DEPTH_MAX: usize = 32;
+const REPLY_BYTES_MAX: usize = 8 << 20;
+/// The parsed form of a document lies outside Lua's memory limit.
+const JSON_BYTES_MAX: usize = 1 << 20;
+/// The fields by which a table stands for a RESP3 type.
+const RESP3_FIELDS: [&str; 5] = ["double", "map", "set", "big_number", "verbatim_string"];
+
+/// Converts the reply of a command.
+pub(super) fn from_reply(lua: &Lua, reply: OwnedFrame) -> mlua::Result<Value> {
+    match reply {
+        OwnedFrame::Null => Ok(Value::Boolean(false)),
+        OwnedFrame::Integer(number) => Ok(Value::Number(number as f64)),
+        OwnedFrame::BulkString(bytes) => lua.create_string(bytes).map(Value::String),
+        OwnedFrame::SimpleString(text) => lua.create_table_from([("ok", LuaString::wrap(text))]).map(Value::Table),
+        OwnedFrame::Error(text) => lua.create_table_from([("err", text)]).map(Value::Table),
+        OwnedFrame::Array(items) => sequence(lua, items.into_iter().map(|item| from_reply(lua, item))),
+    }
+}
+
+/// Writes the result of a script.
+pub(super) fn write_reply(value: &Value, protocol: Protocol, out: &mut BytesMut) -> mlua::Result<()> {
+    write_nested(value, protocol, out, 0)
+}
+
+fn write_nested(value: &Value, protocol: Protocol, out: &mut BytesMut, depth: usize) -> mlua::Result<()> {
+    if depth > REPLY_DEPTH_MAX || out.len() > REPLY_BYTES_MAX {
+        return Err(mlua::Error::external("the script's reply exceeds 8 MiB or 32 levels of arrays"));
+    }
+    let mut writer = Writer::new(out, protocol);
+    match value {
+        Value::Boolean(true) => writer.integer(1),
+        Value::Integer(number) => writer.integer(*number),
+        // As in C on x86-64, a number that is out of range becomes the lowest one.
+        Value::Number(number) => writer.integer(if *number < -(i64::MIN as f64) { *number as i64 } else { i64::MIN }),
+        Value::String(text) => writer.bulk(&text.as_bytes()),
+        Value::Table(table) => return write_table(table, protocol, out, depth),
+        _ => writer.null(),
+    }
+    Ok(())
+}
+
+fn write_table(table: &Table, protocol: Protocol, out: &mut BytesMut, depth: usize) -> mlua::Result<()> {
+    let mut writer = Writer::new(out, protocol);
+    if let Some(text) = text_field(table, "err")? {
+        writer.error(text);
+    } else if let Some(text) = text_field(table, "ok")? {
+        writer.status(&text);
+    } else {
+        for field in RESP3_FIELDS {
+            if !table.raw_get::<Value>(field)?.is_nil() {
+                return Err(mlua::Error::external(format!("a script cannot return the RESP3 type '{field}'")));
+            }
+        }
+        writer.array(table.sequence_values::<Value>().count());
+        for item in table.sequence_values() {
+            write_nested(&item?, protocol, out, depth + 1)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the error line for a value that a script has raised.
+pub(super) fn error_text(error: &Value) -> mlua::Result<String> {
+    Ok(match error {
+        Value::Table(table) => text_field(table, "err")?.unwrap_or_else(|| "ERR unknown error".to_owned()),
+        other => format!("ERR {}", other.to_string().unwrap_or_else(|_| "the error is not valid UTF-8".to_owned())),
+    })
+}
+
+fn text_field(table: &Table, name: &str) -> mlua::Result<Option<String>> {
+    Ok(if let Value::String(text) = table.raw_get(name)? { Some(text.to_string_lossy()) } else { None })
+}
+
+/// Returns a JSON document's value, or nil and the reason why it is invalid.
+pub(super) fn from_json(lua: &Lua, text: &[u8]) -> mlua::Result<(Value, Option<String>)> {
+    if text.len() > JSON_BYTES_MAX {
+        return Ok((Value::Nil, Some("the JSON text exceeds 1 MiB".to_owned())));
+    }
+    match serde_json::from_slice(text) {
+        Ok(document) => Ok((from_document(lua, document)?, None)),
+        Err(error) => Ok((Value::Nil, Some(error.to_string()))),
+    }
+}
+
+fn from_document(lua: &Lua, document: serde_json::Value) -> mlua::Result<Value> {
+    match document {
+        serde_json::Value::Null => Ok(Value::NULL),
+        serde_json::Value::Bool(flag) => Ok(Value::Boolean(flag)),
+        serde_json::Value::Number(number) => number.as_f64().into_lua(lua),
+        serde_json::Value::String(text) => text.into_lua(lua),
+        serde_json::Value::Array(items) => sequence(lua, items.into_iter().map(|item| from_document(lua, item))),
+        serde_json::Value::Object(fields) => {
+            let table = lua.create_table()?;
+            fields.into_iter().try_for_each(|(name, value)| table.raw_set(name, from_document(lua, value)?))?;
+            Ok(Value::Table(table))
+        }
+    }
+}
+
+/// Returns the first and last position of a match and its captures; or nil; or false and the error of the pattern.
+pub(super) fn from_match(lua: &Lua, text: &[u8], found: Result<Option<Match>, &str>) -> mlua::Result<MultiValue> {
+    let Match { range, captures } = match found {
+        Ok(Some(found)) => found,
+        Ok(None) => return Value::Nil.into_lua_multi(lua),
+        Err(error) => return (false, error).into_lua_multi(lua),
+    };
+    let captures = captures.into_iter().map(|capture| match capture {
+        Capture::Position(at) => (at + 1).into_lua(lua),
+        Capture::Text(range) => lua.create_string(&text[range]).map(Value::String),
+    });
+    [(range.start + 1).into_lua(lua), range.end.into_lua(lua)].into_iter().chain(captures).collect()
+}
+
+/// Builds an array item by item, because the number of values that Rust can hold at once is limited.
+fn sequence(lua: &Lua, items: impl Iterator<Item = mlua::Result<Value>>) -> mlua::Result<Value> {
+    let table = lua.create_table()?;
+    (1..).zip(items).try_for_each(|(index, item)| table.raw_seti(index, item?))?;
+    Ok(Value::Table(table))
+}
