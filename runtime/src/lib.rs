@@ -4,6 +4,7 @@
 //!
 //! | crate             | contents                                                         |
 //! |-------------------|------------------------------------------------------------------|
+//! | `quorate-client`  | the async client of a cluster                                    |
 //! | `quorate-server`  | hosts a node: event loop, peer connections, RESP, HTTP, settings |
 //! | `quorate-storage` | the storage engine: write-ahead log files and an LSM tree        |
 //! | `quorate-console` | non-blocking standard error, log macros, number formatting       |
