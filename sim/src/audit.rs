@@ -11,6 +11,7 @@
 
 use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Property, UNDETECTED_DISK_LOSS};
+use crate::pairs::PairCounts;
 use quorate_node::coverage_points::ALL_COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,8 @@ pub struct Audit {
     /// The number of runs that tested each property.
     #[serde(default)]
     checked: BTreeMap<Property, u64>,
+    #[serde(default)]
+    pub(crate) pairs: PairCounts,
 }
 
 impl Default for Audit {
@@ -96,6 +99,7 @@ impl Default for Audit {
             counts: vec![FaultCounts::default(); FaultKind::ALL.len()],
             points: BTreeMap::new(),
             checked: BTreeMap::new(),
+            pairs: PairCounts::default(),
         }
     }
 }
@@ -150,6 +154,7 @@ impl Audit {
             own.fired += added.fired;
             own.mattered += added.mattered;
         }
+        self.pairs.add(&other.pairs);
         other.checked.iter().for_each(|(property, runs)| *self.checked.entry(*property).or_default() += runs);
         for (point, added) in &other.points {
             let own = self.points.entry(point.clone()).or_default();
@@ -205,6 +210,11 @@ impl Audit {
     pub fn never_fired(&self) -> Vec<FaultKind> {
         self.kinds().filter(|(_, count)| count.planned > 0 && count.fired == 0).map(|(kind, _)| kind).collect()
     }
+}
+
+/// Returns how often each kind of event happened during each activity, as (activity, event, count).
+pub fn pair_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
+    audit.pairs.cells()
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ mod measure;
 mod message_text;
 mod node_settings;
 mod oracle;
+mod pairs;
 mod report;
 mod rng;
 mod run;
@@ -76,11 +77,14 @@ pub use world::machine::disk;
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::audit::pair_counts;
+    pub use crate::debug::summarize_node;
     pub use crate::export::export_history;
     pub use crate::generate::realistic::deployment::{Deployment, Hardware};
     pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::measure::{Measurement, measure};
     pub use crate::oracle::Guarantee;
+    pub use crate::sweep::report::SweepReport;
     pub use crate::sweep::runner::sweep_with;
     pub use crate::world::Load;
 }

@@ -67,28 +67,51 @@ impl Line<'_> {
     pub(crate) fn parse<T: DeserializeOwned + Serialize>(&self) -> Result<T, LineError> {
         let parsed: T = serde_json::from_str(&self.text).map_err(|error| self.error(format_parse_error(&error)))?;
         let known = serde_json::to_value(&parsed).expect("a deserialized value can be serialized");
-        match first_unknown_field(&Value::Object(self.fields.clone()), &known) {
+        let mut read = Value::Object(self.fields.clone());
+        let mut dropped = Vec::new();
+        find_dropped_fields(&read, &known, "", &mut dropped);
+        match dropped.iter().find(|(pointer, _)| is_ignored::<T>(&mut read, pointer)) {
             None => Ok(parsed),
-            Some(field) => Err(self.error(format!("unknown field `{field}`"))),
+            Some((_, name)) => Err(self.error(format!("unknown field `{name}`"))),
         }
     }
 }
 
-/// Returns the path of the first field in `read` that is missing from `known`.
-fn first_unknown_field(read: &Value, known: &Value) -> Option<String> {
+/// Lists the fields of `read` that `known` lacks, each with its JSON pointer and its dotted name. Such a field is unknown,
+/// or has a default value that is not written.
+fn find_dropped_fields(read: &Value, known: &Value, at: &str, dropped: &mut Vec<(String, String)>) {
     match (read, known) {
-        (Value::Object(read), Value::Object(known)) => read.iter().find_map(|(name, value)| match known.get(name) {
-            None if value.is_null() => None,
-            // A default value that was written explicitly.
-            None if *value == Value::Bool(false) => None,
-            None => Some(name.clone()),
-            Some(known) => first_unknown_field(value, known).map(|inner| format!("{name}.{inner}")),
-        }),
-        (Value::Array(read), Value::Array(known)) => {
-            read.iter().zip(known).find_map(|(read, known)| first_unknown_field(read, known))
+        (Value::Object(read), Value::Object(known)) => {
+            for (name, value) in read.iter().filter(|(name, value)| known.get(*name) != Some(value)) {
+                let pointer = format!("{at}/{}", name.replace('~', "~0").replace('/', "~1"));
+                match known.get(name) {
+                    Some(known) => find_dropped_fields(value, known, &pointer, dropped),
+                    None if matches!(value, Value::Null | Value::Bool(false)) => {}
+                    None => {
+                        let parents = at.split('/').filter(|part| !part.bytes().all(|byte| byte.is_ascii_digit()));
+                        dropped.push((pointer, parents.chain([name.as_str()]).collect::<Vec<_>>().join(".")));
+                    }
+                }
+            }
         }
-        _ => None,
+        (Value::Array(read), Value::Array(known)) => {
+            for (index, (read, known)) in read.iter().zip(known).enumerate().filter(|(_, (read, known))| read != known)
+            {
+                find_dropped_fields(read, known, &format!("{at}/{index}"), dropped);
+            }
+        }
+        _ => {}
     }
+}
+
+/// Returns whether `T` accepts a line whatever the value of one field. No field of a trace takes a fraction.
+fn is_ignored<T: DeserializeOwned>(line: &mut Value, pointer: &str) -> bool {
+    let replace =
+        |line: &mut Value, value| std::mem::replace(line.pointer_mut(pointer).expect("the field was found"), value);
+    let original = replace(line, Value::from(0.5));
+    let is_accepted = T::deserialize(&*line).is_ok();
+    replace(line, original);
+    is_accepted
 }
 
 /// Formats a parser error without its line number, which is always 1.

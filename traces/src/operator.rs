@@ -18,6 +18,9 @@ pub struct OperatorStep {
     /// The time after which a command is interrupted, if it has not ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub within: Option<u64>,
+    /// Whether the command was planned against the state at bootstrap, however much has changed since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
 }
 
 /// A `quorate cluster` command, or an action on a machine.
@@ -63,6 +66,10 @@ pub enum OperatorAction {
     ReuseAddress(#[serde(with = "names::node")] NodeId, #[serde(with = "names::node")] NodeId),
     /// Stops a machine that the operator then presumes lost. It returns with its disk once the others have a majority.
     Abandon(#[serde(with = "names::node")] NodeId),
+    /// `cluster recover`, with this survivor.
+    Recover(#[serde(with = "names::node")] NodeId),
+    /// `cluster upgrade` to this cluster version.
+    UpgradeTo(u32),
 }
 
 impl OperatorAction {
@@ -77,9 +84,11 @@ impl OperatorAction {
             | Self::Move(node)
             | Self::Install(node, _)
             | Self::Destroy(node)
-            | Self::Abandon(node) => vec![node],
+            | Self::Abandon(node)
+            | Self::Recover(node) => vec![node],
             Self::ReuseName(node, other) | Self::ReuseAddress(node, other) => vec![node, other],
             Self::Upgrade
+            | Self::UpgradeTo(_)
             | Self::Pause
             | Self::Resume
             | Self::Abort
@@ -94,7 +103,7 @@ impl OperatorAction {
 impl OperatorStep {
     /// Creates a step that is not interrupted.
     pub fn new(at: u64, action: OperatorAction) -> Self {
-        Self { at, action, within: None }
+        Self { at, action, within: None, is_stale: false }
     }
 }
 

@@ -37,6 +37,20 @@ pub enum Transition {
     Election,
     /// It purges, expires or drops data.
     Removal,
+    /// It asks the replicas to confirm tombstones.
+    GcConfirm,
+    /// It asks the members whether they have hints for a partition that it collects.
+    GcDrain,
+    /// It proposes the fence of a GC round.
+    GcFence,
+    /// It begins to stream a partition.
+    Stream,
+    /// It asks other nodes for a page of a scan.
+    Scan,
+    /// It prepares its disk for a higher cluster version.
+    Upgrade,
+    /// It learns that a prefix is reserved for a new keyspace.
+    NewKeyspace,
 }
 
 /// A temporary fault of one node.

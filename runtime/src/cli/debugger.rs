@@ -28,7 +28,8 @@ const HELP: &str = "step [N]         run the next event, or the next N\n\
      clear [N]        remove breakpoint N, or all breakpoints\n\
      go               run to the next breakpoint, or to the end\n\
      show             show the current position and the next event\n\
-     show n2          show the full state of a node\n\
+     show n2          show a summary of a node\n\
+     show n2 all      show its full state\n\
      show key K       show each node's data for a key, and the messages in flight for it\n\
      changes          show what the last event changed in the nodes\n\
      show report      show the verdict so far\n\
@@ -280,7 +281,8 @@ impl Debugger {
 
     fn show(&self, rest: &str) -> CommandOutput {
         let session = self.time_travel.session();
-        let node = rest.strip_prefix('n').and_then(|digits| digits.parse().ok()).map(NodeId);
+        let name = rest.strip_suffix(" all").map(str::trim_end);
+        let node = name.unwrap_or(rest).strip_prefix('n').and_then(|digits| digits.parse().ok()).map(NodeId);
         match (rest, node) {
             ("" | "next", _) => self.current_position(),
             ("report", _) => {
@@ -302,7 +304,13 @@ impl Debugger {
                 None => CommandOutput::Error("no operation in this run uses that key".to_owned()),
             },
             (_, Some(node)) if node.0 >= 1 && node.0 <= session.nodes() => {
-                let state = session.node(node).unwrap_or_else(|| "down".to_string());
+                let state = match name {
+                    Some(_) => session.node(node).unwrap_or_else(|| "down".to_string()),
+                    None => {
+                        quorate_sim::internal::summarize_node(session, node)
+                            + &format!("`show {node} all` shows its full state")
+                    }
+                };
                 CommandOutput::Text(format!("== {node} after event {}\n{state}\n", session.events()))
             }
             _ => CommandOutput::Error(format!("cannot show '{rest}'; use show, show n1, show key K or show report")),

@@ -7,6 +7,7 @@ const meter = (share) => {
   bar.style.width = Math.max(share * 100, 0) + '%';
   return el('td', { class: 'meters' }, share > 0 && bar);
 };
+const hits = (count) => (count ? number(count) : el('td', { class: 'n soft' }, 'never'));
 const logShare = (count, most) => (count ? Math.log(count + 1) / Math.log(most + 1) : 0);
 
 function failures() {
@@ -23,17 +24,27 @@ function coverage() {
   const never = D.marks.filter(([, count]) => !count).length;
   $('reached').textContent = never ? `${grouped(never)} of ${D.marks.length} never reached.` : `All ${D.marks.length} were reached.`;
   const rows = D.marks.filter(([name]) => isWanted(name)).sort((a, b) => a[1] - b[1]);
-  table('marks', ['coverage point', '#hits', 'log scale'], rows.map(([name, count]) => row(el('td', { class: count ? '' : 'bad' }, count ? name : `✗ ${name}`), count ? number(count) : el('td', { class: 'n bad' }, 'never'), meter(logShare(count, most)))));
+  table('marks', ['coverage point', '#hits', 'log scale'], rows.map(([name, count]) => row(el('td', { class: count ? '' : 'soft' }, name), hits(count), meter(logShare(count, most)))));
 }
 function faults() {
   const most = Math.max(...D.faults.map(([, , , mattered]) => mattered));
   const rows = D.faults.filter(([name]) => isWanted(name)).sort((a, b) => b[3] - a[3]);
   const status = (planned, fired) => (planned ? (fired ? '' : 'never started') : 'not generated');
-  table('faults', ['fault', '#planned', '#started', '#had an effect', 'log scale'], rows.map(([name, planned, fired, mattered]) => row(el('td', { class: planned && !mattered ? 'bad' : planned ? '' : 'soft' }, planned && !mattered ? `✗ ${name}` : name), number(planned), number(fired), status(planned, fired) ? el('td', { class: fired ? 'n' : 'n soft' }, status(planned, fired)) : number(mattered), meter(logShare(mattered, most)))));
+  table('faults', ['fault', '#planned', '#started', '#had an effect', 'log scale'], rows.map(([name, planned, fired, mattered]) => row(el('td', { class: mattered ? '' : 'soft' }, name), number(planned), number(fired), status(planned, fired) ? el('td', { class: fired ? 'n' : 'n soft' }, status(planned, fired)) : number(mattered), meter(logShare(mattered, most)))));
 }
 function properties() {
   const rows = D.properties.filter(([name]) => isWanted(name)).sort((a, b) => b[1] - a[1]);
-  table('properties', ['property', 'result'], rows.map(([name, violations]) => row(name, el('td', { class: violations ? 'bad' : '' }, violations ? `✗ violated in ${counted(violations, 'seed')}` : 'holds'))));
+  const result = (violations, checked) => {
+    if (violations) return el('td', { class: 'bad' }, `✗ violated in ${counted(violations, 'seed')}`);
+    if (checked) return el('td', null, `holds, checked in ${counted(checked, 'seed')}`);
+    return el('td', { class: 'soft' }, checked === 0 ? 'never checked' : 'not violated; checks were not counted');
+  };
+  table('properties', ['property', 'result'], rows.map(([name, violations, checked]) => row(name, result(violations, checked))));
+}
+function pairs() {
+  const all = Object.entries(D.pairs).flatMap(([activity, events]) => Object.entries(events).map(([event, count]) => [activity, event, count]));
+  const rows = all.filter(([activity, event]) => isWanted(`${activity} ${event}`)).sort((a, b) => a[2] - b[2]);
+  table('pairs', ['activity', 'event', '#times'], rows.map(([activity, event, count]) => row(activity, event, hits(count))));
 }
 const duration = (micros) => (micros < 1000 ? `${micros} µs` : micros < 1e6 ? `${Number((micros / 1e3).toPrecision(3))} ms` : `${Number((micros / 1e6).toPrecision(3))} s`);
 function costs() {
@@ -54,5 +65,6 @@ startPage(() => {
   coverage();
   faults();
   properties();
+  pairs();
   $('status').textContent = terms().length ? `Filtered by ${view.filter}` : '';
 });

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use quorate_console::format::grouped;
+use quorate_sim::internal::SweepReport;
 use quorate_sim::runner::SeedResult;
-use quorate_sim::summary::Tally;
 use quorate_sim::{Audit, Property};
 use quorate_traces::FaultKind;
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ impl SeedCosts {
 
 /// The inputs for a sweep's page.
 pub(crate) struct SweepPage<'a> {
-    pub(crate) tally: &'a Tally,
+    pub(crate) report: &'a SweepReport,
     /// The summary as the command line prints it.
     pub(crate) report_text: &'a str,
     /// The per-seed costs. Available if the seeds were run here, but not for merged reports.
@@ -58,7 +58,7 @@ pub(crate) struct SweepPage<'a> {
 impl SweepPage<'_> {
     /// Renders the complete page.
     pub(crate) fn html(&self) -> String {
-        let Self { tally, costs, .. } = self;
+        let Self { report: SweepReport { tally, pairs, .. }, costs, .. } = self;
         let swept = &tally.swept;
         let command = format!("quorate sim --seeds {}..{}{}", swept.from, swept.to, swept.flags);
         let failures = tally.failures().count();
@@ -74,6 +74,7 @@ impl SweepPage<'_> {
             "kinds": tally.kinds().into_iter().map(|(kind, results)| self.kind(kind, &results)).collect::<Vec<_>>(),
             "diverged": tally.diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
             "properties": self.properties(),
+            "pairs": pairs,
             "faults": FaultKind::ALL.iter().map(|kind| {
                 let count = tally.faults.get(kind.name()).copied().unwrap_or_default();
                 json!([kind.name(), count.planned, count.fired, count.mattered])
@@ -113,14 +114,19 @@ impl SweepPage<'_> {
         json!({"name": kind, "all": results.len(), "seeds": seeds.collect::<Vec<_>>()})
     }
 
-    /// Returns the number of seeds that violated each property.
+    /// Returns the number of seeds that violated each property, and that checked it.
     fn properties(&self) -> Vec<Value> {
         let violation_count = |property: &Property| {
-            let kinds = self.tally.kinds();
+            let kinds = self.report.tally.kinds();
             let matching = kinds.iter().filter(|(kind, _)| kind.split(' ').next() == Some(property.name()));
             matching.map(|(_, results)| results.len()).sum::<usize>()
         };
-        Property::ALL.iter().map(|property| json!([property.name(), violation_count(property)])).collect()
+        Property::ALL
+            .iter()
+            .map(|property| {
+                json!([property.name(), violation_count(property), self.report.seeds_that_checked(*property)])
+            })
+            .collect()
     }
 }
 

@@ -126,7 +126,7 @@ fn write_without_a_reply_is_indeterminate_and_a_read_is_not() {
 
 #[test]
 fn rolling_restart_causes_no_error_and_no_repeated_write() {
-    let (mut cluster, _) = start(Setup { engine: "disk", settings: &["timeouts.request=5s"], ..Setup::THREE });
+    let (mut cluster, _) = start(Setup { engine: "lsm", settings: &["timeouts.request=5s"], ..Setup::THREE });
     let (port, rounds, is_stopped) = (cluster.first().client, AtomicU64::new(0), AtomicBool::new(false));
     let user = async |client: &Client, number: u32| {
         let (counter, mut count) = (format!("cas:count{number}"), 0u64);

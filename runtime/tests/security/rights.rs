@@ -122,6 +122,7 @@ impl Fixture {
             let cause = match need {
                 _ if matches!(need, Nothing | Login) || met.contains(&need) => None,
                 Admin => Some("does not have the admin right"),
+                Scripts => Some("does not have the scripts right"),
                 Read => Some("may not read this key"),
                 ReadWrite if met.contains(&Write) => Some("may not read this key"),
                 _ => Some("may not write this key"),

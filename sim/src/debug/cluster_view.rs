@@ -5,6 +5,11 @@ use crate::world::Event;
 use quorate_node::IdentityStatus;
 use quorate_node::types::id::NodeId;
 
+use crate::keys::KeyInfo;
+
+/// The number of keys in the summary of a node.
+const KEYS_LISTED_MAX: usize = 10;
+
 impl Session {
     /// Returns a node's status in one word. It is `member` while the node runs as a full member.
     pub fn node_status(&self, node: NodeId) -> &'static str {
@@ -40,6 +45,45 @@ impl Session {
             matches!(event, Event::FaultBegins { .. } | Event::FaultEnds { .. } | Event::Flap { .. } | Event::Heal)
         })
     }
+}
+
+/// Describes a node in a few lines: its status, its Raft state, its backlogs and its replicas of the plan's keys.
+pub fn summarize_node(session: &Session, id: NodeId) -> String {
+    let status = format!("status      {}\n", session.node_status(id));
+    let host = session.world.hosts.all.get((id.0 as usize).wrapping_sub(1));
+    let Some(node) = host.and_then(|host| host.running()).map(|running| &running.node) else { return status };
+    let (Some(cluster), Some(sender), (term, leader)) = (node.cluster(), node.sender(), node.leader()) else {
+        return status;
+    };
+    let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
+    let hints = node.hints().into_iter().map(|(target, partitions)| format!("{partitions} partitions for {target}"));
+    let mut lines = vec![
+        format!("identity    boot {}, log position {}", sender.boot.0, sender.position.0),
+        format!(
+            "cluster     epoch {}, version {}, {} members",
+            cluster.epoch().0,
+            cluster.version(),
+            cluster.members_len()
+        ),
+        format!("raft        term {}, leader {}", term.0, list(leader.iter().map(NodeId::to_string).collect())),
+        format!("requests    {} in flight", node.in_flight()),
+        format!("hints       {}", list(hints.collect())),
+        format!(
+            "partitions  {} rebuilding, {} damaged",
+            node.rebuilding_partitions(),
+            node.damaged_partitions().count()
+        ),
+    ];
+    let keys = &session.world.cx.keys;
+    let record = |info: &KeyInfo| host?.tree().record(&info.row());
+    let held: Vec<_> = keys.iter().filter_map(|info| Some((&info.name, record(info)?.summary().newest()))).collect();
+    lines.extend(
+        held.iter().take(KEYS_LISTED_MAX).map(|(name, version)| format!("key         {name:.40} at {version}")),
+    );
+    lines.extend(
+        (held.len() > KEYS_LISTED_MAX).then(|| format!("            and {} more keys", held.len() - KEYS_LISTED_MAX)),
+    );
+    status + &lines.join("\n") + "\n"
 }
 
 #[cfg(test)]

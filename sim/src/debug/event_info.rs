@@ -132,7 +132,10 @@ impl EventInfo {
                 let (op, node) = (call.op, call.node + 1);
                 let description = match event {
                     Event::CallReturns { .. } => format!("the client of op {op} receives its response"),
-                    Event::ClientTimeout { .. } => format!("the client of op {op} times out"),
+                    Event::ClientTimeout { .. } if world.clients.is_waiting_for(call.index) => {
+                        format!("the client of op {op} times out")
+                    }
+                    Event::ClientTimeout { .. } => format!("the timer of op {op} expires unused"),
                     _ => format!("n{node} learns that the client of op {op} has disconnected"),
                 };
                 set("answer", node_of(call.node), description);

@@ -11,6 +11,7 @@ mod step_report;
 mod time_travel;
 
 pub use branch::{Change, ChangeOutcome};
+pub use cluster_view::summarize_node;
 pub use event_info::{Condition, EventInfo};
 pub(crate) use session::Propagation;
 pub use session::Session;

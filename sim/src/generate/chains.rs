@@ -9,11 +9,13 @@ use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
 use crate::node_settings;
 use crate::rng::Stream;
 use quorate_node::types::config::Config;
+use quorate_node::types::dedup::CLIENTS_MAX;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
-    ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Level, Op, OpKind, Plan, Timeouts,
+    ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Level, Op, OpKind, Plan, Timeouts, Transition,
+    TriggerPlan, TriggeredFault, WorkloadStep,
 };
 
 /// Returns whether a fault permanently damages a disk or makes it lie.
@@ -83,6 +85,8 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         (_, 1) => pack_one_partition(plan, rng),
         (_, 2) if may_lose => lose_rows(plan, rng),
         (_, 3) if options.allows(FaultKind::SlowDisk) => stall_disk(plan, rng),
+        (_, 5) if options.is_unrestricted() => interrupt_joins(plan, rng),
+        (_, 6) if options.is_unrestricted() && rng.one_in(6) => overfill_client_table(plan, rng),
         (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => {
             partition_two_nodes(plan, rng)
         }
@@ -126,6 +130,48 @@ fn pack_one_partition(plan: &mut Plan, rng: &mut Stream) {
     for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
         op.key = Blob(format!("cas/{{all}}{}", rng.below(keys)).into_bytes().into());
     }
+}
+
+/// Makes one member miss writes to many keys of a partition, and crashes it or its source between the pages of its join.
+/// Values differ in length and change meanwhile, so the pages of the next attempt end at other keys.
+fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
+    pack_one_partition(plan, rng);
+    plan.shape.patience.hint_window_bytes = rng.pick(&[200, 400]);
+    for op in plan.ops.iter_mut().filter(|op| is_chained(op) && op.lasts.is_none()) {
+        let value = format!("v{}{}", op.op, ".".repeat(rng.below(100) as usize));
+        (op.what, op.value) = (OpKind::Put, Some(Blob::text(&value)));
+    }
+    let (election, mut others) =
+        (plan.shape.patience.election, Vec::from_iter((1..=plan.shape.cluster.machines()).map(NodeId)));
+    let absent = others.swap_remove(rng.below(plan.shape.cluster.nodes.into()) as usize);
+    let (at, last) = (plan.ops[0].at, plan.ops[plan.ops.len() - 1].at);
+    let until = last.max(at + 4 * election);
+    plan.faults = vec![FaultRecord { at, fault: Fault::Partition { a: vec![absent], b: others, until } }];
+    let mut skip = 0;
+    for _ in 0..3 {
+        skip += rng.between(2, 4) as u16;
+        let mut trigger = TriggerPlan::new(Transition::ChainJoin, 12);
+        (trigger.skip, trigger.fault) = (skip, Some((TriggeredFault::Crash, (election / 4) as u32)));
+        plan.directives.push(WorkloadStep::Trigger(trigger).into());
+    }
+    plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until + 12 * election);
+}
+
+/// Adds one write by each of more clients than a partition remembers.
+fn overfill_client_table(plan: &mut Plan, rng: &mut Stream) {
+    let Some(model) = plan.ops.iter().find(|op| is_chained(op)).cloned() else { return };
+    let (from, interval) = (plan.shape.phases.heal_at, plan.shape.patience.election / 12);
+    let (first_client, count) = (plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0), CLIENTS_MAX as u32 + 40);
+    let mut clients: Vec<u32> = (first_client..first_client + count).collect();
+    // An evicted client stands for all that were registered before it, so the order is nearly that of their numbers.
+    clients.chunks_mut(4).for_each(|neighbours| rng.shuffle(neighbours));
+    for (number, client) in (0..).zip(clients) {
+        let (at, value) = (from + number * interval, Some(Blob::text(&format!("c{client}"))));
+        let (level, what) = (Level::Keyspace, OpKind::Put);
+        plan.ops.push(Op { at, client, what, value, level, id: true, gone: None, retry: None, ..model.clone() });
+    }
+    plan.shape.phases.heal_at = from + u64::from(count) * interval;
+    sort_and_renumber_ops(plan);
 }
 
 /// Makes one disk lose rows twice, the second time after its node has restarted and been rebuilt.

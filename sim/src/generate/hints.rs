@@ -14,7 +14,7 @@ const MS: u64 = 1_000;
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let timeout = &mut plan.shape.patience;
     timeout.hint_bytes_max = rng.pick(&[64 << 20, 64 << 20, 64 << 20, 64 << 20, 1_000, 200, 100, 0]);
-    timeout.hint_window_bytes = rng.pick(&[256 << 10, 256 << 10, 1]);
+    timeout.hint_window_bytes = rng.pick(&[256 << 10, 256 << 10, 150, 1]);
     timeout.repair = rng.pick(&[0, 0, 50 * MS, 300 * MS]);
     let is_enabled = match options.scenario {
         Scenario::Default | Scenario::ReplaceHome | Scenario::Siblings | Scenario::Network | Scenario::Disk => {

@@ -266,6 +266,9 @@ const MIXED_SCENARIO_PERCENT: [(Scenario, u64); 5] = [
 /// One in this many of the remaining default seeds has operator steps.
 const OPERATIONS_ONE_IN: u64 = 12;
 
+/// One in this many is a long run with operator steps and GC.
+const LONG_ONE_IN: u64 = 16;
+
 /// One in this many default seeds runs the server's default settings on realistic hardware.
 const REALISTIC_ONE_IN: u64 = 12;
 
@@ -278,7 +281,7 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let scenario =
         if options.scenario == Scenario::Default { choose_mixed_scenario(seed, options) } else { options.scenario };
     let has_operator = Stream::new(seed, Purpose::Operations, 0).one_in(OPERATIONS_ONE_IN);
-    if has_operator && scenario == Scenario::Default && options.is_unrestricted() {
+    if (has_operator || is_long(seed)) && scenario == Scenario::Default && options.is_unrestricted() {
         return generate_with_operator(seed, options);
     }
     let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() });
@@ -292,13 +295,18 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     let options = &GenerateOptions { scenario: Scenario::Default, faults, ..options.clone() };
     let rng = &mut Stream::new(seed, Purpose::Operations, 1);
     let features = Features::choose(seed, options);
+    let features = if is_long(seed) { features.with_gc() } else { features };
     let mut plan = fill_shape(seed, options, features, operations::shape(seed, options, rng));
-    operations::add_steps(&mut plan, rng);
+    operations::add_steps(&mut plan, is_long(seed), rng);
     features.add_steps(options, &mut plan);
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
     triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     plan
+}
+
+fn is_long(seed: u64) -> bool {
+    Stream::new(seed, Purpose::Operations, 3).one_in(LONG_ONE_IN)
 }
 
 /// Chooses the scenario that a default seed is generated as. One seed in 20 gives all nodes one exact clock, so that

@@ -5,7 +5,9 @@ use super::{GenerateOptions, Scenario};
 use crate::oracle::has_timing_bounds;
 use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
-use quorate_traces::{Fault, FaultKind, FaultRecord, Plan, Transition, TriggerPlan, TriggeredFault, WorkloadStep};
+use quorate_traces::{
+    Fault, FaultKind, FaultRecord, OperatorAction, Plan, Transition, TriggerPlan, TriggeredFault, WorkloadStep,
+};
 
 const FAULTS: [(TriggeredFault, FaultKind); 4] = [
     (TriggeredFault::Crash, FaultKind::Crash),
@@ -23,9 +25,11 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     }
     // One more fault could shrink a chain to the member whose disk is damaged.
     let may_fail = !(has_chains && plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind())));
+    let aims = activity_transitions(plan);
     let shape = &mut plan.shape;
     let (request, election) = (shape.patience.request, shape.patience.election);
     let mut transitions = vec![Transition::Handoff, Transition::Handoff, Transition::Rejoin, Transition::Removal];
+    transitions.extend(aims);
     if election > 0 || shape.service.is_some() {
         transitions.extend([Transition::Move, Transition::Move, Transition::Election]);
     }
@@ -47,7 +51,11 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         let ops = if options.ops.is_some() { 0 } else { rng.pick(&[0, 4, 8, 16]) };
         let mut trigger = TriggerPlan::new(rng.pick(&transitions), ops);
         let ((fault, kind), micros) = (rng.pick(&FAULTS), rng.log_uniform(longest / 30, longest) as u32);
-        let occurrences = if trigger.on == Transition::ChainJoin { 4 } else { 12 };
+        let occurrences = match trigger.on {
+            Transition::Upgrade | Transition::NewKeyspace => 2,
+            Transition::ChainJoin | Transition::Stream => 4,
+            _ => 12,
+        };
         trigger.skip = rng.log_uniform(1, occurrences) as u16 - 1;
         trigger.fault = (may_fail && options.allows(kind) && (ops == 0 || rng.one_in(2))).then_some((fault, micros));
         plan.directives.extend((ops > 0 || trigger.fault.is_some()).then(|| WorkloadStep::Trigger(trigger).into()));
@@ -58,4 +66,24 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         // A member removed for being slow is readmitted after 100 election timeouts.
         shape.phases.live_within = shape.phases.live_within.map(|within| within + 110 * election);
     }
+}
+
+/// Returns the starts of the activities that only some plans have.
+fn activity_transitions(plan: &Plan) -> Vec<Transition> {
+    let mut transitions = Vec::new();
+    if plan.workload_steps().any(|step| matches!(step, WorkloadStep::Gc { .. })) {
+        transitions.extend([Transition::GcConfirm, Transition::GcFence]);
+        transitions.extend(plan.shape.cluster.keyspaces.iter().any(|it| it.sloppy).then_some(Transition::GcDrain));
+    }
+    transitions
+        .extend(plan.workload_steps().any(|step| matches!(step, WorkloadStep::Scan(_))).then_some(Transition::Scan));
+    transitions.extend(plan.shape.service.is_some().then_some(Transition::Stream));
+    for step in plan.operator_steps() {
+        match step.action {
+            OperatorAction::Upgrade => transitions.push(Transition::Upgrade),
+            OperatorAction::AddKeyspace(_) => transitions.push(Transition::NewKeyspace),
+            _ => {}
+        }
+    }
+    transitions
 }

@@ -187,6 +187,11 @@ guarantees! {
     /// A partition drops a replica only after the others hold its data.
     SafeShrink "safe-shrink" WholeCopies ["O07"],
 
+    /// No node takes part in more concurrent moves than `moves_max`.
+    MoveLimit "move-limit" NoStorm [],
+    /// Every keyspace has at least one replica, and levels that its replicas can meet.
+    ValidSettings "valid-settings" OneOrder [],
+
     // Chains
     /// Under any clocks, each chain update is what the model computes, and each response matches a current committed state.
     ChainModel "chain-model" Linearizable ["E07"],
@@ -196,6 +201,17 @@ guarantees! {
     ChainDeadlines "chain-deadlines" EndsOnTime ["E10", "E12"],
     /// With accurate clocks, a healed chain deletes its overdue values without any request.
     ChainSweep "chain-sweep" Liveness ["E08"],
+
+    /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
+    ChainBookkeeping "chain-bookkeeping" WholeCopies [],
+    /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
+    JustifiedExclusion "justified-exclusion" NoFlapping [],
+    /// A leader excludes a member only after its lease and the drift margin have passed, by the leader's clock.
+    LeaseWait "lease-wait" MembersAlone [],
+    /// Leases are granted only among nodes with equal settings, and no other node is elected while one may be valid.
+    LeaseSettings "lease-settings" MembersAlone [],
+    /// A member whose exclusion waits for a lease gets no new one.
+    ExclusionProgress "exclusion-progress" Liveness [],
 
     // Scans
     /// A key that is present throughout a scan is listed, with its siblings. That includes acknowledged chain writes.
@@ -212,25 +228,41 @@ guarantees! {
     // Tombstone GC and indexes
     /// A value that a purged tombstone covered never returns to a replica.
     NoResurrection "no-resurrection" NoLostAck [],
-    /// The GC floor of a partition is never below a purged tombstone.
+    /// The GC floor is never below a purged tombstone. New versions, new keyspaces, joins and sent configurations respect it.
     GcFloor "gc-floor" NoLostAck ["X03"],
     /// A purge stays at or below the GC floor, and deletes a value only on a replica that is being rebuilt.
     SafePurge "safe-purge" NothingVanishes ["X04"],
+    /// A purge follows the confirmation of all replicas and a fence; with sloppy quorums, also a drain and a second fence.
+    GcRound "gc-round" NoLostAck [],
+    /// A collector pauses between the pages of a backlog.
+    GcPace "gc-pace" NoStorm [],
+    /// A value at or below the floor is sent only in the epoch in which it was read, and by a node that may send it.
+    OldValues "old-values" NoLostAck [],
+    /// A new generation of a replica deletes its values at or below the floor before it changes any record.
+    Screening "screening" NoLostAck [],
     /// A healed cluster purges its tombstones.
     GcCompletes "gc-completes" NoLeftovers ["X21"],
     /// The stored index of a partition matches its data rows.
     IndexConsistency "index-consistency" HonestSums [],
+
+    // Transfers
+    /// A streamed batch has all rows of its range and is stored whole, and a stream skips no range.
+    StreamContents "stream-contents" WholeCopies [],
+    /// A replay deletes only the hints that it has read, reuses no number, and retries a stuck partition last.
+    HintReplay "hint-replay" HintsArrive [],
 
     // Requests
     /// A node refuses a request only for a reason that is true.
     JustifiedRefusal "justified-refusal" Available [],
     /// A write does not wait for a second renewal of the timestamp bound.
     TimestampRenewal "timestamp-renewal" Available ["J01"],
+    /// A write is not forwarded to a silent replica while another answers.
+    DelegateChoice "delegate-choice" Available [],
     /// A client ID that no node has issued is refused.
     ClientIdCheck "client-id-check" Available [],
     /// A write never gets the result of another write with the same request ID.
     RequestIdResult "request-id-result" NoLostAck [],
-    /// The version of a write supersedes the context that its client sent.
+    /// The version of a write supersedes the context that its client sent, and all events in it.
     ContextSuperseded "context-superseded" NothingVanishes [],
 
     // Service under stable conditions
@@ -270,6 +302,12 @@ guarantees! {
     UniqueBoots "unique-boots" UniqueDots [],
     /// A node does not serve from a stale copy of its disk if enough peers remember a later state.
     RollbackDetection "rollback-detection" NothingVanishes ["H10"],
+    /// A node reports its disk truthfully, remembers what its peers have reported, and waits for them after a restart.
+    Handshake "handshake" NothingVanishes [],
+    /// A node applies the committed changes that it learns of, and gives a new or lagging peer the means to.
+    PeerCatchUp "peer-catch-up" Liveness [],
+    /// A leader adds only voters that it has heard from, and removes one only if a majority of the rest is up to date.
+    VoterChange "voter-change" Liveness [],
     /// A member with an intact disk is not fenced, unless it is removed.
     JustifiedFencing "justified-fencing" Liveness [],
     /// A connected majority of voters elects a leader within a bounded time.

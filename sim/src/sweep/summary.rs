@@ -219,17 +219,34 @@ impl Tally {
 
     /// Renders the report as JUnit XML. The scenario is the test suite and each property is a test case; failing seeds
     /// are listed in the failure text. The case `complete` fails if the sweep was interrupted, because a build server
-    /// sees only this file.
+    /// sees only this file. A `Tally` does not know which properties were checked; the command line skips the others.
     pub fn junit(&self) -> String {
         self.junit_with_coverage(&[])
     }
 
     /// Like [`Self::junit`], with a failing case `coverage` if required faults or coverage points were never reached.
     pub fn junit_with_coverage(&self, uncovered: &[&str]) -> String {
+        self.render_junit(uncovered, |_| None)
+    }
+
+    /// `skip_reason` says why a property that no seed has violated does not count as passed.
+    pub(super) fn render_junit(
+        &self,
+        uncovered: &[&str],
+        skip_reason: impl Fn(Property) -> Option<&'static str>,
+    ) -> String {
         let mut cases = String::new();
-        let mut failed = 0;
+        let (mut failed, mut skipped) = (0, 0);
         let mut case = |name: &str, title: String, lines: Vec<String>| {
+            let property = Property::ALL.iter().find(|property| property.name() == name);
             let name = escape(name);
+            if let Some(reason) = property.and_then(|property| skip_reason(*property)).filter(|_| lines.is_empty()) {
+                skipped += 1;
+                let element = format!(
+                    "<testcase classname=\"quorate.sim\" name=\"{name}\"><skipped message=\"{reason}\"/></testcase>"
+                );
+                return writeln!(cases, "    {element}").expect("writing to a String cannot fail");
+            }
             if lines.is_empty() {
                 return writeln!(cases, "    <testcase classname=\"quorate.sim\" name=\"{name}\"/>")
                     .expect("writing to a String cannot fail");
@@ -267,7 +284,7 @@ impl Tally {
         ];
         let properties =
             properties.map(|(name, value)| format!("      <property name=\"{name}\" value=\"{value}\"/>\n"));
-        let counts = format!("tests=\"{tests}\" failures=\"{failed}\"");
+        let counts = format!("tests=\"{tests}\" failures=\"{failed}\" skipped=\"{skipped}\"");
         format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite name=\"{}\" {counts}>\n    \
              <properties>\n{}    </properties>\n{cases}  </testsuite>\n</testsuites>\n",

@@ -60,6 +60,7 @@ impl Faults {
         let fault = cx.plan.faults[number].fault.clone();
         let kind = fault.kind();
         let now = cx.now;
+        hosts.count_pairs(cx, kind.into());
         if let Some(until) = fault.until() {
             // Schedule the end only now. Simultaneous events run in any order, and a fault that ended before it began
             // would never end.

@@ -34,6 +34,7 @@
 //! | phases.rs | the phases of a run: faults, then healing, then quiescence |
 //! | mod.rs | the event loop |
 
+mod activities;
 mod bootstrap;
 mod clients;
 mod context;

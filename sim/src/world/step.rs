@@ -82,6 +82,7 @@ impl Hosts {
             node,
             NodeEvent::Handled { input: observed_input.as_ref(), effects: effects.as_slice() },
         );
+        self.follow_activities(cx, node, observed_input.as_ref(), effects.as_slice());
         if is_mismatch_reply {
             cx.observe(Observation::Checked(Property::NoStaleEpoch));
         }

@@ -8,6 +8,7 @@ use super::event::Event;
 use super::links;
 use super::machine::hosts::Hosts;
 use crate::oracle::Observation;
+use crate::pairs::{Activity, PairEvent};
 use quorate_node::Effect;
 use quorate_node::io::effect::{ConfigurationNotice, IdentityNotice, Notice};
 use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage};
@@ -25,6 +26,34 @@ impl Hosts {
         if partition.is_some_and(|partition| cx.keys.partitions(0).all(|used| used != partition)) {
             return;
         }
+        self.on_transition(cx, node, transition, partition);
+    }
+
+    /// Schedules the triggers that wait for the start of this activity.
+    pub(super) fn match_activity(&mut self, cx: &mut Context, node: usize, activity: Activity) {
+        let transition = match activity {
+            Activity::GcConfirm => Transition::GcConfirm,
+            Activity::GcDrain => Transition::GcDrain,
+            Activity::GcFence => Transition::GcFence,
+            Activity::Stream => Transition::Stream,
+            Activity::Scan => Transition::Scan,
+            Activity::Upgrade => Transition::Upgrade,
+            Activity::KeyspaceChange => Transition::NewKeyspace,
+            // Their transitions name a partition, and so follow from an effect.
+            Activity::GcPurge | Activity::ChainJoin | Activity::Handoff | Activity::Move => return,
+        };
+        if self.is_bootstrapped() {
+            self.on_transition(cx, node, transition, None);
+        }
+    }
+
+    fn on_transition(
+        &mut self,
+        cx: &mut Context,
+        node: usize,
+        transition: Transition,
+        partition: Option<PartitionRef>,
+    ) {
         self.triggers.retain_mut(|trigger| {
             let is_due = trigger.on == transition && trigger.skip == 0;
             if is_due {
@@ -89,6 +118,15 @@ pub(super) fn start(
     cx.observe(Observation::PlanAbandoned);
     if let Some((fault, micros)) = fault {
         let (index, until) = (node as usize, cx.now + u64::from(micros));
+        hosts.count_pairs(
+            cx,
+            match fault {
+                TriggeredFault::Crash => PairEvent::Crash,
+                TriggeredFault::Pause => PairEvent::Pause,
+                TriggeredFault::Partition => PairEvent::NetworkFault,
+                _ => PairEvent::DiskFault,
+            },
+        );
         match fault {
             TriggeredFault::Crash => hosts.crash(cx, index, DiskFate::AnySubset, micros.into()),
             TriggeredFault::Pause => hosts.pause(cx, index, until),

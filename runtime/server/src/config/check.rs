@@ -115,6 +115,9 @@ impl Config {
         let secret = secret("cluster.secret_file", &sections.cluster.secret_file);
         let mut warnings = self.warnings.clone();
         warnings.extend(security::check(sections, problems));
+        warnings.extend(self.keyspaces.iter().filter(|keyspace| keyspace.prefix.ends_with('*')).map(|keyspace| {
+ format!("the keyspace prefix {:?} is not a pattern, so it holds only keys that contain the *; remove the trailing *", keyspace.prefix)
+}));
         if !problems.is_empty() {
             return None;
         }

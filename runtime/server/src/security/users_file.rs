@@ -15,7 +15,7 @@ pub fn check_users_file(text: &[u8]) -> Result<Vec<String>, String> {
 }
 
 pub(super) fn parse(text: &[u8]) -> Result<Vec<User>, String> {
-    let text = std::str::from_utf8(text).map_err(|_| "is not UTF-8 text")?;
+    let text = decode(text).ok_or("is not UTF-8 or UTF-16 text")?;
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start.min(text.len()))];
         format!("line {}: {}", 1 + memchr::memchr_iter(b'\n', before).count(), error.message().trim_end())
@@ -32,6 +32,17 @@ pub(super) fn parse(text: &[u8]) -> Result<Vec<User>, String> {
     };
     let numbered = (1..).zip(entries);
     numbered.map(|(number, entry)| parse_entry(entry).map_err(|error| format!("[[user]] {number}: {error}"))).collect()
+}
+
+/// Decodes UTF-8, or UTF-16 as Windows tools write it. A TOML file begins with an ASCII character or a byte-order mark.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let unit: fn([u8; 2]) -> u16 = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes.to_vec()).ok(),
+    };
+    let (pairs, []) = bytes.as_chunks() else { return None };
+    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 fn parse_user(entry: &toml::Table) -> Result<User, String> {

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use clap::ValueEnum;
-use quorate_sim::summary::Tally;
+use quorate_sim::internal::SweepReport;
 
 use crate::cli::escape::{escape, escape_markdown};
 use crate::cli::exit::{Exit, Failure, OrExit};
@@ -64,14 +64,17 @@ pub(super) fn report_files(flag: &'static str, folder: &Path, formats: &[ReportF
     Files::default().writes(flag, names.map(|name| folder.join(name))).writes(STEP_SUMMARY, step_summary)
 }
 
-/// Writes the reports in the given formats to a directory.
+/// Writes the reports in the given formats to a directory, and removes those of an earlier sweep in other formats.
 pub(super) fn write_reports(
     page: &SweepPage<'_>,
     uncovered: &[&str],
     folder: &Path,
     formats: &[ReportFormat],
 ) -> Result<(), Failure> {
-    let tally = page.tally;
+    let report = page.report;
+    for format in ALL_FORMATS.into_iter().filter(|format| !formats.contains(format)) {
+        remove_stale(&folder.join(format.file_name()))?;
+    }
     if formats.is_empty() {
         return Ok(());
     }
@@ -84,11 +87,11 @@ pub(super) fn write_reports(
     for format in formats {
         let name = format.file_name();
         match format {
-            ReportFormat::Json => write(name, tally.write())?,
-            ReportFormat::Junit => write(name, with_escaped_text(tally, escape).junit_with_coverage(uncovered))?,
+            ReportFormat::Json => write(name, report.write())?,
+            ReportFormat::Junit => write(name, with_escaped_text(report, escape).junit(uncovered))?,
             ReportFormat::Html => write(name, page.html())?,
             ReportFormat::Github => {
-                let markdown = with_escaped_text(tally, escape_markdown).markdown();
+                let markdown = with_escaped_text(report, escape_markdown).tally.markdown();
                 write(name, markdown.clone())?;
                 if let Some(summary) = std::env::var_os(STEP_SUMMARY) {
                     let mut file =
@@ -101,16 +104,26 @@ pub(super) fn write_reports(
     Ok(())
 }
 
+/// Removes a report of an earlier sweep. A file of that name that Quorate has not written stays.
+pub(super) fn remove_stale(file: &Path) -> Result<(), Failure> {
+    let is_report = |text: String| ["quorate sim", "quorate.sim", "\"swept\""].iter().any(|mark| text.contains(mark));
+    if file.is_file() && std::fs::read_to_string(file).is_ok_and(is_report) {
+        std::fs::remove_file(file).map_err(|error| anyhow::anyhow!("{}: {error}", file.display())).or_exit(Exit::Io)?;
+    }
+    Ok(())
+}
+
 /// Escapes the free text of a report. It quotes keys and values, and in a merge all of it comes from files.
-fn with_escaped_text(tally: &Tally, escape_text: fn(&str) -> String) -> Tally {
-    let mut tally = tally.clone();
+fn with_escaped_text(report: &SweepReport, escape_text: fn(&str) -> String) -> SweepReport {
+    let mut report = report.clone();
+    let tally = &mut report.tally;
     let results = tally.bad.iter_mut().flat_map(|result| result.signature.iter_mut().chain(&mut result.words));
     for text in results.chain([&mut tally.swept.scenario, &mut tally.swept.commit]) {
         *text = escape_text(text);
     }
     // Markdown has the flags in a code span, where only a backtick is special.
     tally.swept.flags = escape(&tally.swept.flags).replace('`', "'");
-    tally
+    report
 }
 
 /// Formats a GitHub Actions annotation as a workflow command: `::error file=…,title=…::…`.

@@ -230,8 +230,11 @@ impl<'a> Failures<'a> {
             return Err(failure);
         }
         // A single seed is usually taken from an existing list, so do not overwrite that list.
-        if self.lines.is_empty() || self.run.seed.is_some() {
+        if self.run.seed.is_some() {
             return Ok(());
+        }
+        if self.lines.is_empty() {
+            return super::artefacts::remove_stale(&self.run.out.join(FAILURE_LIST));
         }
         self.lines.sort();
         std::fs::create_dir_all(&self.run.out).or_exit(Exit::Io)?;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_sim::internal::SweepReport;
 use quorate_sim::summary::Tally;
 
-use super::artefacts::{ALL_FORMATS, FAILURE_LIST, REPORT, report_files, write_reports};
+use super::artefacts::{ALL_FORMATS, FAILURE_LIST, REPORT, remove_stale, report_files, write_reports};
 use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::escape::escape;
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
@@ -34,7 +35,7 @@ impl Merge {
             self.parts.iter().map(|part| if part.is_dir() { part.join(REPORT) } else { part.clone() }).collect();
         let lists = reports.iter().map(|report| report.with_file_name(FAILURE_LIST)).filter(|list| list.exists());
         report_files("--output", &self.output, &ALL_FORMATS).reads(&reports).reads(lists).check()?;
-        let mut merged: Option<Tally> = None;
+        let mut merged: Option<SweepReport> = None;
         let mut failures = Vec::new();
         for file in reports {
             let text = read_text(&file).map_err(|Failure { exit, error }| {
@@ -42,19 +43,19 @@ impl Merge {
                 Failure { exit, error: anyhow::anyhow!("{error}; {advice}") }
             })?;
             let invalid_report = |error: String| Failure::usage(escape(&format!("{}: {error}", file.display())));
-            let tally = Tally::read(&text).map_err(invalid_report)?;
+            let report = SweepReport::read(&text).map_err(invalid_report)?;
             match &mut merged {
-                None => merged = Some(tally),
-                Some(merged) => merged.add(&tally).map_err(invalid_report)?,
+                None => merged = Some(report),
+                Some(merged) => merged.add(&report).map_err(invalid_report)?,
             }
             // A shard without failures has no list.
             if let Ok(list) = read_text(&file.with_file_name(FAILURE_LIST)) {
                 failures.extend(list.lines().map(escape));
             }
         }
-        let merged = merged.expect("at least one shard was given");
-        let shards = merged.swept.shards;
-        let mut missing = (0..shards).filter(|part| !merged.parts.contains(part));
+        let mut merged = merged.expect("at least one shard was given");
+        let shards = merged.tally.swept.shards;
+        let mut missing = (0..shards).filter(|part| !merged.tally.parts.contains(part));
         let names: Vec<String> =
             missing.by_ref().take(MISSING_LISTED_MAX).map(|part| format!("{part}/{shards}")).collect();
         if !names.is_empty() {
@@ -62,17 +63,17 @@ impl Merge {
             let error = anyhow::anyhow!("missing shards: {}{more}", names.join(" "));
             return Err(Failure { exit: Exit::Unknown, error });
         }
-        let combined = merged.whole();
-        let summary = text(&combined, self.parts.len());
-        let page = SweepPage { tally: &combined, report_text: &summary, costs: None, pages: &BTreeMap::new() };
+        merged.tally = merged.tally.whole();
+        let summary = text(&merged.tally, self.parts.len());
+        let page = SweepPage { report: &merged, report_text: &summary, costs: None, pages: &BTreeMap::new() };
         write_reports(&page, &[], &self.output, &ALL_FORMATS)?;
         write_list(&self.output, failures)?;
         let text = match console.format {
             Format::Text => summary.lines().map(|line| console.color_verdict(line) + "\n").collect(),
-            Format::Json | Format::Jsonl => combined.write(),
+            Format::Json | Format::Jsonl => merged.write(),
         };
         console.print(&ResultFile::default(), &text)?;
-        Ok(exit(&combined))
+        Ok(exit(&merged.tally))
     }
 }
 
@@ -80,7 +81,7 @@ fn write_list(folder: &Path, mut lines: Vec<String>) -> Result<(), Failure> {
     lines.sort();
     lines.dedup();
     match lines.is_empty() {
-        true => Ok(()),
+        true => remove_stale(&folder.join(FAILURE_LIST)),
         false => std::fs::write(folder.join(FAILURE_LIST), lines.join("\n") + "\n").or_exit(Exit::Io),
     }
 }

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use quorate_sim::Property;
+use quorate_sim::internal::pair_counts;
 use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
@@ -191,7 +192,7 @@ fn coverage(summary: &Summary) -> String {
     )
 }
 
-/// Returns one line per property, kind of fault and coverage point.
+/// Returns one line per property, kind of fault, coverage point, and pair of an activity and an event.
 fn details(summary: &Summary) -> Vec<String> {
     let violated = count_violations(summary);
     let properties = Property::ALL.iter().map(|property| match violated.get(property.name()) {
@@ -217,7 +218,11 @@ fn details(summary: &Summary) -> Vec<String> {
             format!("  coverage  {:>9}  {point} ({})", grouped(*count), counted(situation_count as usize, "situation"))
         }
     });
-    properties.chain(faults).chain(never).chain(points).collect()
+    let pairs = pair_counts(&summary.audit).map(|(activity, event, count)| {
+        let count = if count == 0 { "never".to_owned() } else { grouped(count) };
+        format!("  pair      {count:>9}  {event} during {activity}")
+    });
+    properties.chain(faults).chain(never).chain(points).chain(pairs).collect()
 }
 
 fn names(kinds: &[FaultKind]) -> String {
@@ -284,6 +289,7 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "uncovered": uncovered, "checked": checked,
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
         "situations": summary.audit.situations(),
+        "pairs": pair_counts(&summary.audit).collect::<Vec<_>>(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,
     })
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Instant;
 
 use quorate_sim::failure::SeedLine;
-use quorate_sim::internal::sweep_with;
+use quorate_sim::internal::{SweepReport, sweep_with};
 use quorate_sim::runner::{Summary, Sweep, SweepEvent};
 use quorate_sim::summary::{SweepSpec, Tally};
 
@@ -120,14 +120,14 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
         SweepSpec::new(version::COMMIT, version::core(), scenario, &run.selection.flags(), run.range(), shards);
     // Failing seeds are also rerun, but the report already has their count.
     let tally = Tally::new(parameters, part, &summary, results.verified, diverged.clone());
+    let report = SweepReport::new(tally, &summary);
     let summary_text = summary::text(run, false, &results);
     let (costs, pages) = (Some(&state.costs), state.failures.pages());
-    write_reports(
-        &SweepPage { tally: &tally, report_text: &summary_text, costs, pages },
-        &results.uncovered,
-        &run.out,
-        &run.report_formats(),
-    )?;
+    // A single seed is usually taken from the reports of a sweep, which then stay.
+    if run.seed.is_none() || !run.report_formats().is_empty() {
+        let page = SweepPage { report: &report, report_text: &summary_text, costs, pages };
+        write_reports(&page, &results.uncovered, &run.out, &run.report_formats())?;
+    }
     if run.report_formats().contains(&ReportFormat::Html) {
         console.note(format_args!("HTML report: {}", run.out.join(PAGE).display()));
     }
@@ -166,10 +166,8 @@ fn exit(summary: &Summary, results: &summary::SweepResults<'_>, stopped: Option<
         Exit::Violation
     } else if let Some(stopped) = stopped {
         stopped
-    } else if !summary.bad.is_empty() {
+    } else if !summary.bad.is_empty() || summary.seeds == 0 {
         Exit::Unknown
-    } else if summary.seeds == 0 {
-        Exit::NothingRun
     } else {
         Exit::Ok
     }
@@ -242,6 +240,6 @@ mod tests {
         let mut unknown = failing;
         unknown.bad.iter_mut().for_each(|bad| bad.verdict = VerdictWord::Unknown);
         assert_eq!(code(&unknown, &[], &[], None), Exit::Unknown);
-        assert_eq!(code(&Summary::default(), &[], &[], None), Exit::NothingRun);
+        assert_eq!(code(&Summary::default(), &[], &[], None), Exit::Unknown, "the time ran out in the first seed");
     }
 }

@@ -19,10 +19,27 @@
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
 //! | renewals.rs | a write gets its timestamp from the first lease renewal that begins while it waits |
+//! | requests.rs | slow peers, resent writes, late replies to a scan, and returned contexts |
+//! | replay.rs | the bookkeeping of hint replay |
+//! | streams.rs | a batch equals the rows of its source, and is stored whole |
+//! | gc_rounds.rs | the order and the pace of a collector's requests |
+//! | old_values.rs | values at or below the GC floor, and screening |
+//! | handshake.rs | introductions, and when a restarted node serves |
+//! | raft_progress.rs | committed entries are applied, and new voters can vote |
+//! | lease_grants.rs | the waits for leases, and differing lease settings |
+//! | exclusions.rs | a chain member blames another only if it can tell |
+//! | chain_state.rs | the client table, the start of a join, and waiting scans |
 
+mod chain_state;
+mod exclusions;
 mod fallbacks;
+mod gc_rounds;
 mod handoff;
+mod handshake;
+mod lease_grants;
+mod old_values;
 mod raft;
+mod raft_progress;
 mod raft_timing;
 mod read_repair;
 mod rebuild;
@@ -32,6 +49,9 @@ mod recovery;
 mod refusals;
 mod renewals;
 mod repair;
+mod replay;
+mod requests;
+mod streams;
 mod swim;
 
 use super::durable::DurabilityOracle;
@@ -39,10 +59,11 @@ use super::observation::{NodeEvent, NodeView};
 use super::property::{Invariant, PendingViolation, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
-use quorate_node::cluster::{ClusterState, Replicas};
-use quorate_node::io::message::Body;
+use quorate_node::cluster::{ClusterState, Entry, Replicas};
+use quorate_node::io::effect::Notice;
+use quorate_node::io::message::{Body, IdentityMessage, Message};
 use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::types::id::{NodeId, PartitionRef};
+use quorate_node::types::id::{Epoch, NodeId, Owner, PartitionRef};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::row::{Row, RowValue};
 use quorate_node::types::version::{Record, Summary};
@@ -61,7 +82,18 @@ pub(super) struct StepOracles {
     leases: raft_timing::LeaseOracle,
     reconfiguration: reconfiguration::ReconfigurationOracle,
     recovery: recovery::RecoveryOracle,
+    streams: streams::StreamOracle,
+    across_boots: AcrossBoots,
     processes: Vec<ProcessOracles>,
+}
+
+/// What the oracles of a process need to know about other processes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct AcrossBoots {
+    lineages: handshake::Lineages,
+    settings: lease_grants::BootSettings,
+    replay_numbers: replay::ReplayNumbers,
+    versions: requests::ChosenVersions,
 }
 
 /// The oracles that follow one process, and start again with the next.
@@ -74,6 +106,15 @@ struct ProcessOracles {
     swim: swim::SwimOracle,
     refusals: refusals::RefusalOracle,
     renewals: renewals::RenewalOracle,
+    requests: requests::RequestOracle,
+    replay: replay::ReplayOracle,
+    gc_rounds: gc_rounds::GcRoundOracle,
+    old_values: old_values::OldValueOracle,
+    handshake: handshake::HandshakeOracle,
+    raft_progress: raft_progress::RaftProgressOracle,
+    lease_grants: lease_grants::LeaseGrantOracle,
+    exclusions: exclusions::ExclusionOracle,
+    chain_state: chain_state::ChainStateOracle,
 }
 
 /// The node whose step is checked, and what is known about the rest of the run.
@@ -86,12 +127,39 @@ struct Check<'a> {
     /// The input that the node has handled, unless it was a storage result, and its effects.
     input: Option<&'a Input>,
     effects: &'a [Effect],
+    has_forced_recovery: bool,
     violations: RefCell<&'a mut ViolationSink>,
 }
 
 impl StepOracles {
     pub(super) fn new(nodes: usize) -> Self {
         Self { processes: vec![ProcessOracles::default(); nodes], ..Self::default() }
+    }
+}
+
+impl ProcessOracles {
+    /// Runs the oracles that need nothing but the step and the records of other processes.
+    fn on_step(&mut self, check: &Check<'_>, across_boots: &mut AcrossBoots) {
+        let config = check.view.config;
+        if config.probe_interval.as_micros() > 0 {
+            self.swim.on_step(check);
+        }
+        self.refusals.on_step(check);
+        self.renewals.on_step(check);
+        self.requests.on_step(check, &mut across_boots.versions);
+        self.replay.on_step(check, &mut across_boots.replay_numbers);
+        self.handshake.on_step(check, &mut across_boots.lineages);
+        if config.election_timeout.as_micros() == 0 {
+            return;
+        }
+        self.raft_progress.on_step(check);
+        self.gc_rounds.on_step(check);
+        self.old_values.on_step(check);
+        self.lease_grants.on_step(check, &mut across_boots.settings);
+        if check.cluster.has_chains() {
+            self.exclusions.on_step(check);
+            self.chain_state.on_step(check);
+        }
     }
 }
 
@@ -105,13 +173,25 @@ impl Oracles {
     ) {
         let Some(cluster) = view.node.cluster() else { return };
         let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, available, .. } = self;
-        let StepOracles { records, fallbacks, repair, raft, leases, reconfiguration, recovery, processes } = steps;
+        let StepOracles {
+            records,
+            fallbacks,
+            repair,
+            raft,
+            leases,
+            reconfiguration,
+            recovery,
+            streams,
+            across_boots,
+            processes,
+        } = steps;
         let (input, effects) =
             if let NodeEvent::Handled { input, effects } = event { (input, effects) } else { (None, &[][..]) };
         let foreign = input.filter(|input| recovery::is_foreign(input, cluster));
         let input = input.filter(|_| foreign.is_none());
         let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
-        let check = &Check { id, view, cluster, keys, durable, input, effects, violations };
+        let has_forced_recovery = recovery.has_begun();
+        let check = &Check { id, view, cluster, keys, durable, input, effects, has_forced_recovery, violations };
         let nodes = processes.len();
         let is_any_disk_damaged = || (0..nodes).any(|node| wal_loss.is_damaged(node));
         let process = &mut processes[view.index];
@@ -119,6 +199,7 @@ impl Oracles {
             NodeEvent::Started => {
                 *process = ProcessOracles::default();
                 process.handoff.on_started(check);
+                process.handshake.on_started(check);
                 repair.on_started(check);
                 raft.read_disk(check);
                 leases.on_started(check);
@@ -149,11 +230,8 @@ impl Oracles {
                     process.rebuild.on_step(check);
                 }
                 reconfiguration.on_step(check, raft, leases);
-                if view.config.probe_interval.as_micros() > 0 {
-                    process.swim.on_step(check);
-                }
-                process.refusals.on_step(check);
-                process.renewals.on_step(check);
+                streams.on_step(check);
+                process.on_step(check, across_boots);
             }
             NodeEvent::Wrote { records: changes, has_raft_rows } => {
                 for change in changes {
@@ -230,10 +308,45 @@ impl<'a> Check<'a> {
         self.is_serving() && self.cluster.is_member(*from) && is_current
     }
 
-    fn sent(&self) -> impl Iterator<Item = (NodeId, &'a Body)> + use<'a> {
+    /// Returns whether such a message was also from an accepted boot. Any other is asked to introduce itself.
+    fn is_admitted_message(&self) -> bool {
+        let is_rejection = |(_, body)| matches!(body, &Body::Identity(IdentityMessage::Stranger { .. }));
+        self.is_from_current_member() && !self.sent().any(is_rejection)
+    }
+
+    fn messages(&self) -> impl Iterator<Item = (NodeId, &'a Message)> + use<'a> {
         self.effects.iter().filter_map(|effect| match effect {
-            Effect::Send { to, message } => Some((*to, &message.body)),
+            Effect::Send { to, message } => Some((*to, message)),
             _ => None,
+        })
+    }
+
+    fn sent(&self) -> impl Iterator<Item = (NodeId, &'a Body)> + use<'a> {
+        self.messages().map(|(to, message)| (to, &message.body))
+    }
+
+    fn notices(&self) -> impl Iterator<Item = &'a Notice> + use<'a> {
+        self.effects.iter().filter_map(|effect| if let Effect::Notice(notice) = effect { Some(notice) } else { None })
+    }
+
+    /// Returns whether the node has applied or learned a change of the configuration.
+    fn is_reconfigured(&self) -> bool {
+        self.notices().any(|notice| matches!(notice, Notice::Configuration(_)))
+    }
+
+    fn storage_ops(&self) -> impl Iterator<Item = (Owner, &'a StoreOp)> + use<'a> {
+        self.effects.iter().filter_map(|effect| match effect {
+            Effect::Store { token, op } => Some((token.owner, op)),
+            _ => None,
+        })
+    }
+
+    /// Returns the Raft entries of its own term that a leader writes.
+    fn new_entries(&self) -> impl Iterator<Item = (Epoch, &'a Entry)> + '_ {
+        self.storage_steps().filter_map(|step| {
+            let Step::Fact(fact) = step else { return None };
+            let Fact::Entry { epoch, entry } = &**fact else { return None };
+            (self.view.node.leader() == (entry.term, Some(self.id))).then_some((*epoch, entry))
         })
     }
 

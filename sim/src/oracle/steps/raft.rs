@@ -125,9 +125,7 @@ impl RaftOracle {
             self.requests.insert((ballot, Some(last) >= check.view.node.last_entry()));
         }
         if let Some((voter, &Body::ConfigLog(ConfigLogMessage::Vote { term, .. }))) = check.received()
-            && check.is_from_current_member()
-// A boot that has not been accepted is asked to introduce itself instead.
-&& !check.sent().any(|(_, body)| matches!(body, Body::Identity(_)))
+            && check.is_admitted_message()
         {
             check.require(Liveness, None, check.view.node.leader().0 >= term, || {
                 format!("ignores term {term} in a vote of {voter}")

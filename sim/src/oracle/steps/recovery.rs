@@ -27,6 +27,11 @@ pub(super) struct RecoveryOracle {
 }
 
 impl RecoveryOracle {
+    /// Returns whether any node has been told to recover. A node ignores most messages while it changes its history.
+    pub(super) fn has_begun(&self) -> bool {
+        !self.survivors.is_empty() || !self.forks.is_empty()
+    }
+
     /// Follows a node's epoch, at its start and after each input.
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
         let node = check.view.node;
@@ -80,6 +85,6 @@ pub(super) fn check_foreign_message(check: &Check<'_>, input: &Input) {
 }
 
 /// A node on an empty disk has no history yet.
-fn is_other_history(one: Epoch, other: Epoch) -> bool {
+pub(super) fn is_other_history(one: Epoch, other: Epoch) -> bool {
     one.min(other) > ClusterState::BOOTSTRAP_EPOCH && one.0.abs_diff(other.0) >= HISTORY_GAP_MIN
 }

@@ -256,6 +256,7 @@ impl Clients {
         let Op { lasts: ttl, level, .. } = self.ops[op as usize];
         let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].keyspace.sloppy
             && !matches!(level, Level::All | Level::Homes(_) | Level::EachQuorum);
+        hosts.count_pairs(cx, self.ops[op as usize].what.into());
         cx.observe(Observation::OpStarted { op, record: &self.record_of(cx, op), need, is_sloppy, context, ttl });
         if cx.keys[key as usize].is_chained() && cx.oracles.follows_chain_logs() {
             let (key, request, at) = (key as usize, self.chain_request(op), correct_time(cx.now));
@@ -458,6 +459,11 @@ impl Clients {
         let at = cx.now + self.op_latency(op);
         cx.schedule_at(at, node as usize, Event::ClientGone { call: self.call_name(call) });
         self.retry_or_finish(cx, hosts, op);
+    }
+
+    /// Returns whether the client of a call still waits for its result.
+    pub(crate) fn is_waiting_for(&self, call: u32) -> bool {
+        self.progress[self.calls[call as usize].op as usize].outstanding.contains(&call)
     }
 
     /// Returns the input that tells a node that a call was abandoned, if the process is still running.

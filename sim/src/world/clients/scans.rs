@@ -92,6 +92,7 @@ impl Scans {
         let ScanPlan { limit, values, level, partition, .. } = *state.plan;
         match step {
             ScanStep::Send => {
+                hosts.count_pairs(cx, crate::pairs::PairEvent::Scan);
                 cx.observe(Observation::PageRequested { scan, level });
                 let node = state.coordinator() as u32;
                 self.schedule_step(cx, index, cx.now + self.latency(cx, index), ScanStep::Arrive { node });

@@ -10,6 +10,7 @@ use super::tree::SimTree;
 use crate::audit::Role;
 use crate::oracle::KeyWrite;
 use crate::rng::{Purpose, Stream};
+use crate::world::activities::Activities;
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
@@ -131,6 +132,7 @@ pub(crate) struct Running {
     pub(crate) flushing: bool,
     /// Whether this process has started to serve, if only its region.
     pub(crate) has_served: bool,
+    pub(crate) activities: Activities,
     pub(crate) batches_unflushed: u32,
     /// The transport's state for each other machine.
     pub(crate) peers: Vec<PeerLink>,
@@ -320,6 +322,7 @@ impl Host {
             wake: None,
             is_marker_scheduled: false,
             ends_with_marker: false,
+            activities: Activities::default(),
             flushing: false,
             has_served: false,
             batches_unflushed: 0,

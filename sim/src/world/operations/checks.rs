@@ -7,9 +7,9 @@ use crate::world::machine::hosts::Hosts;
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Amendment, ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_node::operator::Command;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::id::PartitionRef;
+use quorate_node::operator::{Command, MemberReport, Survey};
+use quorate_node::types::id::{Epoch, NodeId, PartitionRef};
+use quorate_node::types::keyspace::Keyspace;
 use quorate_node::types::row::{RowKind, RowRange};
 use std::collections::BTreeSet;
 
@@ -40,6 +40,31 @@ pub(super) fn has_happened(command: &Command, hosts: &Hosts, fleet: &Fleet, clus
         }
         other => unreachable!("no step or advice gives the command {other:?}"),
     }
+}
+
+/// Returns a serving member that has not applied a setting at the moment when its command reports success. All members
+/// must have new levels. Any other setting need not have reached a member that the operator cannot reach.
+pub(super) fn uninformed_member(
+    command: &Command,
+    happened_at: Epoch,
+    hosts: &Hosts,
+    survey: &Survey,
+) -> Option<NodeId> {
+    let is_applied = |cluster: &ClusterState| match command {
+        _ if cluster.epoch() >= happened_at => true,
+        Command::Amend { amendments, .. } => amendments.iter().all(|one| cluster.is_in_effect(one)),
+        Command::Upgrade(version) => cluster.version() >= *version,
+        Command::Add(name) | Command::Replace(name) => survey.member(name).is_none_or(|it| cluster.is_member(it.id)),
+        _ => true,
+    };
+    let is_required = |member: &&MemberReport| match command {
+        Command::Amend { amendments, .. } if matches!(amendments[..], [Amendment::SetLevels { .. }]) => true,
+        Command::Add(name) | Command::Replace(name) => member.name == *name,
+        _ => member.node.is_some(),
+    };
+    let mut members =
+        survey.members.iter().filter(is_required).filter(|member| !member.is_lost).map(|member| member.id);
+    members.find(|node| hosts.is_member(index(*node)) && !hosts.all[index(*node)].cluster().is_some_and(is_applied))
 }
 
 /// Describes the first thing that a healthy cluster would not have.
@@ -79,6 +104,9 @@ pub(super) fn check_change(
         (Guarantee::UniqueNames, duplicate_name(fleet, after)),
         (Guarantee::QuorumPreserved, lost_quorum(hosts, fleet, before, after)),
         (Guarantee::KeyspaceIsolation, regrouped_key(cx, hosts, before, after)),
+        (Guarantee::GcFloor, lowered_floor(before, after)),
+        (Guarantee::MoveLimit, overloaded_member(hosts, before, after)),
+        (Guarantee::ValidSettings, invalid_keyspace(after)),
     ];
     for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
         cx.observe(Observation::OperationFailed { guarantee, reason });
@@ -150,6 +178,32 @@ fn regrouped_key(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &Clu
         let holder = after.members().map(|member| member.id).filter(|_| now != group).find(stores_it)?;
         Some(format!("{} went from group {group} to {now}, although {holder} stores it", info.name))
     })
+}
+
+/// Finds a new group whose floor lets a purged key of its prefix get an older version than it had.
+fn lowered_floor(before: &ClusterState, after: &ClusterState) -> Option<String> {
+    let added = configs(after).find(|config| !before.has_partition(config.group, config.partition))?;
+    let is_chain = after.is_chain(added.group);
+    let alike = configs(before).filter(|config| before.is_chain(config.group) == is_chain);
+    let highest = alike.map(|config| config.gc_floor).max()?;
+    let is_low = added.gc_floor < highest || is_chain && after.initial_sequence(added.group) < highest.as_ticks();
+    is_low.then(|| format!("a new keyspace starts below the GC floor {highest:?} of an earlier one"))
+}
+
+/// Finds a member that a new move has taken over the limit. A chain that readmits a member has a limit of its own.
+fn overloaded_member(hosts: &Hosts, before: &ClusterState, after: &ClusterState) -> Option<String> {
+    let moves_of = |cluster: &ClusterState, node: NodeId| {
+        let moves = configs(cluster).filter(|config| !config.new.is_empty() && !cluster.is_chain(config.group));
+        moves.filter(|config| config.replicas().replica_on(node).is_some()).count()
+    };
+    let limit = |node: NodeId| moves_of(before, node).max(hosts.config.moves_max.into());
+    let node = after.members().map(|member| member.id).find(|node| moves_of(after, *node) > limit(*node))?;
+    Some(format!("{node} takes part in {} moves at once", moves_of(after, node)))
+}
+
+fn invalid_keyspace(cluster: &ClusterState) -> Option<String> {
+    let is_valid = |it: &&Keyspace| [it.r, it.w].iter().all(|level| (1..=it.n).contains(level));
+    cluster.keyspaces().iter().find(|it| !is_valid(it)).map(|keyspace| format!("a change has resulted in {keyspace:?}"))
 }
 
 fn configs(cluster: &ClusterState) -> impl Iterator<Item = PartitionConfig> + '_ {

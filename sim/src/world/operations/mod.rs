@@ -20,8 +20,9 @@ use crate::oracle::{Guarantee, Observation};
 use crate::rng::{Purpose, Stream};
 use fleet::Fleet;
 use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_node::operator::{Advice, Command, Obstacle, Outcome, Procedure, Timeouts, advice};
+use quorate_node::operator::{Advice, Command, Obstacle, Outcome, Procedure, Survey, Timeouts, advice};
 use quorate_node::types::config::Config;
+use quorate_node::types::id::Epoch;
 use quorate_node::types::time::Instant;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{OperatorAction, OperatorStep};
@@ -56,8 +57,8 @@ struct RunningCommand {
     /// The machine that the tool runs beside. It reaches no node that a network partition separates from this one.
     origin: usize,
     interrupt_at: Option<u64>,
-    /// Whether the cluster has been in the requested state since the command began.
-    has_happened: bool,
+    /// The first epoch at which the cluster was in the requested state, since the command began.
+    happened_at: Option<Epoch>,
     obstacle: Option<String>,
 }
 
@@ -98,7 +99,7 @@ impl Operations {
         self.fleet.run_housekeeping(cx, hosts);
         while let Some(step) = self.steps.get(self.next_step).filter(|step| step.at <= cx.now).cloned() {
             self.next_step += 1;
-            match (steps::command_of(&step.action, &self.fleet, &cx.layout), step.action) {
+            match (steps::command_of(&step, &self.fleet, &cx.layout), step.action) {
                 (Some(command), _) => self.start(cx, hosts, command, step.within),
                 (None, OperatorAction::Install(node, version)) if step.at > 0 => {
                     self.fleet.install(cx, hosts, node.0 as usize - 1, ClusterVersion(version));
@@ -132,8 +133,9 @@ impl Operations {
     }
 
     fn record_outcomes(&mut self, hosts: &Hosts, cluster: &ClusterState) {
-        for running in self.running.iter_mut().filter(|running| !running.has_happened) {
-            running.has_happened = checks::has_happened(&running.command, hosts, &self.fleet, cluster);
+        for running in self.running.iter_mut().filter(|running| running.happened_at.is_none()) {
+            running.happened_at =
+                checks::has_happened(&running.command, hosts, &self.fleet, cluster).then(|| cluster.epoch());
         }
     }
 
@@ -146,7 +148,7 @@ impl Operations {
             command,
             origin: self.rng.below(hosts.len() as u64) as usize,
             interrupt_at: within.map(|within| cx.now.saturating_add(within)),
-            has_happened: false,
+            happened_at: None,
             obstacle: None,
         });
     }
@@ -219,7 +221,7 @@ impl RunningCommand {
                 }
                 return true;
             }
-            Outcome::Done if self.has_happened => self.on_done(cx),
+            Outcome::Done if self.happened_at.is_some() => self.on_done(cx, hosts, &survey),
             Outcome::Refused(refusal) => self.report(cx, "is refused", || format!(": {refusal}")),
             outcome => {
                 let reason =
@@ -230,7 +232,12 @@ impl RunningCommand {
         false
     }
 
-    fn on_done(&self, cx: &mut Context) {
+    fn on_done(&self, cx: &mut Context, hosts: &Hosts, survey: &Survey) {
+        if let Some(node) = self.happened_at.and_then(|at| checks::uninformed_member(&self.command, at, hosts, survey))
+        {
+            let reason = format!("{:?} has succeeded, but the member {node} has not applied it", self.command);
+            cx.observe(Observation::OperationFailed { guarantee: Guarantee::CommandOutcome, reason });
+        }
         self.report(cx, "succeeds", String::new);
         if let Command::Amend { amendments, .. } = &self.command
             && let [Amendment::SetLevels { prefix, r, w, .. }] = &amendments[..]

@@ -5,7 +5,7 @@ use crate::layout::Layout;
 use crate::world::bootstrap::{keyspace_of, replicas_by_region};
 use crate::world::context::Context;
 use bytes::Bytes;
-use quorate_node::cluster::Amendment;
+use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
 use quorate_node::operator::Command;
 use quorate_node::types::keyspace::Keyspace;
 use quorate_traces::{OperatorAction, OperatorStep};
@@ -33,7 +33,8 @@ pub(super) fn prepare(cx: &mut Context, steps: &[OperatorStep]) -> Result<(), St
                 }
             }
             OperatorAction::Levels(prefix, r, w) => cx.keys.update(|info| {
-                if info.keyspace.prefix == prefix {
+                // A level of zero is refused.
+                if info.keyspace.prefix == prefix && *r.min(w) > 0 {
                     (info.keyspace.r, info.keyspace.w) = (info.keyspace.r.min(*r), info.keyspace.w.min(*w));
                 }
             }),
@@ -43,16 +44,19 @@ pub(super) fn prepare(cx: &mut Context, steps: &[OperatorStep]) -> Result<(), St
     Ok(())
 }
 
-/// Returns the command for an action, or `None` if it acts on a machine.
-pub(super) fn command_of(action: &OperatorAction, fleet: &Fleet, layout: &Layout) -> Option<Command> {
+/// Returns the command for a step, or `None` if it acts on a machine.
+pub(super) fn command_of(step: &OperatorStep, fleet: &Fleet, layout: &Layout) -> Option<Command> {
     let bytes = |prefix: &String| Bytes::from(prefix.clone());
-    let amend = |amendment| Command::Amend { amendments: vec![amendment], planned_at: None };
-    Some(match action {
+    let planned_at = step.is_stale.then_some(ClusterState::BOOTSTRAP_EPOCH);
+    let amend = |amendment| Command::Amend { amendments: vec![amendment], planned_at };
+    Some(match &step.action {
         OperatorAction::Add(node) => Command::Add(fleet.name(*node)),
         OperatorAction::Replace(node) => Command::Replace(fleet.name(*node)),
         OperatorAction::Remove(node) => Command::Remove(fleet.name(*node)),
         OperatorAction::RemoveLost(node) => Command::RemoveLost(fleet.name(*node)),
         OperatorAction::Upgrade => Command::Upgrade(fleet.newest_build),
+        OperatorAction::UpgradeTo(version) => Command::Upgrade(ClusterVersion(*version)),
+        OperatorAction::Recover(node) => Command::Recover(fleet.name(*node)),
         OperatorAction::Weight(node, weight) => amend(Amendment::SetWeight { node: *node, weight: *weight }),
         OperatorAction::Pause => amend(Amendment::Pause),
         OperatorAction::Resume => amend(Amendment::Resume),

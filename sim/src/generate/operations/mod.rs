@@ -3,7 +3,11 @@
 //! Commands come at random times, so they overlap, meet members that are down, and are often refused. Some are given
 //! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
 //! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead, one at a
-//! majority that returns after `cluster recover`, and a few at a restart while a keyspace shrinks.
+//! majority that returns after `cluster recover`, and a few at a restart while a keyspace shrinks. Long runs and
+//! wrong commands have their own files.
+
+mod long_runs;
+mod mistakes;
 
 use super::pacing;
 use super::topology::{self, GeneratedShape};
@@ -54,7 +58,7 @@ pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> G
 }
 
 /// Adds the operator's steps to a plan that is otherwise complete.
-pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
+pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
     let election = plan.shape.patience.election;
     if plan.shape.patience.repair > 0 {
         plan.shape.patience.repair = plan.shape.patience.repair.max(5 * election);
@@ -65,11 +69,16 @@ pub(super) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
         .for_each(|op| op.level = Level::Quorum);
     let mut script = Script { plan, rng, election, steps: Vec::new() };
     match script.rng.below(8) {
+        _ if is_long => script.repeat_transitions(),
         0 | 1 => script.resize_and_return(),
         2 => script.add_keyspace(true),
         3 => script.cut_off_majority(),
         4 if script.rng.one_in(2) => script.restart_alone_while_shrinking(),
+        5 if script.rng.one_in(2) => script.mistake_healthy_cluster_for_broken(),
         _ => script.mix_commands(),
+    }
+    if script.rng.one_in(3) {
+        script.give_wrong_arguments();
     }
     let mut steps = script.steps;
     steps.sort_by_key(|step| step.at);

@@ -1,0 +1,153 @@
+//! Chain bookkeeping oracle: the client table, the start of a join, the position of a watch, and scans that wait.
+
+use super::Check;
+use crate::oracle::property::Guarantee::{ChainBookkeeping, GcFloor, ScanTerminates};
+use quorate_node::io::effect::{ChainNotice, Notice};
+use quorate_node::io::message::{Body, ChainId, ChainMessage, ScanMessage};
+use quorate_node::io::storage_op::Step;
+use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, row_of};
+use quorate_node::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
+use quorate_node::types::row::{Row, RowKind, RowRange};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ChainStateOracle {
+    /// The number of clients on disk when a joiner first asked for rows.
+    clients_at_fetch: BTreeMap<ChainId, usize>,
+    /// The first and the last update of each client that this process has sent or received, by the client's row.
+    client_updates: BTreeMap<Row, (u64, u64)>,
+    scans_seen: BTreeSet<RequestId>,
+    /// The last update of each chain that this process has seen, and the last that has committed.
+    progress: BTreeMap<ChainId, (u64, u64)>,
+    /// The update for whose commit a scan waits, and the scan's deadline.
+    waiting_scans: BTreeMap<ChainId, (u64, u64)>,
+}
+
+impl ChainStateOracle {
+    pub(super) fn on_step(&mut self, check: &Check<'_>) {
+        if check.is_reconfigured() || check.storage_ops().any(|(owner, _)| owner == Owner::Scan) {
+            self.waiting_scans.clear();
+        }
+        match check.received() {
+            Some((_, Body::Chain(ChainMessage::Fetch { of, after: None, .. }))) => {
+                self.clients_at_fetch.entry(*of).or_insert_with(|| client_rows(check, table_of(*of)).count());
+            }
+            Some((_, Body::Scan(ScanMessage::Request(request)))) if self.scans_seen.insert(request.id) => {
+                let (last, committed) = self.progress.get(&request.of).copied().unwrap_or_default();
+                if check.effects.is_empty() && check.is_admitted_message() && last > committed {
+                    self.waiting_scans.insert(request.of, (last, check.now() + request.within.as_micros()));
+                }
+            }
+            _ => {}
+        }
+        for (_, body) in check.sent().chain(check.received()) {
+            if let Body::Chain(ChainMessage::Append { of, update }) = body {
+                self.on_update(*of, update.named.map(|named| named.client), update.version.hlc.as_ticks());
+            }
+        }
+        for (_, body) in check.sent() {
+            if let Body::Chain(message) = body {
+                self.check_join(check, message);
+            }
+        }
+        for notice in check.notices() {
+            match notice {
+                Notice::Chain(ChainNotice::Committed { of, up_to }) => self.on_committed(check, *of, *up_to),
+                Notice::Chain(ChainNotice::Ordered { key, version, .. }) => {
+                    let PartitionRef { group, id: partition } = check.keys[check.keys.index_of(key.bytes())].partition;
+                    let epoch = check.cluster.partition_epoch(group, partition);
+                    self.on_update(ChainId { group, partition, epoch }, None, version.hlc.as_ticks());
+                }
+                _ => {}
+            }
+        }
+        for step in check.storage_steps() {
+            if let Step::Delete { row } = step
+                && is_client_row(row)
+            {
+                self.check_eviction(check, row);
+            }
+        }
+    }
+
+    fn on_update(&mut self, chain: ChainId, client: Option<ClientId>, sequence: u64) {
+        let (last, _) = self.progress.entry(chain).or_default();
+        *last = sequence.max(*last);
+        let Some(client) = &client else { return };
+        let (first, last) = self.client_updates.entry(row_of(table_of(chain), client)).or_insert((sequence, sequence));
+        (*first, *last) = (sequence.min(*first), sequence.max(*last));
+    }
+
+    fn check_join(&self, check: &Check<'_>, message: &ChainMessage) {
+        match message {
+            ChainMessage::Fetch { of, above, .. } => {
+                let floor = check.cluster.gc_floor(of.group, of.partition).as_ticks();
+                check.require(GcFloor, None, *above == 0 || *above >= floor, || {
+                    format!("catches up from update {above}, but tombstones up to {floor} may be purged")
+                });
+            }
+            ChainMessage::Rows { of, after: None, base, .. } if !check.view.is_disk_damaged => {
+                let (sent, held) = (base.clients.len(), self.clients_at_fetch.get(of).copied().unwrap_or(0));
+                check.require(ChainBookkeeping, None, sent >= held, || {
+                    format!("sends a joiner the results of {sent} of its {held} clients")
+                });
+            }
+            _ => {}
+        }
+    }
+
+    fn on_committed(&mut self, check: &Check<'_>, chain: ChainId, up_to: u64) {
+        let partition = partition_of(chain);
+        let serves = check.cluster.replicas(chain.group, chain.partition).chain().serving.contains(&check.id);
+        let Some(key) = check.keys_in(partition).next().filter(|_| serves) else { return };
+        if let Some(position) = check.view.node.chain_position(&check.keys[key].key) {
+            // Its fields are private.
+            let encoded = postcard::to_allocvec(&position).expect("a position can be serialized");
+            let (_, _, sequence): (GroupId, Epoch, u64) = postcard::from_bytes(&encoded).expect("it has these fields");
+            check.require(ChainBookkeeping, key, sequence >= up_to, || {
+                format!("would date a watch at update {sequence}, but has committed {up_to}")
+            });
+        }
+        self.progress.entry(chain).or_default().1 = up_to;
+        if self.waiting_scans.get(&chain).is_some_and(|(awaited, _)| up_to >= *awaited) {
+            let is_expired = self.waiting_scans.remove(&chain).is_some_and(|(_, deadline)| check.now() > deadline);
+            let is_answered = check.sent().any(|(_, body)| matches!(body, Body::Scan(_)));
+            check.require(ScanTerminates, None, is_expired || is_answered, || {
+                "has committed all updates, but does not continue the scan that waits for them".to_owned()
+            });
+        }
+    }
+
+    /// Checks that a full table evicts the client that has been idle for longest.
+    fn check_eviction(&self, check: &Check<'_>, evicted: &Row) {
+        let added = check.storage_steps().filter(|step| matches!(step, Step::Put { row, .. } if is_client_row(row)));
+        let count = client_rows(check, evicted.range).count() + added.count();
+        check.require(ChainBookkeeping, None, count > CLIENTS_MAX, || format!("evicts one of only {count} clients"));
+        let Some((first, _)) = self.client_updates.get(evicted) else { return };
+        let is_evicted =
+            |row: &Row| check.storage_steps().any(|step| matches!(step, Step::Delete { row: it } if it == row));
+        let is_older =
+            |row: &Row| self.client_updates.get(row).is_some_and(|(_, last)| last < first) && !is_evicted(row);
+        check.require(ChainBookkeeping, None, !client_rows(check, evicted.range).any(|row| is_older(&row)), || {
+            format!("evicts the client of update {first}, but keeps one that has been idle for longer")
+        });
+    }
+}
+
+fn partition_of(chain: ChainId) -> PartitionRef {
+    PartitionRef::new(chain.group, chain.partition)
+}
+
+fn table_of(ChainId { group, partition, .. }: ChainId) -> RowRange {
+    RowRange { kind: RowKind::Chain, group, partition }
+}
+
+fn is_client_row(row: &Row) -> bool {
+    row.range.kind == RowKind::Chain && row.key.len() == CLIENT_KEY_BYTES
+}
+
+fn client_rows<'a>(check: &Check<'a>, table: RowRange) -> impl Iterator<Item = Row> + use<'a> {
+    let rows = check.view.tree.of_kind(RowKind::Chain).map(|(range, key, _)| range.row(key.clone()));
+    rows.filter(move |row| row.range == table && is_client_row(row))
+}

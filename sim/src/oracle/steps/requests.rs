@@ -1,0 +1,145 @@
+//! Request oracle: how a node treats slow peers, resent writes, late replies to a scan, and the contexts that it returns.
+
+use super::Check;
+use crate::oracle::property::Guarantee::{ContextSuperseded, DelegateChoice, JustifiedRefusal, ScanFresh};
+use crate::oracle::property::Property::BoundedLoad;
+use quorate_node::io::effect::{ClockNotice, CoordinatorNotice, MembershipNotice, Notice, Outcome};
+use quorate_node::io::input::Request;
+use quorate_node::io::message::scan::RowsReply;
+use quorate_node::io::message::{
+    Body, ForwardMessage, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route, ScanMessage,
+};
+use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, RequestId};
+use quorate_node::types::keyspace::Versions;
+use quorate_node::types::version::{Summary, Version};
+use quorate_node::{Effect, Input};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The versions that any node has chosen for each key.
+pub(super) type ChosenVersions = BTreeMap<usize, BTreeSet<Version>>;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct RequestOracle {
+    /// The writes that have been queued for the disk since its last result.
+    queued: Vec<(NodeId, Round)>,
+    /// The epoch of each scan's latest request.
+    scans: BTreeMap<RequestId, Epoch>,
+    /// The node that each forwarded write was last sent to.
+    delegates: BTreeMap<RequestId, NodeId>,
+    /// The peers that have let a forwarded write be resent, and have sent nothing since.
+    slow: BTreeSet<NodeId>,
+    /// The peers that have sent a message, and have been neither asked for anything nor doubted since.
+    prompt: BTreeSet<NodeId>,
+    /// The key of each open call.
+    keys: BTreeMap<CallId, usize>,
+    is_clock_untrusted: bool,
+}
+
+impl RequestOracle {
+    pub(super) fn on_step(&mut self, check: &Check<'_>, chosen: &mut ChosenVersions) {
+        match check.input {
+            None => self.queued.clear(),
+            Some(Input::Message { from, message }) => self.on_message(check, *from, &message.body),
+            Some(Input::PeerLost { peer }) => drop(self.prompt.remove(peer)),
+            Some(Input::PeerBack { peer }) => drop(self.slow.remove(peer)),
+            Some(Input::Client { call, request: Request::Key(request) }) => {
+                self.keys.insert(*call, check.keys.index_of(request.key.bytes()));
+            }
+            Some(_) => {}
+        }
+        for effect in check.effects {
+            match effect {
+                Effect::Notice(notice) => self.on_notice(check, notice, chosen),
+                Effect::Send { to, message } => self.on_sent(check, *to, &message.body),
+                Effect::Reply { call, response } => {
+                    if let Some(key) = self.keys.remove(call).filter(|_| response.outcome == Outcome::Stored) {
+                        check_context(check, key, response.context.summary(), chosen);
+                    }
+                }
+                Effect::Store { .. } => {}
+            }
+        }
+    }
+
+    fn on_message(&mut self, check: &Check<'_>, from: NodeId, body: &Body) {
+        self.slow.remove(&from);
+        if check.is_admitted_message() && !check.has_forced_recovery {
+            self.prompt.insert(from);
+        }
+        match body {
+            // A fallback's copy may name other replicas.
+            Body::Replica(ReplicaRequest::Store { round, keep_for, route: Route::Direct, .. })
+                if keep_for.is_empty() && check.storage_ops().any(|(owner, _)| owner == Owner::Replica) =>
+            {
+                check.require(BoundedLoad, None, !self.queued.contains(&(from, *round)), || {
+                    format!("queues a write of {from} again that still waits for its disk")
+                });
+                self.queued.push((from, *round));
+            }
+            Body::Scan(ScanMessage::Reply(id, RowsReply::Rows(epoch, _))) if self.scans.get(id) > Some(epoch) => {
+                let is_answered = check.effects.iter().any(|effect| matches!(effect, Effect::Reply { .. }));
+                check.require(ScanFresh, None, !is_answered, || {
+                    format!("ends a page with rows of the old epoch {epoch}")
+                });
+            }
+            _ => {}
+        }
+    }
+
+    fn on_notice(&mut self, check: &Check<'_>, notice: &Notice, chosen: &mut ChosenVersions) {
+        match notice {
+            Notice::Clock(ClockNotice::Trust { is_trusted, .. }) => self.is_clock_untrusted = !is_trusted,
+            Notice::Coordinator(CoordinatorNotice::Chosen { key, version, .. }) => {
+                chosen.entry(check.keys.index_of(key.bytes())).or_default().insert(*version);
+            }
+            Notice::Membership(MembershipNotice::Suspected { node } | MembershipNotice::Down { node }) => {
+                self.prompt.remove(node);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
+        match body {
+            Body::Scan(ScanMessage::Request(request)) => drop(self.scans.insert(request.id, request.of.epoch)),
+            Body::Replica(_) => drop(self.prompt.remove(&to)),
+            Body::ReplicaReply(ReplicaReply::Refused { refusal: ReplicaRefusal::ClockAhead { .. }, .. }) => {
+                check.require(JustifiedRefusal, None, !self.is_clock_untrusted, || {
+                    format!("refuses a timestamp of {to} as too high, but does not trust its own clock")
+                });
+            }
+            Body::Forward(ForwardMessage::Write { request, key, .. }) => {
+                match self.delegates.insert(*request, to) {
+                    None => self.check_delegate(check, to, check.keys.index_of(key.bytes())),
+                    Some(earlier) if earlier == to && check.has_run_timers() => drop(self.slow.insert(to)),
+                    Some(_) => {}
+                }
+                self.prompt.remove(&to);
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks the first choice of a replica for a forwarded write. With regions, the distance counts too.
+    fn check_delegate(&self, check: &Check<'_>, chosen: NodeId, key: usize) {
+        if !self.slow.contains(&chosen) || check.cluster.has_regions() {
+            return;
+        }
+        let mut replicas = check.replicas(key).into_iter().flat_map(|all| all.old_replicas());
+        let prompt = replicas.find(|slot| slot.counted && self.prompt.contains(&slot.node));
+        check.require(DelegateChoice, key, prompt.is_none(), || {
+            format!("forwards a write to {chosen}, which has not answered the last, instead of {prompt:?}")
+        });
+    }
+}
+
+/// Checks that a write with this context will be newer than every event that it supersedes.
+fn check_context(check: &Check<'_>, key: usize, context: &Summary, chosen: &ChosenVersions) {
+    let Some(versions) = chosen.get(&key).filter(|_| check.keys[key].versions == Versions::Home) else { return };
+    let mut later = versions.iter().rev().take_while(|version| **version > context.newest());
+    let covered = later.find(|version| context.covers(&Summary::of_event(**version)));
+    check.require(ContextSuperseded, key, covered.is_none(), || {
+        format!("returns a context of {}, which covers the later {covered:?}", context.newest())
+    });
+}
