@@ -51,6 +51,8 @@ pub enum Transition {
     Upgrade,
     /// It learns that a prefix is reserved for a new keyspace.
     NewKeyspace,
+    /// It acknowledges Raft entries, and so has entries of which it does not know whether they are committed.
+    Acknowledgement,
 }
 
 /// A temporary fault of one node.

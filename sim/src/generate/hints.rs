@@ -78,7 +78,7 @@ pub(super) fn partition_replicas(plan: &mut Plan, intervals: Vec<(u64, u64)>) {
 }
 
 /// Occasionally replaces all faults with this case: one replica is unreachable, and the other disks fill up between a
-/// write and its hint.
+/// write and its hint, or before the hints are replayed.
 pub(super) fn fill_disks(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let shape = &mut plan.shape;
     let is_suitable = shape.service.is_none() && shape.patience.election == 0 && shape.cluster.nodes == 3;
@@ -93,8 +93,11 @@ pub(super) fn fill_disks(options: &GenerateOptions, plan: &mut Plan, rng: &mut S
     shape.phases.heal_at = shape.phases.heal_at.max(until);
     let (unreachable_node, others) = (NodeId(3), [NodeId(1), NodeId(2)]);
     let at = rng.between(first.at, last.at.max(first.at + 1));
-    let partition =
-        FaultRecord { at, fault: Fault::Partition { a: vec![unreachable_node], b: others.to_vec(), until } };
+    let (cut_at, back_at) = if rng.one_in(2) { (at, until) } else { (first.at, at + (last.at - first.at) / 8) };
+    let partition = FaultRecord {
+        at: cut_at,
+        fault: Fault::Partition { a: vec![unreachable_node], b: others.to_vec(), until: back_at.min(until) },
+    };
     plan.faults = vec![partition];
     plan.faults.extend(others.map(|n| FaultRecord { at, fault: Fault::DiskFull { n, until } }));
 }

@@ -31,7 +31,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let mut transitions = vec![Transition::Handoff, Transition::Handoff, Transition::Rejoin, Transition::Removal];
     transitions.extend(aims);
     if election > 0 || shape.service.is_some() {
-        transitions.extend([Transition::Move, Transition::Move, Transition::Election]);
+        transitions.extend([Transition::Move, Transition::Move, Transition::Election, Transition::Acknowledgement]);
     }
     if has_chains {
         transitions.extend([Transition::ChainJoin; 4]);

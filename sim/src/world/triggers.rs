@@ -91,6 +91,9 @@ impl Hosts {
                 Body::ConfigLog(ConfigLogMessage::Vote { pre_vote: false, is_given: true, .. }) => {
                     (Transition::Election, None)
                 }
+                Body::ConfigLog(ConfigLogMessage::Appended { is_fitting: true, .. }) => {
+                    (Transition::Acknowledgement, None)
+                }
                 _ => return None,
             },
             Effect::Store { op: StoreOp::Apply { steps }, .. }

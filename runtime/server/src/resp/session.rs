@@ -587,7 +587,7 @@ fn check(
         return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
     }
     let has_window = || {
-        exchange.client.transaction.queue.is_none()
+        (exchange.client.transaction.queue.is_none() || exchange.endpoint.cluster.allows_non_atomic_multi.get())
             && matches!(command.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
     };
     let (bytes_max, args_max) = (SessionLimits::PLAIN_BYTES_MAX, SessionLimits::PLAIN_ARGS_MAX);

@@ -75,6 +75,7 @@ pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
         3 => script.cut_off_majority(),
         4 if script.rng.one_in(2) => script.restart_alone_while_shrinking(),
         5 if script.rng.one_in(2) => script.mistake_healthy_cluster_for_broken(),
+        6 => script.lose_majority(),
         _ => script.mix_commands(),
     }
     if script.rng.one_in(3) {
@@ -354,7 +355,7 @@ impl Script<'_> {
         }
     }
 
-    /// Loses half of the members or more, and restarts a survivor. The advice of `cluster status` must do the rest.
+    /// Loses half of the members or more, and restarts survivors. The advice of `cluster status` must do the rest.
     fn lose_majority(&mut self) {
         // A survivor that is removed would leave no member with data.
         self.steps.retain(|step| !matches!(step.action, Action::Remove(_)));
@@ -369,8 +370,11 @@ impl Script<'_> {
             }
         }
         let later = self.soon_after(at);
-        if self.rng.one_in(2) {
-            self.crash(later, nodes[0]);
+        let survivors = [&nodes[..1], &nodes[count.div_ceil(2) as usize + 1..]].concat();
+        for survivor in survivors {
+            if !self.rng.one_in(3) {
+                self.crash(later, survivor);
+            }
         }
         self.command(later, Action::Replace(nodes[1]));
     }

@@ -2,6 +2,8 @@
 
 use super::Check;
 use crate::oracle::property::Guarantee::{ChainBookkeeping, GcFloor, ScanTerminates};
+use quorate_node::Effect;
+use quorate_node::cluster::{Metadata, PartitionChange};
 use quorate_node::io::effect::{ChainNotice, Notice};
 use quorate_node::io::message::{Body, ChainId, ChainMessage, ScanMessage};
 use quorate_node::io::storage_op::Step;
@@ -13,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ChainStateOracle {
+    /// The epoch of each partition at the start of this process, or when the node last began to delete its rows.
+    cleared_in: BTreeMap<PartitionRef, Epoch>,
     /// The number of clients on disk when a joiner first asked for rows.
     clients_at_fetch: BTreeMap<ChainId, usize>,
     /// The first and the last update of each client that this process has sent or received, by the client's row.
@@ -20,11 +24,18 @@ pub(super) struct ChainStateOracle {
     scans_seen: BTreeSet<RequestId>,
     /// The last update of each chain that this process has seen, and the last that has committed.
     progress: BTreeMap<ChainId, (u64, u64)>,
+    /// When a chain whose updates had all committed got the next one.
+    waiting_since: BTreeMap<ChainId, u64>,
     /// The update for whose commit a scan waits, and the scan's deadline.
     waiting_scans: BTreeMap<ChainId, (u64, u64)>,
 }
 
 impl ChainStateOracle {
+    pub(super) fn on_started(&mut self, check: &Check<'_>) {
+        let partitions = check.cluster.each_partition().filter(|it| check.cluster.is_chain(it.group));
+        self.cleared_in = partitions.map(|it| (it, check.cluster.partition_epoch(it.group, it.id))).collect();
+    }
+
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
         if check.is_reconfigured() || check.storage_ops().any(|(owner, _)| owner == Owner::Scan) {
             self.waiting_scans.clear();
@@ -35,7 +46,8 @@ impl ChainStateOracle {
             }
             Some((_, Body::Scan(ScanMessage::Request(request)))) if self.scans_seen.insert(request.id) => {
                 let (last, committed) = self.progress.get(&request.of).copied().unwrap_or_default();
-                if check.effects.is_empty() && check.is_admitted_message() && last > committed {
+                let is_deferred = check.effects.iter().all(|effect| matches!(effect, Effect::Notice(_)));
+                if is_deferred && check.is_admitted_message() && last > committed {
                     self.waiting_scans.insert(request.of, (last, check.now() + request.within.as_micros()));
                 }
             }
@@ -43,7 +55,7 @@ impl ChainStateOracle {
         }
         for (_, body) in check.sent().chain(check.received()) {
             if let Body::Chain(ChainMessage::Append { of, update }) = body {
-                self.on_update(*of, update.named.map(|named| named.client), update.version.hlc.as_ticks());
+                self.on_update(check, *of, update.named.map(|named| named.client), update.version.hlc.as_ticks());
             }
         }
         for (_, body) in check.sent() {
@@ -57,22 +69,38 @@ impl ChainStateOracle {
                 Notice::Chain(ChainNotice::Ordered { key, version, .. }) => {
                     let PartitionRef { group, id: partition } = check.keys[check.keys.index_of(key.bytes())].partition;
                     let epoch = check.cluster.partition_epoch(group, partition);
-                    self.on_update(ChainId { group, partition, epoch }, None, version.hlc.as_ticks());
+                    self.on_update(check, ChainId { group, partition, epoch }, None, version.hlc.as_ticks());
                 }
                 _ => {}
             }
         }
         for step in check.storage_steps() {
-            if let Step::Delete { row } = step
-                && is_client_row(row)
-            {
-                self.check_eviction(check, row);
+            match *step {
+                Step::Delete { ref row } if is_client_row(row) => self.check_eviction(check, row),
+                Step::DeleteRange { range: RowRange { kind: RowKind::Data, group, partition }, .. } => {
+                    self.cleared_in
+                        .insert(PartitionRef::new(group, partition), check.cluster.partition_epoch(group, partition));
+                }
+                _ => {}
             }
         }
     }
 
-    fn on_update(&mut self, chain: ChainId, client: Option<ClientId>, sequence: u64) {
-        let (last, _) = self.progress.entry(chain).or_default();
+    /// Returns since when the chain of a change has had uncommitted updates, if it was idle before in this epoch.
+    pub(super) fn waiting_since(
+        &self,
+        check: &Check<'_>,
+        &PartitionChange { group, partition, .. }: &PartitionChange,
+    ) -> Option<u64> {
+        let epoch = check.cluster.partition_epoch(group, partition);
+        self.waiting_since.get(&ChainId { group, partition, epoch }).copied()
+    }
+
+    fn on_update(&mut self, check: &Check<'_>, chain: ChainId, client: Option<ClientId>, sequence: u64) {
+        let (last, committed) = self.progress.entry(chain).or_default();
+        if last == committed && sequence == *last + 1 && *last > 0 {
+            self.waiting_since.insert(chain, check.now());
+        }
         *last = sequence.max(*last);
         let Some(client) = &client else { return };
         let (first, last) = self.client_updates.entry(row_of(table_of(chain), client)).or_insert((sequence, sequence));
@@ -83,8 +111,11 @@ impl ChainStateOracle {
         match message {
             ChainMessage::Fetch { of, above, .. } => {
                 let floor = check.cluster.gc_floor(of.group, of.partition).as_ticks();
-                check.require(GcFloor, None, *above == 0 || *above >= floor, || {
-                    format!("catches up from update {above}, but tombstones up to {floor} may be purged")
+                let starts_anew = *above == 0 && self.cleared_in.get(&partition_of(*of)) == Some(&of.epoch);
+                check.require(GcFloor, None, starts_anew || *above >= floor, || {
+                    format!(
+                        "keeps its rows and catches up from update {above}, but tombstones up to {floor} may be purged"
+                    )
                 });
             }
             ChainMessage::Rows { of, after: None, base, .. } if !check.view.is_disk_damaged => {

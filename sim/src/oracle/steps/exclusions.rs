@@ -1,15 +1,18 @@
 //! Exclusion oracle: a chain member blames another only if it can tell, and keeps probing one that does not answer.
 
 use super::Check;
+use super::chain_state::ChainStateOracle;
 use crate::oracle::property::Guarantee::JustifiedExclusion;
+use quorate_node::Input;
 use quorate_node::cluster::{Change, ClusterVersion, PartitionChange, Step};
+use quorate_node::io::effect::{MembershipNotice, Notice};
 use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage};
 use quorate_node::types::id::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// A node that has not run for this many election timeouts was paused.
-const PAUSE_TIMEOUTS: u64 = 2;
+/// A node whose timer is this many election timeouts late was paused.
+const PAUSE_TIMEOUTS: u64 = 1;
 
 /// Follows one process. Times are in microseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -20,10 +23,14 @@ pub(super) struct ExclusionOracle {
     resumed_at: Option<u64>,
     /// The number of consecutive unanswered probes of each peer, and the time of the last.
     probes: BTreeMap<NodeId, (u32, u64)>,
+    /// When each peer was first sent a chain message since its last answer.
+    unanswered_since: BTreeMap<NodeId, u64>,
+    /// The peers that have ever been reported unreachable.
+    lost: BTreeSet<NodeId>,
 }
 
 impl ExclusionOracle {
-    pub(super) fn on_step(&mut self, check: &Check<'_>) {
+    pub(super) fn on_step(&mut self, check: &Check<'_>, chains: &ChainStateOracle) {
         let (now, timeout) = (check.now(), check.view.config.election_timeout.as_micros());
         let deadline = check.view.node.next_deadline().map(|at| at.as_micros());
         let (stepped_at, due) = std::mem::replace(&mut self.last_step, (now, deadline));
@@ -37,9 +44,18 @@ impl ExclusionOracle {
             self.received_at = now;
             if matches!(body, Body::Chain(message) if message.proves_sender_receives()) {
                 self.probes.remove(&from);
+                self.unanswered_since.retain(|peer, _| *peer != from || !check.is_admitted_message());
             }
         }
-        check.sent().for_each(|(to, body)| self.on_sent(check, to, body));
+        if let Some(Input::PeerLost { peer }) = check.input {
+            self.lost.insert(*peer);
+        }
+        for notice in check.notices() {
+            if let Notice::Membership(MembershipNotice::Down { node }) = notice {
+                self.lost.insert(*node);
+            }
+        }
+        check.sent().for_each(|(to, body)| self.on_sent(check, chains, to, body));
         if check.has_run_timers() {
             for (peer, (_, at)) in self.probes.iter().filter(|(_, (count, _))| *count > 1) {
                 check.require(JustifiedExclusion, None, now < at + timeout, || {
@@ -49,11 +65,15 @@ impl ExclusionOracle {
         }
     }
 
-    fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
+    fn on_sent(&mut self, check: &Check<'_>, chains: &ChainStateOracle, to: NodeId, body: &Body) {
+        if matches!(body, Body::Chain(_)) {
+            self.unanswered_since.entry(to).or_insert(check.now());
+        }
         match body {
             Body::Chain(ChainMessage::Confirm { of, round: 0 }) if check.cluster.version() >= ClusterVersion(3) => {
                 let serving = check.cluster.replicas(of.group, of.partition).chain().serving;
-                if serving.contains(&check.id) && serving.contains(&to) {
+                // Across regions, the same message also asks for progress.
+                if serving.contains(&check.id) && serving.contains(&to) && !check.cluster.has_regions() {
                     let (count, at) = self.probes.entry(to).or_default();
                     (*count, *at) = (*count + u32::from(*at < check.now()), check.now());
                 }
@@ -62,13 +82,13 @@ impl ExclusionOracle {
             Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Partitions(steps), .. })
                 if check.has_run_timers() =>
             {
-                steps.iter().for_each(|step| self.check_proposal(check, step));
+                steps.iter().for_each(|step| self.check_proposal(check, chains, step));
             }
             _ => {}
         }
     }
 
-    fn check_proposal(&self, check: &Check<'_>, change: &PartitionChange) {
+    fn check_proposal(&self, check: &Check<'_>, chains: &ChainStateOracle, change: &PartitionChange) {
         let Step::Out { node } = change.step else { return };
         if node == check.id || !check.cluster.is_chain(change.group) {
             return;
@@ -83,5 +103,11 @@ impl ExclusionOracle {
             self.resumed_at.is_none_or(|at| check.now() >= at + half_timeout),
             || format!("was paused itself, but blames {node}"),
         );
+        let is_recent = |since: u64| check.now() < since + half_timeout;
+        let is_hasty = chains.waiting_since(check, change).is_some_and(is_recent)
+            && self.unanswered_since.get(&node).is_none_or(|since| is_recent(*since))
+            && !self.lost.contains(&node);
+        check
+            .require(JustifiedExclusion, None, !is_hasty, || format!("blames {node}, which has had no time to answer"));
     }
 }

@@ -22,6 +22,7 @@ pub(super) type Lineages = BTreeMap<(NodeId, u64), LogPosition>;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HandshakeOracle {
     started_at: u64,
+    wall_clock_at_start: Hlc,
     /// The node's status before the current step.
     status: Option<IdentityStatus>,
     /// The members at the start that have neither accepted this boot nor been reported unreachable.
@@ -46,6 +47,7 @@ pub(super) struct HandshakeOracle {
 impl HandshakeOracle {
     pub(super) fn on_started(&mut self, check: &Check<'_>) {
         self.started_at = check.now();
+        self.wall_clock_at_start = Hlc::of_wall_clock(check.view.now.wall);
         self.awaited = check.cluster.members().map(|member| member.id).filter(|id| *id != check.id).collect();
         for fact in check.view.tree.of_kind(RowKind::Fact).filter_map(|(.., value)| fact_in(value)) {
             if let Fact::Peer { peer, known } = fact {
@@ -154,8 +156,10 @@ impl HandshakeOracle {
         }
         let known = self.peer_clock.max(Hlc::of_wall_clock(check.view.now.wall));
         let sent = check.messages().map(|(_, message)| message.clock).max().unwrap_or(Hlc::ZERO);
-        let is_far_ahead = sent > known.later_by(check.view.config.clock_drift_max);
-        check.require(ClockForward, None, sent <= known || is_far_ahead, || {
+        // A node waits for its wall clock to pass them, but no longer than the drift bound.
+        let (ahead, drift_max) = (sent.since(self.wall_clock_at_start), check.view.config.clock_drift_max);
+        let has_waited = check.now() >= self.started_at + ahead.min(drift_max).as_micros();
+        check.require(ClockForward, None, sent <= known || has_waited, || {
             format!("starts with the clock reading {sent:?}, which neither its wall clock nor a peer has reached")
         });
     }

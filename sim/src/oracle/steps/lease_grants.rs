@@ -30,6 +30,10 @@ pub(super) struct LeaseGrantOracle {
 }
 
 impl LeaseGrantOracle {
+    pub(super) fn on_started(&mut self, check: &Check<'_>) {
+        self.outstanding_until = check.now() + check.view.config.lease_horizon().as_micros();
+    }
+
     pub(super) fn on_step(&mut self, check: &Check<'_>, boots: &mut BootSettings) {
         let (config, now) = (check.view.config, check.now());
         let settings = (config.lease, config.election_timeout);
@@ -116,6 +120,12 @@ impl LeaseGrantOracle {
     }
 
     fn check_entry(&self, check: &Check<'_>, change: &Change) {
+        if matches!(change, Change::Voters(_)) {
+            let other = check.cluster.voters().iter().find(|voter| self.is_unsafe_leader(check, voter.node));
+            check.require(LeaseSettings, None, other.is_none(), || {
+                format!("changes the voters while a lease may be valid, although {other:?} has other settings")
+            });
+        }
         for member in excluded_by(check.cluster, change) {
             let until = self.inherited_until.max(self.granted.get(&member).copied().unwrap_or(0));
             check.require(LeaseWait, None, check.now() >= until, || {

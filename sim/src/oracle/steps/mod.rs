@@ -157,8 +157,8 @@ impl ProcessOracles {
         self.old_values.on_step(check);
         self.lease_grants.on_step(check, &mut across_boots.settings);
         if check.cluster.has_chains() {
-            self.exclusions.on_step(check);
             self.chain_state.on_step(check);
+            self.exclusions.on_step(check, &self.chain_state);
         }
     }
 }
@@ -200,6 +200,8 @@ impl Oracles {
                 *process = ProcessOracles::default();
                 process.handoff.on_started(check);
                 process.handshake.on_started(check);
+                process.chain_state.on_started(check);
+                process.lease_grants.on_started(check);
                 repair.on_started(check);
                 raft.read_disk(check);
                 leases.on_started(check);

@@ -23,8 +23,8 @@ const SCREENED_KEY: &[u8] = b"screened";
 pub(super) struct OldValueOracle {
     /// The epoch of each request's latest query or new version, and the versions that replicas have returned in it.
     reads: BTreeMap<RequestId, (Epoch, Summary)>,
-    /// The epoch of each partition when hint replay last read one of its rows.
-    replay_reads: BTreeMap<PartitionRef, Epoch>,
+    /// The epoch in which hint replay last read each key.
+    replay_reads: BTreeMap<usize, Epoch>,
 }
 
 impl OldValueOracle {
@@ -45,9 +45,14 @@ impl OldValueOracle {
         }
         for (owner, op) in check.storage_ops() {
             match op {
-                StoreOp::Read { row: Row { range, .. } } | StoreOp::Scan { range, .. } if owner == Owner::Hints => {
+                StoreOp::Read { row: Row { range, .. } } | StoreOp::Scan { range, .. }
+                    if owner == Owner::Hints && range.kind != RowKind::Missed =>
+                {
                     let epoch = check.cluster.partition_epoch(range.group, range.partition);
-                    self.replay_reads.insert(PartitionRef::new(range.group, range.partition), epoch);
+                    let is_read =
+                        |key: &usize| !matches!(op, StoreOp::Read { row } if row.key != check.keys[*key].key.bytes());
+                    let keys = check.keys_in(PartitionRef::new(range.group, range.partition)).filter(is_read);
+                    self.replay_reads.extend(keys.map(|key| (key, epoch)));
                 }
                 StoreOp::Apply { steps } => steps.iter().for_each(|step| check_screening(check, step)),
                 StoreOp::Read { .. } | StoreOp::Scan { .. } => {}
@@ -114,11 +119,13 @@ impl OldValueOracle {
     }
 
     fn check_replay(&self, check: &Check<'_>, epoch: Epoch, key: usize, record: &Record) {
+        if floor_of(check, key) > Hlc::ZERO {
+            check.require(OldValues, key, self.replay_reads.get(&key) == Some(&epoch), || {
+                format!("replays a record in epoch {epoch}, but has read it before")
+            });
+        }
         let Some(old) = old_value(check, key, epoch, record) else { return };
         let info = &check.keys[key];
-        check.require(OldValues, key, self.replay_reads.get(&info.partition) == Some(&epoch), || {
-            format!("replays the old value {old} in epoch {epoch}, but has read it before")
-        });
         let is_complete =
             check.replicas(key).is_some_and(|all| all.replica_on(check.id).is_some() && !all.needs_rebuild(check.id));
         let fallback_row = RowRange { kind: RowKind::Hint, ..info.row().range }.row(info.key.bytes().clone());

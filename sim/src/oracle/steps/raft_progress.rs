@@ -4,11 +4,11 @@
 use super::Check;
 use crate::oracle::property::Guarantee::{PeerCatchUp, VoterChange};
 use quorate_node::Input;
-use quorate_node::cluster::{Change, ClusterRow, Entry, Voter};
+use quorate_node::cluster::{Change, Entry, Voter};
 use quorate_node::io::effect::{MembershipNotice, Notice};
 use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_node::io::storage_op::{Fact, Step};
-use quorate_node::types::id::{Epoch, NodeId, Term};
+
+use quorate_node::types::id::{Epoch, NodeId, Owner, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct RaftProgressOracle {
     /// The applied epoch before the current step.
     epoch: Epoch,
-    /// The highest epoch that the node has begun to apply, or has received a snapshot of.
-    applying: Epoch,
+    /// Whether a change of the configuration is being stored, behind which the next one waits.
+    is_applying: bool,
+    /// The highest epoch that the node has received a snapshot of.
     snapshot: Epoch,
     /// The peers that it has accepted in its current history.
     accepted: BTreeSet<NodeId>,
@@ -46,13 +47,8 @@ impl RaftProgressOracle {
                 self.doubted.insert(*node);
             }
         }
-        for step in check.storage_steps() {
-            if let Step::Fact(fact) = step
-                && let Fact::Cluster(ClusterRow::Applied(id)) = **fact
-            {
-                self.applying = self.applying.max(id.epoch);
-            }
-        }
+        self.is_applying = self.is_applying && !check.is_reconfigured()
+            || check.storage_ops().any(|(owner, _)| owner == Owner::Configuration);
         if let Some((from, Body::ConfigLog(message))) = check.received() {
             self.on_message(check, from, message);
         }
@@ -103,7 +99,7 @@ impl RaftProgressOracle {
             node.last_entry().filter(|last| is_acknowledged && last.term == term && node.leader().0 == term)
         {
             let due = committed.min(last.epoch);
-            check.require(PeerCatchUp, None, due <= self.epoch || self.applying > self.epoch, || {
+            check.require(PeerCatchUp, None, due <= self.epoch || self.is_applying, || {
                 format!("does not apply entry {due}, which it has and which is committed")
             });
         }

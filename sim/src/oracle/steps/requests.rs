@@ -68,9 +68,11 @@ impl RequestOracle {
             self.prompt.insert(from);
         }
         match body {
-            // A fallback's copy may name other replicas.
+            // A fallback's copy may name other replicas, and repairs share the phase 0.
             Body::Replica(ReplicaRequest::Store { round, keep_for, route: Route::Direct, .. })
-                if keep_for.is_empty() && check.storage_ops().any(|(owner, _)| owner == Owner::Replica) =>
+                if keep_for.is_empty()
+                    && round.phase > 0
+                    && check.storage_ops().any(|(owner, _)| owner == Owner::Replica) =>
             {
                 check.require(BoundedLoad, None, !self.queued.contains(&(from, *round)), || {
                     format!("queues a write of {from} again that still waits for its disk")

@@ -106,6 +106,7 @@ pub(super) fn check_change(
         (Guarantee::KeyspaceIsolation, regrouped_key(cx, hosts, before, after)),
         (Guarantee::GcFloor, lowered_floor(before, after)),
         (Guarantee::MoveLimit, overloaded_member(hosts, before, after)),
+        (Guarantee::VoterChange, removed_voter(before, after)),
         (Guarantee::ValidSettings, invalid_keyspace(after)),
     ];
     for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
@@ -190,15 +191,27 @@ fn lowered_floor(before: &ClusterState, after: &ClusterState) -> Option<String> 
     is_low.then(|| format!("a new keyspace starts below the GC floor {highest:?} of an earlier one"))
 }
 
-/// Finds a member that a new move has taken over the limit. A chain that readmits a member has a limit of its own.
+/// Finds an idle member that one change has given too many moves. Later ones may be added to moves whose source is down,
+/// and a chain that readmits a member has a limit of its own.
 fn overloaded_member(hosts: &Hosts, before: &ClusterState, after: &ClusterState) -> Option<String> {
     let moves_of = |cluster: &ClusterState, node: NodeId| {
         let moves = configs(cluster).filter(|config| !config.new.is_empty() && !cluster.is_chain(config.group));
         moves.filter(|config| config.replicas().replica_on(node).is_some()).count()
     };
-    let limit = |node: NodeId| moves_of(before, node).max(hosts.config.moves_max.into());
-    let node = after.members().map(|member| member.id).find(|node| moves_of(after, *node) > limit(*node))?;
+    let is_overloaded =
+        |node: &NodeId| moves_of(after, *node) > hosts.config.moves_max.into() && moves_of(before, *node) == 0;
+    let node = after
+        .members()
+        .map(|member| member.id)
+        .filter(|_| after.epoch() == before.epoch().next())
+        .find(is_overloaded)?;
     Some(format!("{node} takes part in {} moves at once", moves_of(after, node)))
+}
+
+/// Finds a voter that has left as a member. It would count toward every majority.
+fn removed_voter(before: &ClusterState, after: &ClusterState) -> Option<String> {
+    let voter = after.voters().iter().find(|voter| before.is_member(voter.node) && !after.is_member(voter.node))?;
+    Some(format!("{} was removed while it was a voter", voter.node))
 }
 
 fn invalid_keyspace(cluster: &ClusterState) -> Option<String> {
