@@ -86,7 +86,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         (_, 2) if may_lose => lose_rows(plan, rng),
         (_, 3) if options.allows(FaultKind::SlowDisk) => stall_disk(plan, rng),
         (_, 5) if options.is_unrestricted() => interrupt_joins(plan, rng),
-        (_, 6) if options.is_unrestricted() && rng.one_in(6) => overfill_client_table(plan, rng),
+
         (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => {
             partition_two_nodes(plan, rng)
         }
@@ -157,21 +157,28 @@ fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until + 12 * election);
 }
 
-/// Adds one write by each of more clients than a partition remembers.
-fn overfill_client_table(plan: &mut Plan, rng: &mut Stream) {
-    let Some(model) = plan.ops.iter().find(|op| is_chained(op)).cloned() else { return };
-    let (from, interval) = (plan.shape.phases.heal_at, plan.shape.patience.election / 12);
+/// Occasionally adds one write by each of more clients than a partition remembers. Must run after all other operations
+/// are final.
+pub(super) fn overfill_client_table(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
+    let is_plain_read = |op: &&Op| is_chained(op) && op.what == OpKind::Get;
+    let Some(model) =
+        plan.ops.iter().find(is_plain_read).filter(|_| options.is_unrestricted() && rng.one_in(40)).cloned()
+    else {
+        return;
+    };
+    let (first_op, last_at) = plan.ops.iter().fold((0, 0), |(next, at), op| (next.max(op.op + 1), at.max(op.at)));
+    let (from, interval) =
+        (last_at.max(plan.shape.phases.heal_at) + 4 * plan.shape.patience.election, plan.shape.patience.election / 12);
     let (first_client, count) = (plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0), CLIENTS_MAX as u32 + 40);
     let mut clients: Vec<u32> = (first_client..first_client + count).collect();
     // An evicted client stands for all that were registered before it, so the order is nearly that of their numbers.
     clients.chunks_mut(4).for_each(|neighbours| rng.shuffle(neighbours));
     for (number, client) in (0..).zip(clients) {
         let (at, value) = (from + number * interval, Some(Blob::text(&format!("c{client}"))));
-        let (level, what) = (Level::Keyspace, OpKind::Put);
-        plan.ops.push(Op { at, client, what, value, level, id: true, gone: None, retry: None, ..model.clone() });
+        let (level, what, op) = (Level::Keyspace, OpKind::Put, first_op + number as u32);
+        plan.ops.push(Op { at, op, client, what, value, level, id: true, gone: None, retry: None, ..model.clone() });
     }
     plan.shape.phases.heal_at = from + u64::from(count) * interval;
-    sort_and_renumber_ops(plan);
 }
 
 /// Makes one disk lose rows twice, the second time after its node has restarted and been rebuilt.

@@ -329,6 +329,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     let features = Features::choose(seed, options);
     let mut plan = fill_shape(seed, options, features, generated);
     features.add_steps(options, &mut plan);
+    chains::overfill_client_table(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 1));
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
     triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));

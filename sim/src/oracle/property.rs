@@ -202,7 +202,7 @@ guarantees! {
     /// With accurate clocks, a healed chain deletes its overdue values without any request.
     ChainSweep "chain-sweep" Liveness ["E08"],
 
-    /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
+    /// A joiner gets the client table, a full table evicts its longest idle client, and watches and resends follow the last commit.
     ChainBookkeeping "chain-bookkeeping" WholeCopies [],
     /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
     JustifiedExclusion "justified-exclusion" NoFlapping [],

@@ -31,7 +31,8 @@ impl Script<'_> {
             self.plan.faults.clear();
         }
         let shape = &mut self.plan.shape;
-        shape.patience.hint_window_bytes = self.rng.pick(&[1, 150, 256 << 10]);
+        // A page of a chain join must fit in one record of the small WAL.
+        shape.patience.hint_window_bytes = self.rng.pick(&[1, 150, 1_500]);
         shape.phases.heal_at = shape.phases.heal_at.max(starts[starts.len() - 1] + 2 * length);
         // A run either damages one disk, or may keep fewer than three replicas.
         let damaged = self.rng.one_in(2).then(|| self.bootstrap_member());
@@ -80,7 +81,7 @@ impl Script<'_> {
                 .for_each(|value| *value = Blob::text(&format!("v{}", op.op)));
         }
         let is_plain_put = |op: &&Op| op.what == OpKind::Put && op.lasts.is_none() && !op.key.0.starts_with(b"sib/");
-        if let Some(model) = cycle.iter().find(is_plain_put).filter(|_| self.rng.one_in(4)) {
+        if let Some(model) = cycle.iter().find(is_plain_put).filter(|_| self.rng.one_in(3)) {
             let value = Some(Blob(vec![b'b'; BALLAST_BYTES].into()));
             let put = |number| Op {
                 at: starts[0],
@@ -154,7 +155,9 @@ impl Script<'_> {
         match (self.rng.below(7), damaged) {
             (0 | 1, _) if has_spare => {
                 self.act(at, Action::Weight(node, 0));
-                self.act(back_at, Action::Weight(node, 100));
+                if cycle < 2 {
+                    self.act(back_at, Action::Weight(node, 100));
+                }
                 // Partitions then move back while they are being deleted.
                 let fault = Fault::SlowDisk { n: node, by: self.election / 2, until: back_at + self.election };
                 self.plan.faults.extend(self.rng.one_in(2).then_some(FaultRecord { at, fault }));
@@ -164,6 +167,8 @@ impl Script<'_> {
                 self.plan.faults.push(FaultRecord { at, fault: Fault::TreeRot { n, first, more: 0 } });
                 // A simulated node finds the damage when it starts.
                 self.crash(at + self.election / 2, n);
+                let fault = Fault::SlowDisk { n, by: self.election / 4, until: at + CYCLE_ELECTIONS * self.election };
+                self.plan.faults.extend(self.rng.one_in(2).then_some(FaultRecord { at, fault }));
             }
             (0..=3, None) => {
                 self.act(at, Action::Replicas(prefix.clone(), if has_spare { n + 1 } else { n - 1 }, Vec::new()));

@@ -1,9 +1,9 @@
-//! Chain bookkeeping oracle: the client table, the start of a join, the position of a watch, and scans that wait.
+//! Chain bookkeeping oracle: the client table, the position of a watch, and what waits for a commit.
 
 use super::Check;
-use crate::oracle::property::Guarantee::{ChainBookkeeping, GcFloor, ScanTerminates};
+use crate::oracle::property::Guarantee::{ChainBookkeeping, ScanTerminates};
 use quorate_node::Effect;
-use quorate_node::cluster::{Metadata, PartitionChange};
+
 use quorate_node::io::effect::{ChainNotice, Notice};
 use quorate_node::io::message::{Body, ChainId, ChainMessage, ScanMessage};
 use quorate_node::io::storage_op::Step;
@@ -15,8 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ChainStateOracle {
-    /// The epoch of each partition at the start of this process, or when the node last began to delete its rows.
-    cleared_in: BTreeMap<PartitionRef, Epoch>,
     /// The number of clients on disk when a joiner first asked for rows.
     clients_at_fetch: BTreeMap<ChainId, usize>,
     /// The first and the last update of each client that this process has sent or received, by the client's row.
@@ -24,18 +22,13 @@ pub(super) struct ChainStateOracle {
     scans_seen: BTreeSet<RequestId>,
     /// The last update of each chain that this process has seen, and the last that has committed.
     progress: BTreeMap<ChainId, (u64, u64)>,
-    /// When a chain whose updates had all committed got the next one.
-    waiting_since: BTreeMap<ChainId, u64>,
+    /// The update that followed when all earlier ones had committed, and when it came.
+    waiting_since: BTreeMap<ChainId, (u64, u64)>,
     /// The update for whose commit a scan waits, and the scan's deadline.
     waiting_scans: BTreeMap<ChainId, (u64, u64)>,
 }
 
 impl ChainStateOracle {
-    pub(super) fn on_started(&mut self, check: &Check<'_>) {
-        let partitions = check.cluster.each_partition().filter(|it| check.cluster.is_chain(it.group));
-        self.cleared_in = partitions.map(|it| (it, check.cluster.partition_epoch(it.group, it.id))).collect();
-    }
-
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
         if check.is_reconfigured() || check.storage_ops().any(|(owner, _)| owner == Owner::Scan) {
             self.waiting_scans.clear();
@@ -60,7 +53,7 @@ impl ChainStateOracle {
         }
         for (_, body) in check.sent() {
             if let Body::Chain(message) = body {
-                self.check_join(check, message);
+                self.on_sent(check, message);
             }
         }
         for notice in check.notices() {
@@ -75,31 +68,28 @@ impl ChainStateOracle {
             }
         }
         for step in check.storage_steps() {
-            match *step {
-                Step::Delete { ref row } if is_client_row(row) => self.check_eviction(check, row),
-                Step::DeleteRange { range: RowRange { kind: RowKind::Data, group, partition }, .. } => {
-                    self.cleared_in
-                        .insert(PartitionRef::new(group, partition), check.cluster.partition_epoch(group, partition));
-                }
-                _ => {}
+            if let Step::Delete { row } = step
+                && is_client_row(row)
+            {
+                self.check_eviction(check, row);
             }
         }
     }
 
-    /// Returns since when the chain of a change has had uncommitted updates, if it was idle before in this epoch.
-    pub(super) fn waiting_since(
-        &self,
-        check: &Check<'_>,
-        &PartitionChange { group, partition, .. }: &PartitionChange,
-    ) -> Option<u64> {
-        let epoch = check.cluster.partition_epoch(group, partition);
-        self.waiting_since.get(&ChainId { group, partition, epoch }).copied()
+    /// Checks that a timer resends the first update after an idle time only once it is overdue.
+    fn check_resend(&self, check: &Check<'_>, chain: ChainId, sequence: u64) {
+        let Some((_, since)) = self.waiting_since.get(&chain).filter(|(first, _)| *first == sequence) else { return };
+        let config = check.view.config;
+        let due = config.resend_interval.as_micros().min(config.election_timeout.as_micros() / 2);
+        check.require(ChainBookkeeping, None, check.now() >= since + due, || {
+            format!("takes update {sequence} for overdue after {} µs", check.now() - since)
+        });
     }
 
     fn on_update(&mut self, check: &Check<'_>, chain: ChainId, client: Option<ClientId>, sequence: u64) {
         let (last, committed) = self.progress.entry(chain).or_default();
         if last == committed && sequence == *last + 1 && *last > 0 {
-            self.waiting_since.insert(chain, check.now());
+            self.waiting_since.insert(chain, (sequence, check.now()));
         }
         *last = sequence.max(*last);
         let Some(client) = &client else { return };
@@ -107,16 +97,10 @@ impl ChainStateOracle {
         (*first, *last) = (sequence.min(*first), sequence.max(*last));
     }
 
-    fn check_join(&self, check: &Check<'_>, message: &ChainMessage) {
+    fn on_sent(&self, check: &Check<'_>, message: &ChainMessage) {
         match message {
-            ChainMessage::Fetch { of, above, .. } => {
-                let floor = check.cluster.gc_floor(of.group, of.partition).as_ticks();
-                let starts_anew = *above == 0 && self.cleared_in.get(&partition_of(*of)) == Some(&of.epoch);
-                check.require(GcFloor, None, starts_anew || *above >= floor, || {
-                    format!(
-                        "keeps its rows and catches up from update {above}, but tombstones up to {floor} may be purged"
-                    )
-                });
+            ChainMessage::Append { of, update } if check.has_run_timers() => {
+                self.check_resend(check, *of, update.version.hlc.as_ticks())
             }
             ChainMessage::Rows { of, after: None, base, .. } if !check.view.is_disk_damaged => {
                 let (sent, held) = (base.clients.len(), self.clients_at_fetch.get(of).copied().unwrap_or(0));

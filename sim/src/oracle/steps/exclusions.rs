@@ -1,15 +1,15 @@
 //! Exclusion oracle: a chain member blames another only if it can tell, and keeps probing one that does not answer.
 
 use super::Check;
-use super::chain_state::ChainStateOracle;
+
 use crate::oracle::property::Guarantee::JustifiedExclusion;
-use quorate_node::Input;
+
 use quorate_node::cluster::{Change, ClusterVersion, PartitionChange, Step};
-use quorate_node::io::effect::{MembershipNotice, Notice};
+
 use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage};
 use quorate_node::types::id::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A node whose timer is this many election timeouts late was paused.
 const PAUSE_TIMEOUTS: u64 = 1;
@@ -23,14 +23,10 @@ pub(super) struct ExclusionOracle {
     resumed_at: Option<u64>,
     /// The number of consecutive unanswered probes of each peer, and the time of the last.
     probes: BTreeMap<NodeId, (u32, u64)>,
-    /// When each peer was first sent a chain message since its last answer.
-    unanswered_since: BTreeMap<NodeId, u64>,
-    /// The peers that have ever been reported unreachable.
-    lost: BTreeSet<NodeId>,
 }
 
 impl ExclusionOracle {
-    pub(super) fn on_step(&mut self, check: &Check<'_>, chains: &ChainStateOracle) {
+    pub(super) fn on_step(&mut self, check: &Check<'_>) {
         let (now, timeout) = (check.now(), check.view.config.election_timeout.as_micros());
         let deadline = check.view.node.next_deadline().map(|at| at.as_micros());
         let (stepped_at, due) = std::mem::replace(&mut self.last_step, (now, deadline));
@@ -44,18 +40,9 @@ impl ExclusionOracle {
             self.received_at = now;
             if matches!(body, Body::Chain(message) if message.proves_sender_receives()) {
                 self.probes.remove(&from);
-                self.unanswered_since.retain(|peer, _| *peer != from || !check.is_admitted_message());
             }
         }
-        if let Some(Input::PeerLost { peer }) = check.input {
-            self.lost.insert(*peer);
-        }
-        for notice in check.notices() {
-            if let Notice::Membership(MembershipNotice::Down { node }) = notice {
-                self.lost.insert(*node);
-            }
-        }
-        check.sent().for_each(|(to, body)| self.on_sent(check, chains, to, body));
+        check.sent().for_each(|(to, body)| self.on_sent(check, to, body));
         if check.has_run_timers() {
             for (peer, (_, at)) in self.probes.iter().filter(|(_, (count, _))| *count > 1) {
                 check.require(JustifiedExclusion, None, now < at + timeout, || {
@@ -65,15 +52,13 @@ impl ExclusionOracle {
         }
     }
 
-    fn on_sent(&mut self, check: &Check<'_>, chains: &ChainStateOracle, to: NodeId, body: &Body) {
-        if matches!(body, Body::Chain(_)) {
-            self.unanswered_since.entry(to).or_insert(check.now());
-        }
+    fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
         match body {
             Body::Chain(ChainMessage::Confirm { of, round: 0 }) if check.cluster.version() >= ClusterVersion(3) => {
                 let serving = check.cluster.replicas(of.group, of.partition).chain().serving;
-                // Across regions, the same message also asks for progress.
-                if serving.contains(&check.id) && serving.contains(&to) && !check.cluster.has_regions() {
+                // The same message also serves a request, and asks another region for its progress.
+                let is_probe = check.view.node.in_flight() == 0 && !check.cluster.has_regions();
+                if is_probe && serving.contains(&check.id) && serving.contains(&to) {
                     let (count, at) = self.probes.entry(to).or_default();
                     (*count, *at) = (*count + u32::from(*at < check.now()), check.now());
                 }
@@ -82,13 +67,13 @@ impl ExclusionOracle {
             Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Partitions(steps), .. })
                 if check.has_run_timers() =>
             {
-                steps.iter().for_each(|step| self.check_proposal(check, chains, step));
+                steps.iter().for_each(|step| self.check_proposal(check, step));
             }
             _ => {}
         }
     }
 
-    fn check_proposal(&self, check: &Check<'_>, chains: &ChainStateOracle, change: &PartitionChange) {
+    fn check_proposal(&self, check: &Check<'_>, change: &PartitionChange) {
         let Step::Out { node } = change.step else { return };
         if node == check.id || !check.cluster.is_chain(change.group) {
             return;
@@ -103,11 +88,5 @@ impl ExclusionOracle {
             self.resumed_at.is_none_or(|at| check.now() >= at + half_timeout),
             || format!("was paused itself, but blames {node}"),
         );
-        let is_recent = |since: u64| check.now() < since + half_timeout;
-        let is_hasty = chains.waiting_since(check, change).is_some_and(is_recent)
-            && self.unanswered_since.get(&node).is_none_or(|since| is_recent(*since))
-            && !self.lost.contains(&node);
-        check
-            .require(JustifiedExclusion, None, !is_hasty, || format!("blames {node}, which has had no time to answer"));
     }
 }

@@ -28,7 +28,8 @@
 //! | raft_progress.rs | committed entries are applied, and new voters can vote |
 //! | lease_grants.rs | the waits for leases, and differing lease settings |
 //! | exclusions.rs | a chain member blames another only if it can tell |
-//! | chain_state.rs | the client table, the start of a join, and waiting scans |
+//! | chain_state.rs | the client table, watches, and what waits for a commit |
+//! | joins.rs | a joiner deletes the rows that it cannot keep |
 
 mod chain_state;
 mod exclusions;
@@ -36,6 +37,7 @@ mod fallbacks;
 mod gc_rounds;
 mod handoff;
 mod handshake;
+mod joins;
 mod lease_grants;
 mod old_values;
 mod raft;
@@ -83,6 +85,7 @@ pub(super) struct StepOracles {
     reconfiguration: reconfiguration::ReconfigurationOracle,
     recovery: recovery::RecoveryOracle,
     streams: streams::StreamOracle,
+    joins: joins::JoinOracle,
     across_boots: AcrossBoots,
     processes: Vec<ProcessOracles>,
 }
@@ -158,7 +161,7 @@ impl ProcessOracles {
         self.lease_grants.on_step(check, &mut across_boots.settings);
         if check.cluster.has_chains() {
             self.chain_state.on_step(check);
-            self.exclusions.on_step(check, &self.chain_state);
+            self.exclusions.on_step(check);
         }
     }
 }
@@ -182,6 +185,7 @@ impl Oracles {
             reconfiguration,
             recovery,
             streams,
+            joins,
             across_boots,
             processes,
         } = steps;
@@ -200,7 +204,7 @@ impl Oracles {
                 *process = ProcessOracles::default();
                 process.handoff.on_started(check);
                 process.handshake.on_started(check);
-                process.chain_state.on_started(check);
+
                 process.lease_grants.on_started(check);
                 repair.on_started(check);
                 raft.read_disk(check);
@@ -233,6 +237,9 @@ impl Oracles {
                 }
                 reconfiguration.on_step(check, raft, leases);
                 streams.on_step(check);
+                if cluster.has_chains() {
+                    joins.on_step(check);
+                }
                 process.on_step(check, across_boots);
             }
             NodeEvent::Wrote { records: changes, has_raft_rows } => {

@@ -35,7 +35,7 @@ impl RaftProgressOracle {
             self.accepted.clear();
             let is_introduction = |(_, body)| matches!(body, &Body::Identity(IdentityMessage::Introduce { .. }));
             let must_introduce = check.is_serving() && check.cluster.members_len() > 1;
-            check.require(PeerCatchUp, None, !must_introduce || check.sent().any(is_introduction), || {
+            check.require_always(PeerCatchUp, !must_introduce || check.sent().any(is_introduction), || {
                 "does not introduce itself again after a forced recovery".to_owned()
             });
         }
@@ -108,6 +108,18 @@ impl RaftProgressOracle {
     fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
         match body {
             Body::Identity(IdentityMessage::Known { .. }) => drop(self.accepted.insert(to)),
+            Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Remove { node }, .. })
+                if check.has_run_timers() =>
+            {
+                check.require_always(
+                    VoterChange,
+                    check.cluster.voters().iter().all(|voter| voter.node != *node),
+                    || {
+                        "asks to be removed while it is a voter, which would still count toward every majority"
+                            .to_owned()
+                    },
+                );
+            }
             // Only an unforwarded proposal is answered with entries.
             Body::ConfigLog(ConfigLogMessage::Propose { is_passed_on: true, .. }) if check.has_run_timers() => {
                 let pending = check.view.node.pending_voters();
@@ -123,12 +135,12 @@ impl RaftProgressOracle {
     fn check_voters(&self, check: &Check<'_>, new: &[Voter]) {
         let (cluster, old) = (check.cluster, check.cluster.voters());
         for added in new.iter().filter(|voter| !old.contains(voter) && voter.node != check.id) {
-            check.require(VoterChange, None, self.accepted.contains(&added.node), || {
+            check.require_always(VoterChange, self.accepted.contains(&added.node), || {
                 format!("adds the voter {}, which has not introduced itself", added.node)
             });
             let members = || cluster.members().map(|member| member.id).filter(|id| !cluster.is_lost(*id));
             let known = members().filter(|id| *id == check.id || self.accepted.contains(id)).count();
-            check.require(VoterChange, None, old.len() > 1 || 2 * known > members().count(), || {
+            check.require_always(VoterChange, old.len() > 1 || 2 * known > members().count(), || {
                 "adds a second voter, although a restarted one would need a majority of the members".to_owned()
             });
         }
@@ -143,7 +155,7 @@ impl RaftProgressOracle {
         };
         if let Some(removed) = old.iter().filter(|voter| !new.contains(voter)).find(is_healthy) {
             let current = new.iter().filter(|voter| voter.node == check.id || is_current(voter.node)).count();
-            check.require(VoterChange, None, 2 * current > new.len(), || {
+            check.require_always(VoterChange, 2 * current > new.len(), || {
                 format!("removes the voter {}, although only {current} of the others have its last entry", removed.node)
             });
         }

@@ -24,6 +24,8 @@ pub(super) struct ReplayOracle {
     unacknowledged: BTreeMap<(NodeId, u64), PartitionRef>,
     /// The partition on which the last replay to a target got stuck.
     stuck: BTreeMap<NodeId, PartitionRef>,
+    /// The partitions whose regular records a full transfer has compared or read.
+    transferred: BTreeSet<PartitionRef>,
 }
 
 impl ReplayOracle {
@@ -46,7 +48,10 @@ impl ReplayOracle {
                     let partitions: BTreeSet<PartitionRef> = abandoned.map(|(_, partition)| partition).collect();
                     self.stuck.extend(partitions.first().filter(|_| partitions.len() == 1).map(|only| (to, *only)));
                 }
-                Body::Hint(HintMessage::Weigh { .. }) => drop(self.stuck.remove(&to)),
+                Body::Hint(HintMessage::Weigh { of }) => {
+                    self.stuck.remove(&to);
+                    self.transferred.insert(PartitionRef::new(of.group, of.partition));
+                }
                 Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Remove { node }, .. })
                     if *node == check.id && check.has_run_timers() =>
                 {
@@ -72,12 +77,17 @@ impl ReplayOracle {
 
     fn on_scan(&mut self, check: &Check<'_>, range: RowRange, after: Option<&[u8]>) {
         self.unscanned.retain(|row| row.range != range);
+        let partition = PartitionRef::new(range.group, range.partition);
+        self.transferred.extend((range.kind == RowKind::Data).then_some(partition));
+        check.require(HintReplay, None, range.kind != RowKind::Hint || self.transferred.contains(&partition), || {
+            format!("transfers all of partition {}, but only its records as a fallback replica", partition.id)
+        });
         // The first scan of a target's hints starts after its id. A scan of records does not name its target.
         let Some(id) = after.filter(|_| range.kind == RowKind::Missed).and_then(<[u8]>::first_chunk) else {
             return self.stuck.clear();
         };
         let target = NodeId(u32::from_be_bytes(*id));
-        if self.stuck.remove(&target) == Some(PartitionRef::new(range.group, range.partition)) {
+        if self.stuck.remove(&target) == Some(partition) {
             let is_waiting = |(other, name, _): (RowRange, &bytes::Bytes, _)| other != range && name.starts_with(id);
             let has_others = check.view.node.hints().get(&target).is_some_and(|partitions| *partitions > 1)
                 && check.view.tree.of_kind(RowKind::Missed).any(is_waiting);

@@ -64,8 +64,11 @@ impl RequestOracle {
 
     fn on_message(&mut self, check: &Check<'_>, from: NodeId, body: &Body) {
         self.slow.remove(&from);
-        if check.is_admitted_message() && !check.has_forced_recovery {
-            self.prompt.insert(from);
+        // Only an accepted peer can be chosen, and these messages need no acceptance.
+        match body {
+            Body::Identity(_) => drop(self.prompt.remove(&from)),
+            Body::Membership(_) | Body::ConfigLog(_) => {}
+            _ => self.prompt.extend((check.is_admitted_message() && !check.has_forced_recovery).then_some(from)),
         }
         match body {
             // A fallback's copy may name other replicas, and repairs share the phase 0.
@@ -91,6 +94,7 @@ impl RequestOracle {
 
     fn on_notice(&mut self, check: &Check<'_>, notice: &Notice, chosen: &mut ChosenVersions) {
         match notice {
+            Notice::Configuration(_) => self.prompt.clear(),
             Notice::Clock(ClockNotice::Trust { is_trusted, .. }) => self.is_clock_untrusted = !is_trusted,
             Notice::Coordinator(CoordinatorNotice::Chosen { key, version, .. }) => {
                 chosen.entry(check.keys.index_of(key.bytes())).or_default().insert(*version);
