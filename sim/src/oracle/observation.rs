@@ -59,7 +59,7 @@ pub(crate) struct NodeView<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum NodeEvent<'a> {
     Started,
-    /// The node has handled an input, which is `None` for a storage result.
+    /// The node has handled an input, which is `None` for a successful storage result.
     Handled {
         input: Option<&'a Input>,
         effects: &'a [Effect],

@@ -202,7 +202,7 @@ guarantees! {
     /// With accurate clocks, a healed chain deletes its overdue values without any request.
     ChainSweep "chain-sweep" Liveness ["E08"],
 
-    /// A joiner gets the client table, a full table evicts its longest idle client, and watches and resends follow the last commit.
+    /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
     ChainBookkeeping "chain-bookkeeping" WholeCopies [],
     /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
     JustifiedExclusion "justified-exclusion" NoFlapping [],
@@ -262,7 +262,7 @@ guarantees! {
     ClientIdCheck "client-id-check" Available [],
     /// A write never gets the result of another write with the same request ID.
     RequestIdResult "request-id-result" NoLostAck [],
-    /// The version of a write supersedes the context that its client sent, and all events in it.
+    /// The version of a write supersedes the context that its client sent.
     ContextSuperseded "context-superseded" NothingVanishes [],
 
     // Service under stable conditions

@@ -70,7 +70,9 @@ impl Hosts {
             }
             _ => None,
         };
-        let observed_input = (!matches!(input, Input::Stored { .. })).then(|| input.clone());
+        let is_stored =
+            matches!(&input, Input::Stored { outcome, .. } if !matches!(outcome, StoreOutcome::Failed { .. }));
+        let observed_input = (!is_stored).then(|| input.clone());
         self.handle_and_record(node, read, input, &mut effects);
         let effects_limit = match self.all[node].pending_crash {
             Some(_) => self.all[node].effects_before_crash(effects.as_slice()),

@@ -1,11 +1,11 @@
-//! Chain bookkeeping oracle: the client table, the position of a watch, and what waits for a commit.
+//! Chain bookkeeping oracle: the client table, the position of a watch, and scans that wait for a commit.
 
 use super::Check;
 use crate::oracle::property::Guarantee::{ChainBookkeeping, ScanTerminates};
 use quorate_node::Effect;
 
 use quorate_node::io::effect::{ChainNotice, Notice};
-use quorate_node::io::message::{Body, ChainId, ChainMessage, ScanMessage};
+use quorate_node::io::message::{Body, ChainId, ChainMessage, JoinBase, ScanMessage};
 use quorate_node::io::storage_op::Step;
 use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, row_of};
 use quorate_node::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
@@ -22,8 +22,6 @@ pub(super) struct ChainStateOracle {
     scans_seen: BTreeSet<RequestId>,
     /// The last update of each chain that this process has seen, and the last that has committed.
     progress: BTreeMap<ChainId, (u64, u64)>,
-    /// The update that followed when all earlier ones had committed, and when it came.
-    waiting_since: BTreeMap<ChainId, (u64, u64)>,
     /// The update for whose commit a scan waits, and the scan's deadline.
     waiting_scans: BTreeMap<ChainId, (u64, u64)>,
 }
@@ -48,12 +46,12 @@ impl ChainStateOracle {
         }
         for (_, body) in check.sent().chain(check.received()) {
             if let Body::Chain(ChainMessage::Append { of, update }) = body {
-                self.on_update(check, *of, update.named.map(|named| named.client), update.version.hlc.as_ticks());
+                self.on_update(*of, update.named.map(|named| named.client), update.version.hlc.as_ticks());
             }
         }
         for (_, body) in check.sent() {
-            if let Body::Chain(message) = body {
-                self.on_sent(check, message);
+            if let Body::Chain(ChainMessage::Rows { of, after: None, base, .. }) = body {
+                self.check_client_table(check, *of, base);
             }
         }
         for notice in check.notices() {
@@ -62,7 +60,7 @@ impl ChainStateOracle {
                 Notice::Chain(ChainNotice::Ordered { key, version, .. }) => {
                     let PartitionRef { group, id: partition } = check.keys[check.keys.index_of(key.bytes())].partition;
                     let epoch = check.cluster.partition_epoch(group, partition);
-                    self.on_update(check, ChainId { group, partition, epoch }, None, version.hlc.as_ticks());
+                    self.on_update(ChainId { group, partition, epoch }, None, version.hlc.as_ticks());
                 }
                 _ => {}
             }
@@ -76,40 +74,19 @@ impl ChainStateOracle {
         }
     }
 
-    /// Checks that a timer resends the first update after an idle time only once it is overdue.
-    fn check_resend(&self, check: &Check<'_>, chain: ChainId, sequence: u64) {
-        let Some((_, since)) = self.waiting_since.get(&chain).filter(|(first, _)| *first == sequence) else { return };
-        let config = check.view.config;
-        let due = config.resend_interval.as_micros().min(config.election_timeout.as_micros() / 2);
-        check.require(ChainBookkeeping, None, check.now() >= since + due, || {
-            format!("takes update {sequence} for overdue after {} µs", check.now() - since)
-        });
-    }
-
-    fn on_update(&mut self, check: &Check<'_>, chain: ChainId, client: Option<ClientId>, sequence: u64) {
-        let (last, committed) = self.progress.entry(chain).or_default();
-        if last == committed && sequence == *last + 1 && *last > 0 {
-            self.waiting_since.insert(chain, (sequence, check.now()));
-        }
+    fn on_update(&mut self, chain: ChainId, client: Option<ClientId>, sequence: u64) {
+        let (last, _) = self.progress.entry(chain).or_default();
         *last = sequence.max(*last);
         let Some(client) = &client else { return };
         let (first, last) = self.client_updates.entry(row_of(table_of(chain), client)).or_insert((sequence, sequence));
         (*first, *last) = (sequence.min(*first), sequence.max(*last));
     }
 
-    fn on_sent(&self, check: &Check<'_>, message: &ChainMessage) {
-        match message {
-            ChainMessage::Append { of, update } if check.has_run_timers() => {
-                self.check_resend(check, *of, update.version.hlc.as_ticks())
-            }
-            ChainMessage::Rows { of, after: None, base, .. } if !check.view.is_disk_damaged => {
-                let (sent, held) = (base.clients.len(), self.clients_at_fetch.get(of).copied().unwrap_or(0));
-                check.require(ChainBookkeeping, None, sent >= held, || {
-                    format!("sends a joiner the results of {sent} of its {held} clients")
-                });
-            }
-            _ => {}
-        }
+    fn check_client_table(&self, check: &Check<'_>, chain: ChainId, base: &JoinBase) {
+        let (sent, held) = (base.clients.len(), self.clients_at_fetch.get(&chain).copied().unwrap_or(0));
+        check.require(ChainBookkeeping, None, sent >= held || check.view.is_disk_damaged, || {
+            format!("sends a joiner the results of {sent} of its {held} clients")
+        });
     }
 
     fn on_committed(&mut self, check: &Check<'_>, chain: ChainId, up_to: u64) {

@@ -19,7 +19,7 @@
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
 //! | renewals.rs | a write gets its timestamp from the first lease renewal that begins while it waits |
-//! | requests.rs | slow peers, resent writes, late replies to a scan, and returned contexts |
+//! | requests.rs | slow peers, resent writes, late replies to a scan, and future timestamps |
 //! | replay.rs | the bookkeeping of hint replay |
 //! | streams.rs | a batch equals the rows of its source, and is stored whole |
 //! | gc_rounds.rs | the order and the pace of a collector's requests |
@@ -28,10 +28,12 @@
 //! | raft_progress.rs | committed entries are applied, and new voters can vote |
 //! | lease_grants.rs | the waits for leases, and differing lease settings |
 //! | exclusions.rs | a chain member blames another only if it can tell |
-//! | chain_state.rs | the client table, watches, and what waits for a commit |
+//! | chain_state.rs | the client table, watches, and scans that wait for a commit |
+//! | cleanup.rs | the deletion of a moved partition goes on to its end |
 //! | joins.rs | a joiner deletes the rows that it cannot keep |
 
 mod chain_state;
+mod cleanup;
 mod exclusions;
 mod fallbacks;
 mod gc_rounds;
@@ -96,7 +98,6 @@ struct AcrossBoots {
     lineages: handshake::Lineages,
     settings: lease_grants::BootSettings,
     replay_numbers: replay::ReplayNumbers,
-    versions: requests::ChosenVersions,
 }
 
 /// The oracles that follow one process, and start again with the next.
@@ -111,6 +112,7 @@ struct ProcessOracles {
     renewals: renewals::RenewalOracle,
     requests: requests::RequestOracle,
     replay: replay::ReplayOracle,
+    cleanup: cleanup::CleanupOracle,
     gc_rounds: gc_rounds::GcRoundOracle,
     old_values: old_values::OldValueOracle,
     handshake: handshake::HandshakeOracle,
@@ -127,7 +129,7 @@ struct Check<'a> {
     cluster: &'a ClusterState,
     keys: &'a Keys,
     durable: &'a DurabilityOracle,
-    /// The input that the node has handled, unless it was a storage result, and its effects.
+    /// The input that the node has handled, unless it was a successful storage result, and its effects.
     input: Option<&'a Input>,
     effects: &'a [Effect],
     has_forced_recovery: bool,
@@ -149,7 +151,8 @@ impl ProcessOracles {
         }
         self.refusals.on_step(check);
         self.renewals.on_step(check);
-        self.requests.on_step(check, &mut across_boots.versions);
+        self.requests.on_step(check);
+        self.cleanup.on_step(check);
         self.replay.on_step(check, &mut across_boots.replay_numbers);
         self.handshake.on_step(check, &mut across_boots.lineages);
         if config.election_timeout.as_micros() == 0 {

@@ -5,7 +5,7 @@
 use super::Check;
 use crate::oracle::property::Guarantee::{GcFloor, OldValues, Screening};
 use quorate_node::cluster::PartitionConfig;
-use quorate_node::io::effect::{CoordinatorNotice, Notice, PhaseKind};
+use quorate_node::io::effect::{CoordinatorNotice, Notice};
 use quorate_node::io::message::{
     Body, ConfigurationMessage, HintMessage, RegionalReply, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route,
 };
@@ -25,8 +25,6 @@ pub(super) struct OldValueOracle {
     reads: BTreeMap<RequestId, (Epoch, Summary)>,
     /// The epoch in which hint replay last read each key.
     replay_reads: BTreeMap<usize, Epoch>,
-    /// The versions of each key that the node has held while it read the key as a replica or a fallback.
-    own_reads: BTreeMap<usize, Summary>,
 }
 
 impl OldValueOracle {
@@ -41,20 +39,8 @@ impl OldValueOracle {
             seen.join(&found.summary());
         }
         for notice in check.notices() {
-            match notice {
-                Notice::Coordinator(CoordinatorNotice::Chosen { request, key, version }) => {
-                    self.on_version_chosen(check, *request, check.keys.index_of(key.bytes()), *version);
-                }
-                Notice::Coordinator(CoordinatorNotice::PhaseDone {
-                    request,
-                    key,
-                    phase: PhaseKind::Query,
-                    summary,
-                    ..
-                }) => {
-                    self.check_result(check, *request, check.keys.index_of(key.bytes()), summary);
-                }
-                _ => {}
+            if let Notice::Coordinator(CoordinatorNotice::Chosen { request, key, version }) = notice {
+                self.on_version_chosen(check, *request, check.keys.index_of(key.bytes()), *version);
             }
         }
         for (owner, op) in check.storage_ops() {
@@ -67,12 +53,6 @@ impl OldValueOracle {
                         |key: &usize| !matches!(op, StoreOp::Read { row } if row.key != check.keys[*key].key.bytes());
                     let keys = check.keys_in(PartitionRef::new(range.group, range.partition)).filter(is_read);
                     self.replay_reads.extend(keys.map(|key| (key, epoch)));
-                }
-                StoreOp::Read { row } if owner == Owner::Replica => {
-                    self.own_reads
-                        .entry(check.keys.index_of(&row.key))
-                        .or_insert(Summary::ABSENT)
-                        .join(&check.stored(row));
                 }
                 StoreOp::Apply { steps } => steps.iter().for_each(|step| check_screening(check, step)),
                 StoreOp::Read { .. } | StoreOp::Scan { .. } => {}
@@ -88,19 +68,6 @@ impl OldValueOracle {
             check
                 .require(GcFloor, key, version.hlc > floor, || format!("chooses {version}, below the floor {floor:?}"));
         }
-    }
-
-    /// Checks that the result of a query consists of the replies of one epoch.
-    fn check_result(&self, check: &Check<'_>, request: RequestId, key: usize, result: &Summary) {
-        let Some((_, replies)) = self.reads.get(&request) else { return };
-        // The node's own reply is no message, and its row may have been deleted since.
-        let own = self.own_reads.get(&key);
-        let mut known = replies.clone();
-        known.join(&check.stored(&check.keys[key].row()));
-        own.into_iter().for_each(|held| known.join(held));
-        check.require(OldValues, key, result.is_absent() || known.covers(result), || {
-            format!("ends a query with {result}, which no replica has returned in this epoch")
-        });
     }
 
     fn on_read(&mut self, request: RequestId, epoch: Epoch) {

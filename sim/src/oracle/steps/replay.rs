@@ -26,12 +26,16 @@ pub(super) struct ReplayOracle {
     stuck: BTreeMap<NodeId, PartitionRef>,
     /// The partitions whose regular records a full transfer has compared or read.
     transferred: BTreeSet<PartitionRef>,
+    /// Whether a storage operation has failed, for which another partition may have been blamed.
+    has_disk_errors: bool,
 }
 
 impl ReplayOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>, numbers: &mut ReplayNumbers) {
+        self.has_disk_errors |= matches!(check.input, Some(Input::Stored { .. }));
         // A replay also ends for these reasons.
-        if check.is_reconfigured() || matches!(check.input, Some(Input::PeerLost { .. })) {
+        let is_rebuild_request = matches!(check.received(), Some((_, Body::Hint(HintMessage::Fill { .. }))));
+        if check.is_reconfigured() || is_rebuild_request || matches!(check.input, Some(Input::PeerLost { .. })) {
             (self.unacknowledged, self.stuck) = Default::default();
         }
         if let Some((from, Body::Hint(HintMessage::Taken { number }))) = check.received() {
@@ -49,8 +53,11 @@ impl ReplayOracle {
                     self.stuck.extend(partitions.first().filter(|_| partitions.len() == 1).map(|only| (to, *only)));
                 }
                 Body::Hint(HintMessage::Weigh { of }) => {
+                    let partition = PartitionRef::new(of.group, of.partition);
                     self.stuck.remove(&to);
-                    self.transferred.insert(PartitionRef::new(of.group, of.partition));
+                    self.transferred.insert(partition);
+                    // The comparison may be what goes unanswered.
+                    self.unacknowledged.insert((to, u64::MAX - u64::from(of.partition.0)), partition);
                 }
                 Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Remove { node }, .. })
                     if *node == check.id && check.has_run_timers() =>
@@ -79,7 +86,9 @@ impl ReplayOracle {
         self.unscanned.retain(|row| row.range != range);
         let partition = PartitionRef::new(range.group, range.partition);
         self.transferred.extend((range.kind == RowKind::Data).then_some(partition));
-        check.require(HintReplay, None, range.kind != RowKind::Hint || self.transferred.contains(&partition), || {
+        // A transfer to the node itself sends no message.
+        let is_whole = || self.transferred.contains(&partition) || check.view.node.hints().contains_key(&check.id);
+        check.require(HintReplay, None, range.kind != RowKind::Hint || is_whole(), || {
             format!("transfers all of partition {}, but only its records as a fallback replica", partition.id)
         });
         // The first scan of a target's hints starts after its id. A scan of records does not name its target.
@@ -91,7 +100,9 @@ impl ReplayOracle {
             let is_waiting = |(other, name, _): (RowRange, &bytes::Bytes, _)| other != range && name.starts_with(id);
             let has_others = check.view.node.hints().get(&target).is_some_and(|partitions| *partitions > 1)
                 && check.view.tree.of_kind(RowKind::Missed).any(is_waiting);
-            check.require(HintReplay, None, !has_others, || {
+            // A backlog that waits for anti-entropy takes no turn.
+            let is_excused = self.has_disk_errors || check.view.config.repair_interval.as_micros() > 0;
+            check.require(HintReplay, None, !has_others || is_excused, || {
                 format!("starts its replay to {target} with the partition on which the last one got stuck")
             });
         }

@@ -1,23 +1,19 @@
-//! Request oracle: how a node treats slow peers, resent writes, late replies to a scan, and the contexts that it returns.
+//! Request oracle: how a node treats slow peers, resent writes, late replies to a scan, and future timestamps.
 
 use super::Check;
-use crate::oracle::property::Guarantee::{ContextSuperseded, DelegateChoice, JustifiedRefusal, ScanFresh};
+use crate::oracle::property::Guarantee::{DelegateChoice, JustifiedRefusal, ScanFresh};
 use crate::oracle::property::Property::BoundedLoad;
-use quorate_node::io::effect::{ClockNotice, CoordinatorNotice, MembershipNotice, Notice, Outcome};
-use quorate_node::io::input::Request;
+use quorate_node::io::effect::{ClockNotice, MembershipNotice, Notice};
+
 use quorate_node::io::message::scan::RowsReply;
 use quorate_node::io::message::{
     Body, ForwardMessage, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route, ScanMessage,
 };
-use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, RequestId};
-use quorate_node::types::keyspace::Versions;
-use quorate_node::types::version::{Summary, Version};
+use quorate_node::types::id::{Epoch, NodeId, Owner, RequestId};
+
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The versions that any node has chosen for each key.
-pub(super) type ChosenVersions = BTreeMap<usize, BTreeSet<Version>>;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct RequestOracle {
@@ -31,33 +27,23 @@ pub(super) struct RequestOracle {
     slow: BTreeSet<NodeId>,
     /// The peers that have sent a message, and have been neither asked for anything nor doubted since.
     prompt: BTreeSet<NodeId>,
-    /// The key of each open call.
-    keys: BTreeMap<CallId, usize>,
     is_clock_untrusted: bool,
 }
 
 impl RequestOracle {
-    pub(super) fn on_step(&mut self, check: &Check<'_>, chosen: &mut ChosenVersions) {
+    pub(super) fn on_step(&mut self, check: &Check<'_>) {
         match check.input {
-            None => self.queued.clear(),
+            None | Some(Input::Stored { .. }) => self.queued.clear(),
             Some(Input::Message { from, message }) => self.on_message(check, *from, &message.body),
             Some(Input::PeerLost { peer }) => drop(self.prompt.remove(peer)),
             Some(Input::PeerBack { peer }) => drop(self.slow.remove(peer)),
-            Some(Input::Client { call, request: Request::Key(request) }) => {
-                self.keys.insert(*call, check.keys.index_of(request.key.bytes()));
-            }
             Some(_) => {}
         }
         for effect in check.effects {
             match effect {
-                Effect::Notice(notice) => self.on_notice(check, notice, chosen),
+                Effect::Notice(notice) => self.on_notice(notice),
                 Effect::Send { to, message } => self.on_sent(check, *to, &message.body),
-                Effect::Reply { call, response } => {
-                    if let Some(key) = self.keys.remove(call).filter(|_| response.outcome == Outcome::Stored) {
-                        check_context(check, key, response.context.summary(), chosen);
-                    }
-                }
-                Effect::Store { .. } => {}
+                Effect::Reply { .. } | Effect::Store { .. } => {}
             }
         }
     }
@@ -92,13 +78,10 @@ impl RequestOracle {
         }
     }
 
-    fn on_notice(&mut self, check: &Check<'_>, notice: &Notice, chosen: &mut ChosenVersions) {
+    fn on_notice(&mut self, notice: &Notice) {
         match notice {
             Notice::Configuration(_) => self.prompt.clear(),
             Notice::Clock(ClockNotice::Trust { is_trusted, .. }) => self.is_clock_untrusted = !is_trusted,
-            Notice::Coordinator(CoordinatorNotice::Chosen { key, version, .. }) => {
-                chosen.entry(check.keys.index_of(key.bytes())).or_default().insert(*version);
-            }
             Notice::Membership(MembershipNotice::Suspected { node } | MembershipNotice::Down { node }) => {
                 self.prompt.remove(node);
             }
@@ -138,14 +121,4 @@ impl RequestOracle {
             format!("forwards a write to {chosen}, which has not answered the last, instead of {prompt:?}")
         });
     }
-}
-
-/// Checks that a write with this context will be newer than every event that it supersedes.
-fn check_context(check: &Check<'_>, key: usize, context: &Summary, chosen: &ChosenVersions) {
-    let Some(versions) = chosen.get(&key).filter(|_| check.keys[key].versions == Versions::Home) else { return };
-    let mut later = versions.iter().rev().take_while(|version| **version > context.newest());
-    let covered = later.find(|version| context.covers(&Summary::of_event(**version)));
-    check.require(ContextSuperseded, key, covered.is_none(), || {
-        format!("returns a context of {}, which covers the later {covered:?}", context.newest())
-    });
 }

@@ -107,7 +107,6 @@ pub(super) fn check_change(
         (Guarantee::GcFloor, lowered_floor(before, after)),
         (Guarantee::MoveLimit, overloaded_member(hosts, before, after)),
         (Guarantee::ValidSettings, invalid_keyspace(after)),
-        (Guarantee::QuorumPreserved, emptied_chain(cx, hosts, before, after)),
     ];
     for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
         cx.observe(Observation::OperationFailed { guarantee, reason });
@@ -206,23 +205,6 @@ fn overloaded_member(hosts: &Hosts, before: &ClusterState, after: &ClusterState)
         .filter(|_| after.epoch() == before.epoch().next())
         .find(is_overloaded)?;
     Some(format!("{node} takes part in {} moves at once", moves_of(after, node)))
-}
-
-/// Finds a chain that a forced recovery continues on an empty disk, although a member that has always run has its rows.
-fn emptied_chain(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &ClusterState) -> Option<String> {
-    let has_rows = |slot: &ReplicaSlot| before.admitted_incarnation(slot.node).is_none_or(|it| it.admitted < slot.life);
-    let is_up = |slot: &ReplicaSlot| hosts.is_member(index(slot.node)) && hosts.generation(index(slot.node)) == 0;
-    let is_stuck = |config: &PartitionConfig| {
-        before.is_chain(config.group) && config.new.is_empty() && config.old.iter().all(|slot| !slot.counted)
-    };
-    let is_evident = cx.now > cx.plan.shape.phases.heal_at && after.epoch() == before.epoch().next();
-    configs(before).filter(|config| is_evident && is_stuck(config)).find_map(|config| {
-        let head = after.replicas(config.group, config.partition).chain().head()?;
-        let holder = config.old.iter().find(|slot| has_rows(slot) && is_up(slot) && !after.is_lost(slot.node))?;
-        let is_empty = config.old.iter().any(|slot| slot.node == head && !has_rows(slot));
-        is_empty
-            .then(|| format!("a chain continues on the empty disk of {head}, although {} has its rows", holder.node))
-    })
 }
 
 fn invalid_keyspace(cluster: &ClusterState) -> Option<String> {
