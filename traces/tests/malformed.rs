@@ -135,3 +135,10 @@ fn file_error_names_file() {
     let error = PlanTrace::load(missing).expect_err("the file does not exist").to_string();
     assert!(error.starts_with("/nonexistent/a.trace.jsonl: "), "{error}");
 }
+
+#[test]
+fn field_that_is_set_to_its_default_is_not_unknown() {
+    let read = |cfg: &str, op: &str| PlanTrace::read(&[HEADER, cfg, op].join("\n")).unwrap();
+    let cfg = CFG.replace("\"racks\":1", "\"racks\":1,\"regions\":1,\"joins\":[]");
+    assert_eq!(read(&cfg, &OP.replace("\"via\"", "\"level\":\"keyspace\",\"via\"")), read(CFG, OP));
+}

@@ -151,6 +151,8 @@ fn piped_debugger_commands_step_forward_and_back() {
     let stop = stdout.lines().find(|line| line.starts_with("stop ")).expect("the run stops at the breakpoint");
     assert!(stop.contains(">n2/") && stop.contains("arrives"), "{stop}");
     assert!(stdout.contains("== n2 after event"), "{stdout}");
+    let summary = stdout.lines().skip_while(|line| !line.starts_with("== n2"));
+    assert!(summary.take(24).any(|line| line.contains("`show n2 all`")), "a node must fit on a screen: {stdout}");
     assert!(stdout.contains("the run has ended") && stdout.contains("\nok  "), "{stdout}");
     // The session ends with the same digest as a non-interactive replay.
     let (_, full_output, _) = run(folder.path(), &["replay", "7"]);

@@ -155,6 +155,47 @@ fn missing_coverage_fails_in_junit_only_if_it_is_required() {
 }
 
 #[test]
+fn unchecked_property_does_not_pass_in_any_report() {
+    let folder = TempDir::new().unwrap();
+    let path = folder.path();
+    for part in ["0", "1"] {
+        let shard = ["--shard", &format!("{part}/2"), "--out", part, "--report", "json,junit,html"];
+        assert_eq!(exit_code(quorate(path).args(["sim", "--scenario", "quiet", "--seeds", "0..6"]).args(shard)), 0);
+    }
+    assert_eq!(exit_code(quorate(path).args(["sim", "merge", "0", "1", "-o", "all"])), 0);
+    let read = |name: &str, file: &str| std::fs::read_to_string(path.join(name).join(file)).unwrap();
+    for (name, seeds) in [("0", 3), ("all", 6)] {
+        let report: serde_json::Value = serde_json::from_str(&read(name, "report.json")).unwrap();
+        assert_eq!([&report["checked"]["members-alone"], &report["checked"]["answered-once"]], [0, seeds]);
+        assert!(report["pairs"]["hint replay"]["crash"] == 0);
+        let junit = read(name, "junit.xml");
+        assert!(junit.contains("name=\"members-alone\"><skipped ") && junit.contains("name=\"answered-once\"/>"));
+        assert!(read(name, "report.html").contains("[\"members-alone\",0,0]"));
+    }
+    // A report of release 0.2.0 does not say what was checked.
+    for part in ["0", "1"] {
+        let tally = quorate_sim::summary::Tally::read(&read(part, "report.json")).unwrap();
+        std::fs::write(path.join(part).join("report.json"), tally.write()).unwrap();
+    }
+    assert_eq!(exit_code(quorate(path).args(["sim", "merge", "0", "1", "-o", "all"])), 0);
+    assert!(read("all", "junit.xml").contains("name=\"answered-once\"><skipped "));
+}
+
+#[test]
+fn passing_sweep_removes_the_reports_of_a_failed_one() {
+    let folder = TempDir::new().unwrap();
+    let run = |arguments: &[&str]| exit_code(quorate(folder.path()).args(arguments).args(["--out", "out"]));
+    let exists = |name: &str| folder.path().join("out").join(name).exists();
+    assert_eq!(run(&SWEEP), 1);
+    std::fs::write(folder.path().join("out/report.html"), "another program's").unwrap();
+    assert_eq!(run(&["sim", "--scenario", "quiet", "--seed", "1"]), 0);
+    assert!(exists("failures.txt") && exists("junit.xml"), "one seed is a look at a failure, not a new sweep");
+    assert_eq!(run(&["sim", "--scenario", "quiet", "--seeds", "0..2"]), 0);
+    assert_eq!(["failures.txt", "junit.xml", "report.json", "summary.md"].map(exists), [false; 4]);
+    assert!(exists("report.html"));
+}
+
+#[test]
 fn summary_fits_a_terminal() {
     let folder = TempDir::new().unwrap();
     for seeds in ["0..1", "0..40"] {

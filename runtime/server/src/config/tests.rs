@@ -397,6 +397,14 @@ fn exposed_peer_and_admin_ports_produce_warnings() {
 }
 
 #[test]
+fn keyspace_prefix_that_looks_like_a_pattern_produces_a_warning() {
+    let checked = checked(
+        "[[keyspace]]\nprefix = \"\"\nmode = \"lww\"\n[[keyspace]]\nprefix = \"account:*\"\nmode = \"register\"",
+    );
+    assert!(matches!(&checked.unwrap().warnings[..], [warning] if warning.contains("is not a pattern")));
+}
+
+#[test]
 fn existing_cluster_keeps_a_name_that_a_new_one_may_not_have() {
     let folder = tempfile::tempdir().unwrap();
     let text = format!("[node]\ndata_dir = {:?}\n[cluster]\nname = \"{} \"", folder.path(), "x".repeat(70));

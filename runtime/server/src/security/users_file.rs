@@ -98,6 +98,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn file_may_be_utf16_with_or_without_a_byte_order_mark() {
+        for text in ["[[user]]\r\nname = \"a\"", "\u{feff}[[user]]\r\nname = \"a\""] {
+            for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+                let bytes: Vec<u8> = text.encode_utf16().flat_map(to_bytes).collect();
+                assert_eq!(check_users_file(&bytes), Ok(vec!["a".to_owned()]));
+                assert!(check_users_file(&bytes[..bytes.len() - 1]).is_err());
+            }
+        }
+    }
+
+    #[test]
     fn invalid_files_are_refused_without_quoting_secrets() {
         for (entry, expected) in [
             ("name = \"a\"\npassword = \"hunter2\"", "[[user]] 1: set password_hash"),
