@@ -188,7 +188,7 @@ guarantees! {
     SafeShrink "safe-shrink" WholeCopies ["O07"],
 
     /// No node takes part in more concurrent moves than `moves_max`.
-    MoveLimit "move-limit" NoStorm [],
+    MoveLimit "move-limit" NoStorm ["RU05"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
     ValidSettings "valid-settings" OneOrder [],
 
@@ -203,15 +203,15 @@ guarantees! {
     ChainSweep "chain-sweep" Liveness ["E08"],
 
     /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
-    ChainBookkeeping "chain-bookkeeping" WholeCopies [],
+    ChainBookkeeping "chain-bookkeeping" WholeCopies ["K11", "RU01", "X32"],
     /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
-    JustifiedExclusion "justified-exclusion" NoFlapping [],
+    JustifiedExclusion "justified-exclusion" NoFlapping ["K15"],
     /// A leader excludes a member only after its lease and the drift margin have passed, by the leader's clock.
-    LeaseWait "lease-wait" MembersAlone [],
+    LeaseWait "lease-wait" MembersAlone ["RU03", "RU04"],
     /// Leases are granted only among nodes with equal settings, and no other node is elected while one may be valid.
-    LeaseSettings "lease-settings" MembersAlone [],
+    LeaseSettings "lease-settings" MembersAlone ["K20", "K23"],
     /// A member whose exclusion waits for a lease gets no new one.
-    ExclusionProgress "exclusion-progress" Liveness [],
+    ExclusionProgress "exclusion-progress" Liveness ["K25"],
 
     // Scans
     /// A key that is present throughout a scan is listed, with its siblings. That includes acknowledged chain writes.
@@ -223,23 +223,23 @@ guarantees! {
     /// Every listed value was written.
     ScanValues "scan-values" NoInventedValue [],
     /// A scan completes in a healed cluster that has all its replicas.
-    ScanTerminates "scan-terminates" Liveness [],
+    ScanTerminates "scan-terminates" Liveness ["RU02"],
 
     // Tombstone GC and indexes
     /// A value that a purged tombstone covered never returns to a replica.
     NoResurrection "no-resurrection" NoLostAck [],
     /// The GC floor is never below a purged tombstone. New versions, new keyspaces, joins and sent configurations respect it.
-    GcFloor "gc-floor" NoLostAck ["X03"],
+    GcFloor "gc-floor" NoLostAck ["X03", "X12", "X18", "X22", "X26"],
     /// A purge stays at or below the GC floor, and deletes a value only on a replica that is being rebuilt.
     SafePurge "safe-purge" NothingVanishes ["X04"],
     /// A purge follows the confirmation of all replicas and a fence; with sloppy quorums, also a drain and a second fence.
-    GcRound "gc-round" NoLostAck [],
+    GcRound "gc-round" NoLostAck ["X01", "X15", "X17"],
     /// A collector pauses between the pages of a backlog.
-    GcPace "gc-pace" NoStorm [],
+    GcPace "gc-pace" NoStorm ["X28"],
     /// A value at or below the floor is sent only in the epoch in which it was read, and by a node that may send it.
-    OldValues "old-values" NoLostAck [],
+    OldValues "old-values" NoLostAck ["X06", "X08", "X09"],
     /// A new generation of a replica deletes its values at or below the floor before it changes any record.
-    Screening "screening" NoLostAck [],
+    Screening "screening" NoLostAck ["X14", "X29"],
     /// A healed cluster purges its tombstones.
     GcCompletes "gc-completes" NoLeftovers ["X21"],
     /// The stored index of a partition matches its data rows.
@@ -247,17 +247,17 @@ guarantees! {
 
     // Transfers
     /// A streamed batch has all rows of its range and is stored whole, and a stream skips no range.
-    StreamContents "stream-contents" WholeCopies [],
+    StreamContents "stream-contents" WholeCopies ["Y01", "Y02"],
     /// A replay deletes only the hints that it has read, reuses no number, and retries a stuck partition last.
-    HintReplay "hint-replay" HintsArrive [],
+    HintReplay "hint-replay" HintsArrive ["N08", "N17", "N26"],
 
     // Requests
     /// A node refuses a request only for a reason that is true.
-    JustifiedRefusal "justified-refusal" Available [],
+    JustifiedRefusal "justified-refusal" Available ["RU08"],
     /// A write does not wait for a second renewal of the timestamp bound.
     TimestampRenewal "timestamp-renewal" Available ["J01"],
     /// A write is not forwarded to a silent replica while another answers.
-    DelegateChoice "delegate-choice" Available [],
+    DelegateChoice "delegate-choice" Available ["Z06"],
     /// A client ID that no node has issued is refused.
     ClientIdCheck "client-id-check" Available [],
     /// A write never gets the result of another write with the same request ID.
@@ -303,11 +303,11 @@ guarantees! {
     /// A node does not serve from a stale copy of its disk if enough peers remember a later state.
     RollbackDetection "rollback-detection" NothingVanishes ["H10"],
     /// A node reports its disk truthfully, remembers what its peers have reported, and waits for them after a restart.
-    Handshake "handshake" NothingVanishes [],
+    Handshake "handshake" NothingVanishes ["I03", "I05"],
     /// A node applies the committed changes that it learns of, and gives a new or lagging peer the means to.
-    PeerCatchUp "peer-catch-up" Liveness [],
+    PeerCatchUp "peer-catch-up" Liveness ["C10", "I09"],
     /// A leader adds only voters that it has heard from, and removes one only if a majority of the rest is up to date.
-    VoterChange "voter-change" Liveness [],
+    VoterChange "voter-change" Liveness ["C22", "C23"],
     /// A member with an intact disk is not fenced, unless it is removed.
     JustifiedFencing "justified-fencing" Liveness [],
     /// A connected majority of voters elects a leader within a bounded time.

@@ -11,7 +11,10 @@ use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, row_of};
 use quorate_node::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
 use quorate_node::types::row::{Row, RowKind, RowRange};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+/// A node surely has room for a scan request if fewer than this many others may be open.
+const SCANS_MAX: usize = 3;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ChainStateOracle {
@@ -19,7 +22,8 @@ pub(super) struct ChainStateOracle {
     clients_at_fetch: BTreeMap<ChainId, usize>,
     /// The first and the last update of each client that this process has sent or received, by the client's row.
     client_updates: BTreeMap<Row, (u64, u64)>,
-    scans_seen: BTreeSet<RequestId>,
+    /// The deadline of each scan request that has arrived.
+    scans: BTreeMap<RequestId, u64>,
     /// The last update of each chain that this process has seen, and the last that has committed.
     progress: BTreeMap<ChainId, (u64, u64)>,
     /// The update for whose commit a scan waits, and the scan's deadline.
@@ -35,11 +39,15 @@ impl ChainStateOracle {
             Some((_, Body::Chain(ChainMessage::Fetch { of, after: None, .. }))) => {
                 self.clients_at_fetch.entry(*of).or_insert_with(|| client_rows(check, table_of(*of)).count());
             }
-            Some((_, Body::Scan(ScanMessage::Request(request)))) if self.scans_seen.insert(request.id) => {
+            Some((_, Body::Scan(ScanMessage::Request(request)))) if !self.scans.contains_key(&request.id) => {
+                // A node that has many pages in progress drops the next request.
+                let has_capacity = self.scans.values().filter(|deadline| check.now() <= **deadline).count() < SCANS_MAX;
+                let deadline = check.now() + request.within.as_micros();
+                self.scans.insert(request.id, deadline);
                 let (last, committed) = self.progress.get(&request.of).copied().unwrap_or_default();
                 let is_deferred = check.effects.iter().all(|effect| matches!(effect, Effect::Notice(_)));
-                if is_deferred && check.is_admitted_message() && last > committed {
-                    self.waiting_scans.insert(request.of, (last, check.now() + request.within.as_micros()));
+                if is_deferred && has_capacity && check.is_admitted_message() && last > committed {
+                    self.waiting_scans.insert(request.of, (last, deadline));
                 }
             }
             _ => {}

@@ -58,10 +58,9 @@ impl ExclusionOracle {
                 let serving = check.cluster.replicas(of.group, of.partition).chain().serving;
                 // The same message also serves a request, and asks another region for its progress.
                 let is_probe = check.view.node.in_flight() == 0 && !check.cluster.has_regions();
-                if serving.contains(&check.id) && serving.contains(&to) {
-                    let (count, at) = self.probes.entry(to).or_default();
-                    (*count, *at) = (*count + u32::from(is_probe && *at < check.now()), check.now());
-                }
+                let is_counted = is_probe && serving.contains(&check.id) && serving.contains(&to);
+                let (count, at) = self.probes.entry(to).or_default();
+                (*count, *at) = (*count + u32::from(is_counted && *at < check.now()), check.now());
             }
             // A proposal that follows any other input is a peer's or an operator's.
             Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Partitions(steps), .. })
