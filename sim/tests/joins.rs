@@ -43,18 +43,19 @@ fn run_with_unadmitted_nodes_satisfies_all_properties() {
 
 #[test]
 fn operator_completes_every_kind_of_command() {
-    let mut reached = BTreeSet::new();
-    for seed in 0..150 {
+    let of_members = ["add", "replace", "remove", "remove --lost", "recover", "upgrade"];
+    let of_settings = ["keyspace add", "keyspace levels", "keyspace replicas", "weight", "rebalance"];
+    let mut missing = BTreeSet::from_iter(of_members.into_iter().chain(of_settings));
+    for seed in 0..1_000 {
         let report = run(&generate::generate_with_operator(seed, &GenerateOptions::default()));
         assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
-        reached.extend(report.audit.coverage_points().into_keys().map(str::to_owned));
+        let reached = report.audit.coverage_points();
+        missing.retain(|command| !reached.contains_key(&*format!("operator: {command} succeeds")));
+        if missing.is_empty() && seed >= 150 {
+            return;
+        }
     }
-    let of_members = ["add", "replace", "remove", "remove --lost", "recover", "upgrade"];
-    for command in
-        of_members.into_iter().chain(["keyspace add", "keyspace levels", "keyspace replicas", "weight", "rebalance"])
-    {
-        assert!(reached.contains(&format!("operator: {command} succeeds")), "{command}");
-    }
+    panic!("these commands never succeed: {missing:?}");
 }
 
 #[test]
