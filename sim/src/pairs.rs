@@ -60,6 +60,20 @@ named! {
     }
 }
 
+/// The running activities of one process, as a bit mask.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Activities(pub(crate) u16);
+
+impl Activities {
+    pub(crate) fn set(&mut self, activity: Activity, is_running: bool) {
+        self.0 = self.0 & !(1 << activity as u16) | u16::from(is_running) << activity as u16;
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = Activity> {
+        Activity::ALL.iter().copied().filter(move |activity| self.0 >> *activity as u16 & 1 == 1)
+    }
+}
+
 /// The count of each pair, row by row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PairCounts(Vec<u64>);

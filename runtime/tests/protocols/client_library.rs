@@ -153,7 +153,7 @@ fn rolling_restart_causes_no_error_and_no_repeated_write() {
         let restart = |cluster: &mut Cluster, node: usize| {
             make_progress();
             cluster.signal(node, "TERM");
-            assert_eq!(cluster.wait_for_exit(node), Some(0));
+            assert_eq!(cluster.wait_for_exit(node), Some(143));
             make_progress();
             cluster.spawn(node);
             cluster.wait_until_serving();

@@ -179,6 +179,9 @@ pub(super) fn overfill_client_table(options: &GenerateOptions, plan: &mut Plan, 
         plan.ops.push(Op { at, op, client, what, value, level, id: true, gone: None, retry: None, ..model.clone() });
     }
     plan.shape.phases.heal_at = from + u64::from(count) * interval;
+    // A joiner stores the whole table in one WAL record.
+    let disk = &mut plan.shape.disk;
+    (disk.segment_bytes, disk.batch_bytes_max) = (disk.segment_bytes.max(1 << 20), disk.batch_bytes_max.max(1 << 20));
 }
 
 /// Makes one disk lose rows twice, the second time after its node has restarted and been rebuilt.

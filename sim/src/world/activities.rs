@@ -4,28 +4,15 @@
 
 use super::context::Context;
 use super::machine::hosts::Hosts;
-use crate::pairs::{Activity, PairEvent};
+use crate::pairs::{Activities, Activity, PairEvent};
 use quorate_node::cluster::{Change, Stage};
 use quorate_node::io::effect::{IdentityNotice, Notice};
 use quorate_node::io::message::gc::{Action, GcMessage};
 use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage, ScanMessage, StreamMessage};
 use quorate_node::types::id::PartitionRef;
 use quorate_node::{Effect, Input};
-use serde::{Deserialize, Serialize};
-
-/// The running activities of one process, as a bit mask.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Activities(u16);
 
 impl Activities {
-    fn set(&mut self, activity: Activity, is_running: bool) {
-        self.0 = self.0 & !(1 << activity as u16) | u16::from(is_running) << activity as u16;
-    }
-
-    fn iter(self) -> impl Iterator<Item = Activity> {
-        Activity::ALL.iter().copied().filter(move |activity| self.0 >> *activity as u16 & 1 == 1)
-    }
-
     fn set_gc_phase(&mut self, phase: Option<Activity>) {
         for activity in [Activity::GcConfirm, Activity::GcDrain, Activity::GcFence, Activity::GcPurge] {
             self.set(activity, phase == Some(activity));
