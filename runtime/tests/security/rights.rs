@@ -142,7 +142,7 @@ impl Fixture {
                 (Ok(()), None) => {}
                 // The arguments of the admin commands are chosen so that the cluster does not change.
                 (Err(error), None) if need == Admin && error.starts_with("ERR") => {}
-                (Err(error), None) if error.ends_with("without MULTI") => {}
+                (Err(error), None) if error.ends_with("without MULTI") || error.starts_with("NOSCRIPT") => {}
                 // A response to HEAD has no body.
                 (Err(error), Some((code, cause)))
                     if error.starts_with(code) && (error.contains(cause) || label == "HEAD") =>

@@ -48,8 +48,9 @@ impl ReplayOracle {
                     check_number(check, message.sender, *number, numbers);
                 }
                 Body::Hint(HintMessage::Offer) => {
-                    let abandoned = self.unacknowledged.extract_if(.., |(target, _), _| *target == to);
-                    let partitions: BTreeSet<PartitionRef> = abandoned.map(|(_, partition)| partition).collect();
+                    let abandoned = self.unacknowledged.range((to, 0)..=(to, u64::MAX));
+                    let partitions: BTreeSet<PartitionRef> = abandoned.map(|(_, partition)| *partition).collect();
+                    self.unacknowledged.retain(|(target, _), _| *target != to);
                     self.stuck.extend(partitions.first().filter(|_| partitions.len() == 1).map(|only| (to, *only)));
                 }
                 Body::Hint(HintMessage::Weigh { of }) => {
