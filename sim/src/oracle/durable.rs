@@ -228,7 +228,7 @@ impl DurabilityOracle {
     pub(crate) fn check_recovered(&mut self, node: usize, key: usize, found: &Summary, damaged: bool) -> CheckResult {
         let held = &mut self.disks[key * self.nodes + node];
         let before = std::mem::replace(&mut held.now, found.clone());
-        held.now.join(&held.purged);
+
         held.ever.join(found);
         if damaged || found.covers(&before) {
             return Ok(());

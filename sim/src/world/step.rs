@@ -581,6 +581,10 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
                 cx.keys[*key].partition == PartitionRef::new(range.group, range.partition)
                     && last.is_none_or(|(last, _)| cx.keys[*key].key.bytes() <= last)
             };
+            // A chunk with an unreadable row fails, and deletes nothing.
+            if (0..cx.keys.len()).filter(is_dropped).any(|key| tree.is_damaged(&cx.keys[key].row())) {
+                return Vec::new();
+            }
             (0..cx.keys.len()).filter(is_dropped).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
         }
         _ => Vec::new(),
