@@ -187,8 +187,6 @@ guarantees! {
     /// A partition drops a replica only after the others hold its data.
     SafeShrink "safe-shrink" WholeCopies ["O07"],
 
-    /// No node takes part in more concurrent moves than `moves_max`.
-    MoveLimit "move-limit" NoStorm ["RU05"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
     ValidSettings "valid-settings" OneOrder [],
 

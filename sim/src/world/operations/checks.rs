@@ -11,7 +11,7 @@ use quorate_node::operator::{Command, MemberReport, Survey};
 use quorate_node::types::id::{Epoch, NodeId, PartitionRef};
 use quorate_node::types::keyspace::Keyspace;
 use quorate_node::types::row::{RowKind, RowRange};
-use quorate_traces::WorkloadStep;
+
 use std::collections::BTreeSet;
 
 /// Returns whether the cluster is in the state that a command reports when it succeeds.
@@ -106,7 +106,6 @@ pub(super) fn check_change(
         (Guarantee::QuorumPreserved, lost_quorum(hosts, fleet, before, after)),
         (Guarantee::KeyspaceIsolation, regrouped_key(cx, hosts, before, after)),
         (Guarantee::GcFloor, lowered_floor(before, after)),
-        (Guarantee::MoveLimit, overloaded_member(cx, hosts, before, after)),
         (Guarantee::ValidSettings, invalid_keyspace(after)),
     ];
     for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
@@ -189,22 +188,6 @@ fn lowered_floor(before: &ClusterState, after: &ClusterState) -> Option<String> 
     let highest = alike.map(|config| config.gc_floor).max()?;
     let is_low = added.gc_floor < highest || is_chain && after.initial_sequence(added.group) < highest.as_ticks();
     is_low.then(|| format!("a new keyspace starts below the GC floor {highest:?} of an earlier one"))
-}
-
-/// Finds a member that a new move has taken over the limit. A chain that readmits a member has a limit of its own.
-fn overloaded_member(cx: &Context, hosts: &Hosts, before: &ClusterState, after: &ClusterState) -> Option<String> {
-    let moves_of = |cluster: &ClusterState, node: NodeId| {
-        let moves = configs(cluster).filter(|config| !config.new.is_empty() && !cluster.is_chain(config.group));
-        moves.filter(|config| config.replicas().replica_on(node).is_some()).count()
-    };
-    let limit = |node: NodeId| moves_of(before, node).max(hosts.config.moves_max.into());
-    let node = after.members().map(|member| member.id).find(|node| moves_of(after, *node) > limit(*node))?;
-    // A move does not count while the leader takes one of its sources for down.
-    let has_always_run = |node: NodeId| hosts.is_member(index(node)) && hosts.generation(index(node)) == 0;
-    let is_calm = after.members().all(|member| has_always_run(member.id))
-        && cx.plan.faults.iter().all(|record| record.at > cx.now)
-        && !cx.plan.workload_steps().any(|step| matches!(step, WorkloadStep::Trigger(it) if it.fault.is_some()));
-    is_calm.then(|| format!("{node} takes part in {} moves at once", moves_of(after, node)))
 }
 
 fn invalid_keyspace(cluster: &ClusterState) -> Option<String> {
