@@ -33,7 +33,8 @@ impl ExclusionOracle {
         if due.is_some_and(|due| now >= due.max(stepped_at) + PAUSE_TIMEOUTS * timeout) {
             self.resumed_at = Some(now);
         }
-        if now >= stepped_at + timeout / 2 || check.is_reconfigured() {
+        // A node whose timers are this late forgets all silence, even if it has handled other inputs meanwhile.
+        if now >= due.unwrap_or(now).min(stepped_at) + timeout / 2 || check.is_reconfigured() {
             self.probes.clear();
         }
         if let Some((from, body)) = check.received() {
