@@ -13,7 +13,7 @@ use quorate_node::types::row::{Row, RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A node surely has room for a scan request if fewer than this many others may be open.
+/// A node surely accepts a scan request if fewer than this many others may be open.
 const SCANS_MAX: usize = 3;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
