@@ -109,6 +109,11 @@ impl AvailabilityOracle {
         }
     }
 
+    /// Records that a node has not finished the bootstrap at time `at`. That needs every member, so a partition stops it.
+    pub(crate) fn on_bootstrapping(&mut self, at: u64) {
+        self.split.take_if(|split| at + DETECTION_DELAY >= split.from);
+    }
+
     /// Records that a version was assigned to `key`.
     pub(crate) fn on_version_assigned(&mut self, key: usize, timestamp: Hlc) {
         if self.split.is_some() {

@@ -218,6 +218,9 @@ impl Oracles {
                 recovery.on_step(check);
                 foreign.into_iter().for_each(|input| recovery::check_foreign_message(check, input));
                 records.on_step(check, clocks);
+                if view.node.standing() == IdentityStatus::Founding {
+                    available.on_bootstrapping(view.at);
+                }
                 let open = (0..).zip(ops.iter()).filter(|(_, op)| op.what.is_some() && op.outcome.is_none());
                 available
                     .on_step(effects, open.filter(|(_, op)| keys[op.key as usize].keyspace.sloppy).map(|(at, _)| at));
