@@ -162,7 +162,8 @@ impl Script<'_> {
                 let fault = Fault::SlowDisk { n: node, by: self.election / 2, until: back_at + self.election };
                 self.plan.faults.extend(self.rng.one_in(2).then_some(FaultRecord { at, fault }));
             }
-            (0..=3, Some(n)) if keyspace.mode != Mode::Chain => {
+            // A chain could shrink to the damaged member.
+            (0..=3, Some(n)) if self.plan.shape.cluster.keyspaces.iter().all(|it| it.mode != Mode::Chain) => {
                 let first = if self.rng.one_in(2) { Fault::NEWEST_KEY } else { self.rng.below(500_000) as u32 };
                 self.plan.faults.push(FaultRecord { at, fault: Fault::TreeRot { n, first, more: 0 } });
                 // A simulated node finds the damage when it starts.

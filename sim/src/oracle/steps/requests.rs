@@ -98,11 +98,12 @@ impl RequestOracle {
                     format!("refuses a timestamp of {to} as too high, but does not trust its own clock")
                 });
             }
-            Body::Forward(ForwardMessage::Write { request, key, .. }) => {
+            Body::Forward(ForwardMessage::Write { request, request_id, key, .. }) => {
                 match self.delegates.insert(*request, to) {
-                    None => self.check_delegate(check, to, check.keys.index_of(key.bytes())),
+                    // A retry goes to the node that had the first attempt.
+                    None if request == request_id => self.check_delegate(check, to, check.keys.index_of(key.bytes())),
                     Some(earlier) if earlier == to && check.has_run_timers() => drop(self.slow.insert(to)),
-                    Some(_) => {}
+                    Some(_) | None => {}
                 }
                 self.prompt.remove(&to);
             }
