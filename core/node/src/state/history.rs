@@ -80,6 +80,12 @@ impl Recoveries {
         core::iter::successors(start_of(epoch), move |(_, entry)| start_of(entry.known))
     }
 
+    /// Returns whether all recoveries that lead to `epoch` are known.
+    pub(crate) fn is_complete(&self, epoch: Epoch, config: &Config) -> bool {
+        let oldest = self.leading_to(epoch, config).last().map_or(epoch, |(_, entry)| entry.known);
+        History::of(oldest, config) == History(0)
+    }
+
     /// Returns whether the history of `later` is known to include all entries up to `earlier`, of another history.
     pub(crate) fn includes(&self, later: Epoch, earlier: Epoch, config: &Config) -> bool {
         let is_kept = |(_, entry): (Epoch, &Entry)| {

@@ -7,8 +7,9 @@
 use super::Check;
 use crate::oracle::property::Guarantee::RecoveryIsolation;
 use quorate_node::Input;
-use quorate_node::cluster::{Change, ClusterState};
+use quorate_node::cluster::{Change, ClusterRow, ClusterState};
 use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use quorate_node::io::storage_op::{Fact, Step};
 use quorate_node::types::id::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ impl RecoveryOracle {
 
     /// Follows a node's epoch, at its start and after each input.
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
+        check_installed_history(check);
         let node = check.view.node;
         let (Some(sender), Some(last)) = (node.sender(), node.last_entry()) else { return };
         let epoch = check.cluster.epoch();
@@ -61,6 +63,27 @@ impl RecoveryOracle {
             None => check.require_always(RecoveryIsolation, is_kept || before == ClusterState::BOOTSTRAP_EPOCH, || {
                 format!("follows a forced recovery to {after}, which has given up its changes up to {before}")
             }),
+        }
+    }
+}
+
+/// Checks that a node stores the snapshot of another history only together with the recovery that has started it.
+fn check_installed_history(check: &Check<'_>) {
+    let facts =
+        || check.storage_steps().filter_map(|step| if let Step::Fact(fact) = step { Some(&**fact) } else { None });
+    let own = check.cluster.epoch().0.max(check.view.config.epochs_from);
+    for fact in facts() {
+        if let Fact::Cluster(ClusterRow::Applied(applied)) = fact
+            && applied.epoch.0 >= own.saturating_add(HISTORY_GAP_MIN)
+        {
+            let is_start =
+                |fact: &Fact| matches!(fact, Fact::Entry { epoch, .. } if !is_other_history(*epoch, applied.epoch));
+            check.require_always(RecoveryIsolation, facts().any(is_start), || {
+                format!(
+                    "moves on to {}, but could not tell a returning member where that history forked",
+                    applied.epoch
+                )
+            });
         }
     }
 }

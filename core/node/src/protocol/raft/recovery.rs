@@ -121,8 +121,10 @@ impl Raft {
             sometimes!(cx, "recovery: a node has changes that a forced recovery gave up");
             return true;
         }
-        // If the recoveries were lost on the way, the next fetch repeats them.
+        // If the recoveries were lost or overtaken, the next fetch repeats them. An empty node needs them too: it may be
+        // the one that a member of an earlier history asks.
         if let ConfigLogMessage::State { read: applied, rows } = message
+            && cx.recoveries.is_complete(applied.epoch, &cx.shared.config)
             && cx.recoveries.includes(applied.epoch, latest, &cx.shared.config)
         {
             sometimes!(cx, "recovery: a node follows the history of a forced recovery");
