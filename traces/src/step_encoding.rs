@@ -42,6 +42,8 @@ pub struct PlanSteps {
     pub gc_delay: Option<u64>,
     /// See [`WorkloadStep::WrongIds`].
     pub wrong_ids_every: Option<u32>,
+    /// See [`WorkloadStep::NewestReads`].
+    pub newest_reads_every: Option<u32>,
     /// See [`WorkloadStep::ReadErrors`].
     pub read_errors_per_million: Option<u32>,
     /// See [`WorkloadStep::Realistic`].
@@ -87,6 +89,7 @@ impl PlanSteps {
             WorkloadStep::Experiment(plan) => drop(self.experiment.get_or_insert(plan)),
             WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
             WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),
+            WorkloadStep::NewestReads { every } => self.newest_reads_every = self.newest_reads_every.or(Some(every)),
             WorkloadStep::ReadErrors { per_million } => {
                 self.read_errors_per_million = self.read_errors_per_million.or(Some(per_million));
             }

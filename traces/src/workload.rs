@@ -48,6 +48,11 @@ pub enum WorkloadStep {
         /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
         at: u64,
     },
+    /// Some reads of sibling keys see only the newest value, as a Redis `GET` does, and get a context for that value.
+    NewestReads {
+        /// The reads whose number is a multiple of this do so.
+        every: u32,
+    },
     /// The machines are connected like real ones, and must be as available as the manual says.
     #[doc(hidden)]
     Realistic(RealisticPlan),
@@ -184,7 +189,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 12] = [
+    pub(crate) const FIELDS: [&str; 13] = [
         "finalize",
         "scan",
         "transaction",
@@ -194,6 +199,7 @@ impl WorkloadStep {
         "wrong-ids",
         "read-errors",
         "version3",
+        "newest-reads",
         "realistic",
         "layout",
         "experiment",
@@ -211,6 +217,7 @@ impl WorkloadStep {
             | Self::Layout(_)
             | Self::Experiment(_)
             | Self::WrongIds { .. }
+            | Self::NewestReads { .. }
             | Self::ReadErrors { .. } => Some(0),
         }
     }
@@ -246,6 +253,7 @@ impl std::fmt::Display for WorkloadStep {
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
+            Self::NewestReads { every } => write!(f, "one read in {every} sees only the newest sibling"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
             Self::ReadErrors { per_million } => write!(f, "{per_million} of a million reads and scans fail"),
             Self::SlowReads(latency) => {

@@ -4,7 +4,7 @@ use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{OpKind, Plan};
+use quorate_traces::{OpKind, Plan, WorkloadStep};
 
 /// Uses its own random stream, so seeds without siblings are unaffected.
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
@@ -45,5 +45,8 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
             unique.resize(length.max(unique.len()), b'.');
             *value = Blob(unique.into());
         }
+    }
+    if rng.one_in(2) {
+        plan.directives.push(WorkloadStep::NewestReads { every: rng.pick(&[1, 2, 3]) }.into());
     }
 }

@@ -41,6 +41,7 @@
 //! | linearizable.rs | histories of linearizable keys are linearizable |
 //! | wal_loss.rs | the WAL reports no loss that did not happen, and no node is fenced without reason |
 //! | siblings.rs | a sibling disappears only when a write that saw it replaces it |
+//! | whole_states.rs | the result of a merge or a WAL replay equals its inputs |
 //! | acked_writes.rs | acknowledged writes survive and reach every replica, and replicas converge |
 
 mod acked_writes;
@@ -83,6 +84,7 @@ mod ttl;
 mod values;
 mod votes;
 mod wal_loss;
+mod whole_states;
 
 pub(crate) use chain_log::Sequenced;
 pub(crate) use chain_model::{ChainRequest, Head};

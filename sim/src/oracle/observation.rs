@@ -174,6 +174,8 @@ pub(crate) enum Observation<'a> {
     DotAssigned { node: usize, key: usize, version: Version, held: &'a Summary },
     /// A node reports to others the versions that it holds for a key.
     VersionsReported { node: usize, key: usize, held: &'a Summary },
+    /// A store has merged `incoming` into `old`, with the result `new`.
+    MergeCompleted { node: usize, key: usize, old: &'a Summary, incoming: &'a Summary, new: &'a Summary },
 
     /// A replica is about to purge a tombstone under this partition epoch.
     Purging { key: usize, epoch: Epoch, tombstone: &'a Record },
@@ -197,6 +199,8 @@ pub(crate) enum Observation<'a> {
     Started { node: usize, lost: &'a [wal::Lost], recovered: bool },
     /// A WAL ends before its last durable position without reporting a loss, and no fault excuses that.
     WalTruncated { node: usize, synced: LogPosition, recovered: LogPosition },
+    /// A node has replayed its WAL up to the position that its tree had `before` the crash.
+    Replayed { node: usize, before: &'a MapTree, after: &'a MapTree },
     /// The versions of a key that a node has recovered from its disk.
     Recovered { node: usize, key: usize, held: &'a Summary },
     /// A node cannot open its store.
@@ -301,6 +305,8 @@ impl<'a> Observation<'a> {
             | Self::OpenFailed { node, .. }
             | Self::Recovered { node, .. }
             | Self::VersionsReported { node, .. }
+            | Self::MergeCompleted { node, .. }
+            | Self::Replayed { node, .. }
             | Self::MerkleHash { node, .. }
             | Self::HintUsage { node, .. }
             | Self::RaftStateNotDurable { node, .. }

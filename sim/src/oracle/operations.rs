@@ -319,7 +319,9 @@ impl Oracles {
     fn check_read_is_durable(&self, keys: &Keys, op: u32, response: &ClientResponse, violations: &mut ViolationSink) {
         let OpState { key, needed, .. } = self.ops[op as usize];
         let (key, seen, versions) = (key as usize, response.context.summary(), keys[key as usize].versions);
-        if response.hints > 0 || versions == Versions::Head {
+        // A read of only the newest sibling has no event in its context if all siblings have expired.
+        let has_no_event = versions == Versions::Home && *seen == Summary::of(seen.newest());
+        if response.hints > 0 || versions == Versions::Head || has_no_event {
             return;
         }
         if needed > 1 && needed >= keys[key].majority() {

@@ -173,7 +173,7 @@ guarantees! {
     /// No two members share a name.
     UniqueNames "unique-names" OneOrder [],
     /// After `recover`, a member with changes that were given up neither follows it nor is answered.
-    RecoveryIsolation "recovery-isolation" OneOrder ["O42", "O44"],
+    RecoveryIsolation "recovery-isolation" OneOrder ["O42", "O44", "O47"],
     /// No change costs a partition its quorum, unless a disk was lost or declared lost.
     QuorumPreserved "quorum-preserved" Available ["O09"],
     /// Following the advice of `cluster status` ends every command, in a healthy cluster.
@@ -186,7 +186,8 @@ guarantees! {
     JointQuorum "joint-quorum" QuorumsMeet ["O06"],
     /// A partition drops a replica only after the others hold its data.
     SafeShrink "safe-shrink" WholeCopies ["O07"],
-
+    /// The rebalancer takes no member over its limit on concurrent moves.
+    MoveLimit "move-limit" NoStorm ["RU05"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
     ValidSettings "valid-settings" OneOrder [],
 
@@ -246,6 +247,10 @@ guarantees! {
     // Transfers
     /// A streamed batch has all rows of its range and is stored whole, and a stream skips no range.
     StreamContents "stream-contents" WholeCopies ["Y01", "Y02"],
+    /// A merge results in exactly the versions and events of its two inputs.
+    ExactMerge "exact-merge" NothingVanishes ["RU11"],
+    /// A replay of the WAL restores every row that the tree had before the crash, bookkeeping included.
+    ExactReplay "exact-replay" HonestLog ["RU12"],
     /// A replay deletes only the hints that it has read, reuses no number, and retries a stuck partition last.
     HintReplay "hint-replay" HintsArrive ["N08", "N17", "N26"],
 

@@ -6,6 +6,7 @@ use super::election::ElectionOracle;
 use super::property::{Guarantee, PendingViolation};
 use super::property::{Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
+use super::whole_states;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
 use crate::history::Ending;
 use crate::keys::Keys;
@@ -112,12 +113,14 @@ impl Oracles {
             | Observation::Purging { .. }
             | Observation::RecordHeld { .. }
             | Observation::VersionsReported { .. }
+            | Observation::MergeCompleted { .. }
             | Observation::StrayRecord { .. } => self.dispatch_storage(seen, violations),
             Observation::DiskDamaged { .. }
             | Observation::RecordDamaged { .. }
             | Observation::DiskReplaced { .. }
             | Observation::Started { .. }
             | Observation::WalTruncated { .. }
+            | Observation::Replayed { .. }
             | Observation::Recovered { .. }
             | Observation::UndetectedDiskLoss { .. }
             | Observation::DataLossAccepted { .. }
@@ -322,6 +325,9 @@ impl Oracles {
                 violations.record(key, None, self.durable.check_reported(node, key, held));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
+            Observation::MergeCompleted { node, key, old, incoming, new } => {
+                violations.record(key, None, whole_states::check_merge(node, old, incoming, new));
+            }
             Observation::StrayRecord { node, key } => violations.record(key, None, garbage::report_stray_record(node)),
             _ => unreachable!("{WRONG_TOPIC}"),
         }
@@ -352,6 +358,9 @@ impl Oracles {
             }
             Observation::WalTruncated { node, synced, recovered } => {
                 violations.record(None, None, WalLossOracle::report_silent_truncation(node, synced, recovered));
+            }
+            Observation::Replayed { node, before, after } => {
+                violations.record(None, None, whole_states::check_replay(node, before, after));
             }
             Observation::Recovered { node, key, held } => {
                 let held = &self.purges.restore_summary(key, held);

@@ -31,6 +31,7 @@
 //! | chain_state.rs | the client table, watches, and scans that wait for a commit |
 //! | cleanup.rs | the deletion of a moved partition goes on to its end |
 //! | joins.rs | a joiner deletes the rows that it cannot keep |
+//! | moves.rs | the limit on concurrent moves |
 
 mod chain_state;
 mod cleanup;
@@ -41,6 +42,7 @@ mod handoff;
 mod handshake;
 mod joins;
 mod lease_grants;
+mod moves;
 mod old_values;
 mod raft;
 mod raft_progress;
@@ -120,6 +122,7 @@ struct ProcessOracles {
     lease_grants: lease_grants::LeaseGrantOracle,
     exclusions: exclusions::ExclusionOracle,
     chain_state: chain_state::ChainStateOracle,
+    moves: moves::MoveOracle,
 }
 
 /// The node whose step is checked, and what is known about the rest of the run.
@@ -159,6 +162,7 @@ impl ProcessOracles {
             return;
         }
         self.raft_progress.on_step(check);
+        self.moves.on_step(check);
         self.gc_rounds.on_step(check);
         self.old_values.on_step(check);
         self.lease_grants.on_step(check, &mut across_boots.settings);
@@ -207,7 +211,6 @@ impl Oracles {
                 *process = ProcessOracles::default();
                 process.handoff.on_started(check);
                 process.handshake.on_started(check);
-
                 process.lease_grants.on_started(check);
                 repair.on_started(check);
                 raft.read_disk(check);

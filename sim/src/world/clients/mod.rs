@@ -54,6 +54,8 @@ pub(crate) struct Clients {
     transactions: Arc<BTreeMap<u32, TransactionPlan>>,
     /// See [`quorate_traces::WorkloadStep::WrongIds`].
     wrong_ids_every: Option<u32>,
+    /// See [`quorate_traces::WorkloadStep::NewestReads`].
+    newest_reads_every: Option<u32>,
     /// The think times of an experiment. `None` in other runs.
     think_times: Option<Vec<u64>>,
     /// The time at which a planned operation last ended.
@@ -145,6 +147,7 @@ impl Clients {
         Self {
             clients,
             wrong_ids_every: steps.wrong_ids_every,
+            newest_reads_every: steps.newest_reads_every,
             think_times: steps.experiment.as_ref().map(|it| it.think_times.clone()),
             transactions: Arc::new(steps.transactions.iter().map(|it| (it.of, it.clone())).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
@@ -491,7 +494,7 @@ impl Clients {
         assert!(progress.ending.is_none(), "an operation must end only once");
         progress.ending = Some(ending);
         progress.version = seen.as_ref().map(|(version, _)| *version);
-        let values = progress.values.clone();
+        let mut values = progress.values.clone();
         progress.ret = (ending != Ending::Unknown).then_some(cx.now);
         progress.outstanding.clear();
         if op < self.planned {
@@ -504,9 +507,15 @@ impl Clients {
             Versions::Clock if ending == Ending::Ok => context.summary().clone(),
             Versions::Home | Versions::Clock | Versions::Quorum | Versions::Head => info.summary_of(*version),
         };
-        let summary = seen.as_ref().map(summary_of);
+        // The context of such a read leaves out the other siblings, so it is no measure of how recent the read is.
+        let is_partial = self.is_newest_only(cx, op);
+        if is_partial {
+            values.truncate(1);
+        }
+        let summary = seen.as_ref().filter(|_| !is_partial).map(summary_of);
         if let (Ending::Ok, Some((version, context)), true) = (ending, seen, self.clients[client].sends_context) {
-            self.clients[client].seen.insert(key, (Summary::of(version), context));
+            let read = if is_partial { Summary::ABSENT } else { Summary::of(version) };
+            self.clients[client].seen.insert(key, (read, context));
         }
         cx.observe(Observation::OpEnded { op, record: &self.record_of(cx, op), seen: summary, values: &values });
         if cx.keys[key as usize].is_chained() {

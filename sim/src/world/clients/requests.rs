@@ -5,7 +5,7 @@ use crate::world::context::Context;
 use crate::world::machine::clock::WALL_CLOCK_START;
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::keyspace::{Consistency, Need, Regional};
+use quorate_node::types::keyspace::{Consistency, Need, Regional, Versions};
 use quorate_node::types::time::{Duration, WallTime};
 use quorate_node::types::version::{CausalContext, Dot, Hlc, Summary, Version};
 use quorate_traces::{Level, OpKind, Ttl};
@@ -48,6 +48,12 @@ impl Clients {
         planned_op.context.then(seen).flatten()
     }
 
+    pub(super) fn is_newest_only(&self, cx: &Context, op: u32) -> bool {
+        let (planned_op, info) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
+        let is_due = self.newest_reads_every.is_some_and(|every| planned_op.op.is_multiple_of(every));
+        is_due && planned_op.what == OpKind::Get && info.versions == Versions::Home
+    }
+
     pub(super) fn request(&self, cx: &Context, op: u32, call: u32) -> KeyRequest {
         let (planned_op, progress) = (&self.ops[op as usize], &self.progress[op as usize]);
         let context = progress.context.as_ref().map(|(_, context)| context.clone());
@@ -56,7 +62,7 @@ impl Clients {
         let presented = progress.named_version.filter(|_| self.calls[call as usize].attempt > 0);
         let transaction = self.transaction(op);
         let command = match planned_op.what {
-            OpKind::Get => Command::Get { context, newest_only: false },
+            OpKind::Get => Command::Get { context, newest_only: self.is_newest_only(cx, op) },
             OpKind::Put => {
                 let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
                 let ttl = match planned_op.lasts {

@@ -15,7 +15,7 @@ use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::storage::store::{OpenError, Store};
+use quorate_node::storage::store::{MapTree, OpenError, Store};
 use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_node::types::config::{BootstrapConfig, Config};
 use quorate_node::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
@@ -59,6 +59,8 @@ pub(crate) struct Host {
     pub(crate) may_hide_rot: bool,
     /// The durable WAL position when the last process died. Zero once the files were truncated or replaced.
     pub(crate) synced: LogPosition,
+    /// The rows that the last process had, unless the disk has been replaced since.
+    pub(crate) rows_at_crash: Option<MapTree>,
     /// The incarnation that the node's peers know.
     pub(crate) incarnation: Incarnation,
     /// The number of consecutive failures to open the store.
@@ -210,6 +212,7 @@ impl Host {
             down_after: Duration::ZERO,
             may_hide_rot: false,
             synced: LogPosition::ZERO,
+            rows_at_crash: None,
             incarnation: Incarnation(0),
             open_failures: 0,
             was_member: false,
@@ -361,6 +364,7 @@ impl Host {
         let Process::Up(running) = &mut self.process else { return };
         self.synced = running.store.synced();
         let mut tree = std::mem::take(running.store.tree_mut());
+        self.rows_at_crash = Some(tree.all().clone());
         let rng = &mut self.rng;
         let kept = match fate {
             // The process died but the machine did not, so the tree's writes survive in the page cache.
@@ -384,6 +388,7 @@ impl Host {
     /// Replaces the disk with an empty one. The machine must be down.
     pub(crate) fn wipe(&mut self) {
         self.disk.wipe();
+        self.rows_at_crash = None;
         self.versions.disk = ClusterVersion::INITIAL;
         (self.open_failures, self.may_hide_rot, self.synced) = (0, false, LogPosition::ZERO);
         self.process = Process::Down { tree: SimTree::default() };
@@ -399,7 +404,7 @@ impl Host {
             self.wipe();
         } else {
             self.disk.restore(&disk);
-            self.synced = LogPosition::ZERO;
+            (self.synced, self.rows_at_crash) = (LogPosition::ZERO, None);
             self.process = Process::Down { tree };
         }
         true

@@ -288,10 +288,17 @@ impl Hosts {
     }
 
     fn on_started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost]) {
+        let rows_at_crash = self.all[node].rows_at_crash.take();
         if self.all[node].disk.has_undetected_loss() {
             cx.on_undetected_disk_loss(node);
         } else if start == Start::Recovered {
             self.check_recovered_wal(cx, node);
+            let after = self.all[node].tree().all();
+            if let Some(before) = &rows_at_crash
+                .filter(|before| before.applied() == after.applied() && !self.all[node].tree().has_lost_rows())
+            {
+                cx.observe(Observation::Replayed { node, before, after });
+            }
         }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(detection) = &mut self.rollback_detection {
@@ -384,7 +391,12 @@ pub(in crate::world) fn report_completed_writes(
     for (key, done) in keys.iter().zip(done.iter()) {
         let Some((key, write)) = key.as_ref().map(|(key, write)| (*key as usize, write)) else { continue };
         match done {
-            StepOutcome::Merged { new, .. } => cx.observe(Observation::VersionsReported { node, key, held: new }),
+            StepOutcome::Merged { old, new } => {
+                if let KeyWrite::Merged(incoming) = write {
+                    cx.observe(Observation::MergeCompleted { node, key, old, incoming, new });
+                }
+                cx.observe(Observation::VersionsReported { node, key, held: new });
+            }
             StepOutcome::Minted(minted) => {
                 let held = minted.record.summary();
                 if let (Some(_), &KeyWrite::DotAssigned(version)) = (&minted.seen, write) {
