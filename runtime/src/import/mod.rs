@@ -46,8 +46,10 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// cannot be copied are listed, and the exit code is then 1. If the command is interrupted, run it again to resume.
 #[derive(Args, Debug)]
 pub(crate) struct Import {
-    /// The source: redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS
-    #[arg(value_name = "URL")]
+    #[arg(
+        value_name = "URL",
+        help = "The source: redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS"
+    )]
     source: String,
     /// File that contains the source's password, which is then not visible in the list of processes
     #[arg(long, value_name = "FILE")]
