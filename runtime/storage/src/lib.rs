@@ -15,6 +15,7 @@
 //! | `disk_engine`      | the choice of backend, and its record in a data directory                  |
 //! | `compactor`        | flushes and compactions                                                    |
 //! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others  |
+//! | `gradual_deletion` | frees the space of replaced tables in small steps                          |
 //! | `merge_control`    | stops a merge of all tables                                                |
 //! | `scrub`            | verifies the checksums of tables                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
@@ -61,6 +62,7 @@ mod expiring;
 mod fault;
 mod format_1;
 mod garbage;
+mod gradual_deletion;
 mod incremental_sync;
 mod index_log;
 pub mod inspect;

@@ -19,6 +19,7 @@ use crate::DiskEngine;
 use crate::alarms::Alarms;
 use crate::backend::{CompactionJob, Progress};
 use crate::builtin::MemtableKind;
+use crate::gradual_deletion::READER_WAIT;
 use crate::lsm::{LsmOptions, LsmTree};
 use crate::tests::{TestStore, test_each_engine};
 
@@ -249,4 +250,27 @@ fn merge_without_space_or_with_an_interruption_is_postponed_and_leaves_no_files(
     assert_eq!([RECLAIM, RECLAIM].map(|job| tree.step(job)), [Progress::Changed, Progress::Unchanged]);
     assert!(tree.bytes() < before * 6 / 10);
     assert_eq!(tree.missing_keys(), (0..KEYS / 2).collect::<Vec<_>>());
+}
+
+#[test]
+fn large_table_is_emptied_after_its_last_scan_has_ended() {
+    let mut tree = ManualTree::filled(u64::MAX);
+    tree.write(0..KEYS, Some(2_000));
+    tree.flush();
+    let tables = fs::read_dir(tree.folder.path().join("tree/tables")).unwrap().map(|file| file.unwrap().path());
+    let files = tables.map(|path| fs::File::open(path).unwrap());
+    let bytes = |file: &fs::File| file.metadata().unwrap().len();
+    let largest = files.max_by_key(bytes).unwrap();
+    let scan = tree.tree.backend().scan(&row(0).encode(), &row(9).encode(), tree.tree.cut().unwrap()).unwrap();
+    tree.write(0..KEYS, None);
+    tree.flush();
+    let began = Instant::now();
+    while tree.step(RECLAIM) == Progress::Changed {}
+    assert_eq!(scan.map(Result::unwrap).count(), 9);
+    // A reader that outlasts the wait frees the file itself.
+    let is_taken_over = began.elapsed() < READER_WAIT;
+    while tree.bytes() > KEYS * 400 || is_taken_over && bytes(&largest) > 0 {
+        assert!(began.elapsed() < Duration::from_secs(120), "{} bytes are left", bytes(&largest));
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }

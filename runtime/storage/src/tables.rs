@@ -4,12 +4,15 @@
 //! reads from a *pinned* set, which is replaced afterwards. The old set stays correct meanwhile: a compaction changes no
 //! visible row, and a flush keeps its memtables until its tables are pinned. Pinned files are not deleted.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use lsm_tree::table::filter::standard_bloom;
 use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, Table, Tree};
+
+use crate::gradual_deletion::GradualDeletion;
 
 type TableRows = Box<dyn Iterator<Item = Result<(Slice, Slice)>> + Send>;
 
@@ -31,7 +34,7 @@ pub(crate) trait Tables: Send + Sync + RefUnwindSafe {
 /// See the module documentation. The library's memtable must stay empty.
 pub(crate) struct PinnedTables {
     /// The lock keeps an older set from replacing a newer one.
-    tree: Mutex<AnyTree>,
+    tree: Mutex<(AnyTree, GradualDeletion)>,
     set: RwLock<Arc<TableSet>>,
 }
 
@@ -46,7 +49,8 @@ struct TableSet {
 
 impl PinnedTables {
     pub(crate) fn new(tree: AnyTree) -> Self {
-        Self { set: RwLock::new(Arc::new(TableSet::of(&tree))), tree: Mutex::new(tree) }
+        let set = RwLock::new(Arc::new(TableSet::of(&tree)));
+        Self { set, tree: Mutex::new((tree, GradualDeletion::start())) }
     }
 
     fn set(&self) -> Arc<TableSet> {
@@ -78,10 +82,12 @@ impl Tables for PinnedTables {
     }
 
     fn refresh(&self) {
-        let tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = Arc::new(TableSet::of(&tree));
-        // The old set outlives the write lock, because dropping it may delete files.
-        let _old = std::mem::replace(&mut *self.set.write().unwrap_or_else(PoisonError::into_inner), new);
+        let (tree, deletion) = &*self.tree.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = Arc::new(TableSet::of(tree));
+        let kept: HashSet<_> = new.runs.iter().flatten().map(Table::id).collect();
+        let old = std::mem::replace(&mut *self.set.write().unwrap_or_else(PoisonError::into_inner), new);
+        let replaced = old.runs.iter().flatten().filter(|table| !kept.contains(&table.id()));
+        replaced.for_each(|table| deletion.add(table));
     }
 }
 
