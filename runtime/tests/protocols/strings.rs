@@ -171,3 +171,19 @@ fn watch_of_a_missing_key_notices_only_later_writes_across_a_purge() {
         check(&mut watcher, key, &format!("MULTI; SET K 2; EXEC; => {reply}\nWATCH K; MULTI; SET K 3; EXEC; => [OK]"));
     }
 }
+
+#[test]
+fn pipelined_writes_of_one_chain_key_reply_as_if_sent_one_by_one() {
+    let (_cluster, mut client) = start(Setup::THREE);
+    let script = "SET K 1; SET K 9223372036854775806; INCR K; INCR K; DECRBY K 9223372036854775807; APPEND K x; INCR K; \
+                  SET K 5 EX 900; INCRBYFLOAT K 0.5; INCR K; INCRBYFLOAT K 0.5; APPEND K 0; PERSIST K; SET K 7; SET K 0";
+    let commands = |key: &str| {
+        let commands = script.split("; ").chain(["INCR K"; 300]).chain(["GET K"]);
+        commands.map(|command| command.replace(" K", &format!(" {key}"))).collect::<Vec<_>>()
+    };
+    let expected: Vec<String> = commands("cas:alone").iter().map(|command| run(&mut client, command)).collect();
+    assert_eq!(expected.last().unwrap(), "300");
+    for _ in 0..2 {
+        assert_eq!(client.pipeline(commands("cas:pipelined")).iter().map(show).collect::<Vec<_>>(), expected);
+    }
+}

@@ -24,7 +24,8 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
             if let (Some(key), Op::Put | Op::Del) = (&key, op) {
                 error.retry_token = outcome::retry_token(&endpoint.tokens, &response, key.bytes(), value.as_deref());
             }
-            Writer::new(output.tail(), protocol).error(error);
+            let commands = if let ReplyShape::Transaction(plan) = &shape { plan.commands() } else { 1 };
+            (0..commands).for_each(|_| Writer::new(output.tail(), protocol).error(&error));
         }
         State::Answered(response, now) => {
             let token = || {

@@ -16,7 +16,7 @@ use super::command::{Action, Command};
 use super::commands;
 use super::decode::{ARG_BYTES_MAX, Bounds, Decoder, Malformed, Progress, Request, SLICE_SHARE};
 use super::endpoint::{Endpoint, SessionLimits};
-use super::exchange::{Access, CallContext, Close, CloseReason, Exchange, HostCall, ListingResult};
+use super::exchange::{Access, CallContext, Close, CloseReason, CombinedWrites, Exchange, HostCall, ListingResult};
 use super::listing::{Answer, Listing};
 use super::login::Authentication;
 use super::output::Output;
@@ -199,6 +199,7 @@ impl Session {
         let mut consumed = 0;
         let received = input.len() - self.input_counted;
         let mut has_accepted = false;
+        let mut combined = CombinedWrites::default();
         self.is_blocked = false;
         if self.exchange.auth.refresh() {
             self.close_if_refused();
@@ -229,6 +230,7 @@ impl Session {
                         self.bytes_wanted = 1;
                         break;
                     }
+                    combined.close(&mut self.exchange, &mut turn);
                     self.reject_oversized(decoder.has_too_many_args());
                     (self.last_request_at, has_accepted) = (now.monotonic, true);
                     consumed += bytes;
@@ -243,6 +245,12 @@ impl Session {
             let frame = &input[consumed..consumed + frame_bytes];
             let request = decoder.request(frame);
             let command = request.arg_if(0).and_then(commands::lookup);
+            if self.combine(&mut combined, &turn, command, &request) {
+                consumed += frame_bytes;
+                decoder.take();
+                continue;
+            }
+            combined.close(&mut self.exchange, &mut turn);
             if !self.can_accept(command, &request) {
                 self.is_blocked = true;
                 self.bytes_wanted = 1;
@@ -250,6 +258,7 @@ impl Session {
             }
             self.last_request_at = now.monotonic;
             has_accepted = true;
+            let (call, slot) = (turn.calls.len(), self.exchange.next_slot());
             if frame_bytes * SLICE_SHARE < self.input_allocated {
                 self.execute_tracked(&mut turn, command, &request);
                 consumed += frame_bytes;
@@ -261,12 +270,16 @@ impl Session {
                 self.execute_tracked(&mut turn, command, &request);
             }
             decoder.take();
+            if turn.calls.len() == call + 1 {
+                combined.open(call, slot);
+            }
             if let Some(mut requests) = self.exchange.client.transaction.replay.take() {
                 requests.extend_from_slice(&input[consumed..]);
                 self.set_input_allocated(requests.capacity());
                 (input, consumed) = (requests, 0);
             }
         }
+        combined.close(&mut self.exchange, &mut turn);
         input.advance(consumed);
         if self.exchange.close != Close::No {
             // The remaining input will never be parsed.
@@ -280,6 +293,26 @@ impl Session {
         let has_begun = !self.is_blocked && (!self.input.is_empty() || self.decoder.is_within_request());
         let began = self.request_since.filter(|_| !has_accepted).unwrap_or(now.monotonic);
         self.request_since = has_begun.then_some(began);
+    }
+
+    /// Adds a request to the writes before it, if it can share their call. Returns whether it has.
+    fn combine(
+        &mut self,
+        combined: &mut CombinedWrites,
+        turn: &CallContext<'_>,
+        command: Option<&'static Command>,
+        request: &Request<'_>,
+    ) -> bool {
+        let Some(command) = command.filter(|it| it.keys == commands::ONE_KEY && it.accepts_arg_count(request.len()))
+        else {
+            return false;
+        };
+        // An invalid request gets its error when it runs alone.
+        let parse = || commands::parse_step(command.name, request, turn.now.wall).ok().flatten();
+        let Some(slot) = combined.add(&mut self.exchange, turn.calls, request, parse) else { return false };
+        self.exchange.connection.last_command.set((command.name, turn.now.monotonic));
+        self.tracker.on_executed(&self.exchange, turn.now, (command, request), Some(slot));
+        true
     }
 
     fn execute_tracked(

@@ -47,7 +47,7 @@ pub(super) enum StepReply {
 pub(super) struct Plan {
     pub(super) transaction: Transaction,
     replies: Vec<StepReply>,
-    /// Whether the reply is the array of an `EXEC`.
+    /// Whether the reply is the array of an `EXEC`. Otherwise each step is a command of its own.
     is_exec: bool,
 }
 
@@ -60,6 +60,11 @@ impl Step {
     /// Returns whether the step reads or writes a key.
     pub(super) fn uses_key(&self) -> bool {
         self.operation != Operation::Read || matches!(self.reply, StepReply::Before(_))
+    }
+
+    /// Returns whether the reply needs more than the outcome. One that does not survives a failure of the head.
+    pub(super) fn needs_results(&self) -> bool {
+        !matches!(self.reply, StepReply::OkOrNull | StepReply::Flag)
     }
 
     /// Returns whether the reply reveals the key's state, so that the right to write is not enough.
@@ -93,13 +98,33 @@ impl Watched {
 
 impl Plan {
     /// Plans a command outside `MULTI`.
-    pub(super) fn single(Step { operation, reply }: Step) -> Self {
-        let mut transaction = Transaction::new(vec![operation]);
-        // Without results, the outcome survives a failure of the head.
-        if !matches!(reply, StepReply::OkOrNull | StepReply::Flag) {
-            transaction = transaction.with_results();
+    pub(super) fn single(step: Step) -> Self {
+        Self::combined(vec![step])
+    }
+
+    /// Plans consecutive commands outside `MULTI`. If there are several, none may have a condition.
+    pub(super) fn combined(steps: Vec<Step>) -> Self {
+        let needs_results = steps.iter().any(Step::needs_results);
+        let (operations, replies) = steps.into_iter().map(|step| (step.operation, step.reply)).unzip();
+        let transaction = Transaction::new(operations);
+        Self {
+            transaction: if needs_results { transaction.with_results() } else { transaction },
+            replies,
+            is_exec: false,
         }
-        Self { transaction, replies: vec![reply], is_exec: false }
+    }
+
+    /// Returns the argument of [`Self::single`], if the plan was made that way.
+    pub(super) fn single_step(&self) -> Option<Step> {
+        match (self.transaction.operations(), &self.replies[..], self.is_exec) {
+            ([operation], [reply], false) => Some(Step { operation: operation.clone(), reply: reply.clone() }),
+            _ => None,
+        }
+    }
+
+    /// Returns the number of commands that wait for a reply.
+    pub(super) fn commands(&self) -> usize {
+        if self.is_exec { 1 } else { self.replies.len() }
     }
 
     /// Plans an `EXEC`.
@@ -122,7 +147,7 @@ impl Plan {
             return match self.is_exec {
                 // The watched key has changed.
                 true => writer.null_array(),
-                false => write_condition(&self.replies[0], is_applied, &mut writer),
+                false => self.replies.iter().for_each(|reply| write_condition(reply, is_applied, &mut writer)),
             };
         };
         if self.is_exec {

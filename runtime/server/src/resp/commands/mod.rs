@@ -31,7 +31,7 @@ use super::command::{Action, Command};
 use super::exchange::Access;
 
 const NO_KEY: [i32; 3] = [0, 0, 0];
-const ONE_KEY: [i32; 3] = [1, 1, 1];
+pub(super) const ONE_KEY: [i32; 3] = [1, 1, 1];
 const ALL_KEYS: [i32; 3] = [1, -1, 1];
 const KEY_VALUE_PAIRS: [i32; 3] = [1, -1, 2];
 

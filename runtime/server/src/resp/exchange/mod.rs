@@ -7,9 +7,11 @@
 //! client's identity. The size of a read's reply is unknown when the read is sent. A new connection is therefore
 //! assumed to read large values, which allows only a few concurrent reads, and each reply corrects the estimate.
 
+mod combine;
 mod memory;
 mod multi_key;
 
+pub(super) use combine::CombinedWrites;
 pub(crate) use memory::usage;
 
 use super::client::{Client, ConnectionLevels};
