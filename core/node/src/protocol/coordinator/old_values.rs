@@ -69,6 +69,11 @@ impl Query {
     pub(super) fn may_lack_purged(&self, context: &Summary, floor: Hlc, is_sloppy: bool) -> bool {
         // A sibling context can combine purged events with newer ones. A fallback could hold the missing event, though.
         let has_newest = !is_sloppy && context.events().is_some() && self.seen.newest() >= context.newest();
-        floor > Hlc::ZERO && (context.newest().hlc <= floor || has_newest) && self.tally.unanswered().next().is_none()
+        // A replica that has refused may still hold it.
+        let is_complete = || {
+            self.tally.unanswered().next().is_none()
+                && !self.tally.missing().any(|replica| self.tally.counts_toward_quorum(replica))
+        };
+        floor > Hlc::ZERO && (context.newest().hlc <= floor || has_newest) && is_complete()
     }
 }
