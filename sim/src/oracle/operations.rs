@@ -229,7 +229,9 @@ impl Oracles {
                 }
             }
         };
-        if has_quorum(&config.old) && has_quorum(&config.new) {
+        // A restarted node that no peer has confirmed reads only its own replica, also during a move.
+        let is_own_read = what == Some(OpKind::Get) && !info.is_register && needed == 1 && repliers.len() == 1;
+        if has_quorum(&config.old) && (is_own_read || has_quorum(&config.new)) {
             return Ok(());
         }
         fail_check(

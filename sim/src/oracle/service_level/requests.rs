@@ -278,7 +278,10 @@ impl Assessment<'_> {
         // A coordinator waits somewhat longer than one pass before it tries a relay.
         let passes =
             if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 3 };
-        passes * hops * hop <= conditions.timeouts.request
+        // After a change, neighbours exchange the configuration first, and an update that arrived too early is resent.
+        let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
+        let delay = u64::from(is_changing) * (hops * conditions.round_trip + 2 * conditions.timeouts.resend);
+        passes * hops * hop + delay <= conditions.timeouts.request
             && serving.iter().any(|&member| nodes.contains(&index(member)) && self.has_space(index(member)))
     }
 }

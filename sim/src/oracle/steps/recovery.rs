@@ -93,6 +93,11 @@ pub(super) fn is_foreign(input: &Input, cluster: &ClusterState) -> bool {
     matches!(input, Input::Message { message, .. } if is_other_history(message.epoch, cluster.epoch()))
 }
 
+/// Like [`is_foreign`], but also if one side is at the bootstrap epoch, whose members need not be on empty disks.
+pub(super) fn may_be_foreign(input: &Input, cluster: &ClusterState) -> bool {
+    matches!(input, Input::Message { message, .. } if message.epoch.0.abs_diff(cluster.epoch().0) >= HISTORY_GAP_MIN)
+}
+
 /// Checks that a node answers a message from another history only to exchange the configuration.
 pub(super) fn check_foreign_message(check: &Check<'_>, input: &Input) {
     let Input::Message { from, message } = input else { return };

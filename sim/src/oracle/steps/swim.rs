@@ -4,6 +4,7 @@
 //! rules need only the messages that one node has sent and received. Times are in microseconds, on its own clock.
 
 use super::Check;
+use super::recovery::may_be_foreign;
 use crate::oracle::property::Property::{DetectionBound, NoFlapping};
 use quorate_node::Effect;
 use quorate_node::io::effect::{MembershipNotice, Notice};
@@ -45,7 +46,8 @@ impl SwimOracle {
             if let MembershipMessage::Ack { number, .. } = body {
                 self.indirect.take_if(|(probe, ..)| probe == number);
             }
-            if check.is_from_current_member() {
+            if check.is_from_current_member() && !check.input.is_some_and(|input| may_be_foreign(input, check.cluster))
+            {
                 self.on_accepted(check, from, body);
             }
         }

@@ -43,6 +43,15 @@ pub(super) fn has_happened(command: &Command, hosts: &Hosts, fleet: &Fleet, clus
     }
 }
 
+/// Returns whether the surveyed state is the requested one, and no majority has applied a later one. No command can have
+/// reported the later change yet, so this one may be ordered before it.
+pub(super) fn precedes_latest_change(command: &Command, hosts: &Hosts, fleet: &Fleet, survey: &Survey) -> bool {
+    let voters = || survey.members.iter().filter(|member| member.is_voter);
+    let behind = voters().filter(|voter| hosts.epoch(index(voter.id)).is_some_and(|epoch| epoch <= survey.epoch));
+    2 * behind.count() > voters().count()
+        && survey.state.as_ref().is_some_and(|state| has_happened(command, hosts, fleet, state))
+}
+
 /// Returns a serving member that has not applied a setting at the moment when its command reports success. All members
 /// must have new levels. Any other setting need not have reached a member that the operator cannot reach.
 pub(super) fn uninformed_member(

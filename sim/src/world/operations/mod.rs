@@ -221,7 +221,12 @@ impl RunningCommand {
                 }
                 return true;
             }
-            Outcome::Done if self.happened_at.is_some() => self.on_done(cx, hosts, &survey),
+            Outcome::Done
+                if self.happened_at.is_some()
+                    || checks::precedes_latest_change(&self.command, hosts, fleet, &survey) =>
+            {
+                self.on_done(cx, hosts, &survey)
+            }
             Outcome::Refused(refusal) => self.report(cx, "is refused", || format!(": {refusal}")),
             outcome => {
                 let reason =
