@@ -69,10 +69,6 @@ pub(super) const APPLIED_OF_FORMAT_1: &[u8] = b"sapplied";
 /// A value smaller than this is copied out of the block it was read from, so that the cache does not keep a whole block
 /// alive for a few bytes.
 const COPY_BELOW: usize = 16 * 1024;
-/// The library's fixed number of levels. It fills the last one first.
-const LEVELS: usize = 7;
-/// With the default `bloom_bits`, this makes false positives about 18 times rarer.
-const UPPER_BLOOM_FACTOR: f32 = 1.6;
 
 /// A failure to open a tree. Nothing was modified.
 #[derive(Debug, thiserror::Error)]
@@ -397,12 +393,7 @@ pub(super) fn library_config(folder: &Path, options: &LsmOptions) -> lsm_tree::C
 }
 
 fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNumberCounter) -> lsm_tree::Config {
-    // A write of a new key probes every run, and each false positive costs a disk read and a block of the cache. The
-    // levels above the last have most of the runs but few of the keys, so larger filters there are cheap.
-    let bloom =
-        |factor| FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits) * factor));
-    let mut filters = [bloom(UPPER_BLOOM_FACTOR); LEVELS];
-    filters[LEVELS - 1] = bloom(1.0);
+    let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits)));
     let config = lsm_tree::Config::new(folder, versions, SequenceNumberCounter::default())
         .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_tables_max()))))
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
@@ -410,7 +401,7 @@ fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNu
         // index or filter would not be admitted, and every lookup would read it again.
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
-        .filter_policy(FilterPolicy::new(filters));
+        .filter_policy(FilterPolicy::all(bloom));
     match options.compress {
         true => config,
         false => config.data_block_compression_policy(CompressionPolicy::all(CompressionType::None)),

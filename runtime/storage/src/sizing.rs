@@ -7,7 +7,7 @@ use crate::memory_limit::memory_limit;
 
 /// The Bloom filters and block indexes of small rows take about this fraction of their tables. If they do not fit in
 /// the cache, a point read needs several disk reads.
-const TABLE_BYTES_PER_CACHE_BYTE: u64 = 32;
+const TABLE_BYTES_PER_CACHE_BYTE: u64 = 24;
 /// The cache grows to at most this fraction of the memory.
 const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 4;
 
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn cache_grows_with_the_tables_up_to_a_quarter_of_the_memory() {
-        for (tables, memory, cache) in [(0, 64, 1), (31, 64, 1), (320, 64, 10), (1_024, 64, 16), (1_024, 0, 1)] {
+        for (tables, memory, cache) in [(0, 64, 1), (23, 64, 1), (240, 64, 10), (1_024, 64, 16), (1_024, 0, 1)] {
             assert_eq!(fit(tables * GIB, memory * GIB, GIB), cache * GIB, "{tables} GiB of tables, {memory} of memory");
         }
     }

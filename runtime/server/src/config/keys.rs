@@ -260,14 +260,14 @@ sections! {
         memtable: Size = Size(64 << 20), Size(1 << 20)..=Size(4 << 30);
         /// Size of the cache of recently read or overwritten records.
         record_cache: Size = Size(64 << 20);
-        /// Size of the LSM tree's block cache. Unless it is set, it grows at each start to 1/32 of the data on disk, up to a
+        /// Size of the LSM tree's block cache. Unless it is set, it grows at each start to 1/24 of the data on disk, up to a
         /// quarter of the memory.
         block_cache: Size = Size(256 << 20);
         /// Number of threads that read rows from the disk. With 0, the event loop reads them, which is faster if all data
         /// fits in memory; 0 to 256.
         read_threads: usize = 16, 0..=256;
         /// Bloom filter bits per key. The filters avoid disk reads for absent keys; 0 to 32.
-        bloom_bits: u8 = 10, 0..=32;
+        bloom_bits: u8 = 16, 0..=32;
         /// Compression of the LSM tree: `lz4` or `none`.
         compression: String = "lz4".to_owned(), ["lz4", "none"];
         /// Client writes are rejected while disk usage, including that of other programs, is above this share. A
