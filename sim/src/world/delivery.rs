@@ -99,15 +99,7 @@ impl Hosts {
                 ..Action::by_node(name.from as usize, description)
             }
         });
-        let is_background =
-            message.body.kind().is_background() || self.may_repeat_forever(&message.body, [node, to as usize]);
-        self.schedule_delivery(cx, name, fate, bytes, is_background);
-    }
-
-    /// Returns whether a message may belong to the repair of a damaged row, which fails again in every round.
-    fn may_repeat_forever(&self, body: &Body, ends: [usize; 2]) -> bool {
-        let is_damaged = |node: usize| self.all.get(node).is_some_and(|host| host.tree().is_damaged_anywhere());
-        matches!(body, Body::Hint(_) | Body::Repair(_)) && ends.into_iter().any(is_damaged)
+        self.schedule_delivery(cx, name, fate, bytes, message.body.kind().is_background());
     }
 
     /// Schedules a message's delivery according to its fate: once, twice, corrupted or not at all.
