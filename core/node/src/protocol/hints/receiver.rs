@@ -1,8 +1,8 @@
 //! Hint replay, receiver side: admission control and throttling.
 //!
 //! At most two senders are admitted at a time. A sender makes an offer and starts when it gets a grant; the others wait
-//! until one finishes. A node that has just returned can therefore serve its clients however many peers hold hints for
-//! it.
+//! until one finishes or stops sending. A node that has just returned can therefore serve its clients however many peers
+//! hold hints for it.
 //!
 //! After storing each batch, the node pauses before it acknowledges, and senders send no more until then. By default
 //! the pause is three times as long as the batch took ([`Config::refill_share`]). If the machine or the disk is busy, a
@@ -27,7 +27,7 @@ use crate::types::keyspace::Versions;
 use crate::types::row::Row;
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Record;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,8 @@ const SENDERS_MAX: usize = 2;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HintReceiver {
     admitted: BTreeMap<NodeId, Instant>,
-    waiting: BTreeSet<NodeId>,
+    /// In the order of their first offers.
+    waiting: VecDeque<NodeId>,
     /// The number of records being written. `busy_since` is when it last rose from zero.
     pending_writes: usize,
     busy_since: Instant,
@@ -47,16 +48,23 @@ pub(super) struct HintReceiver {
 
 impl HintReceiver {
     pub(super) fn on_offer(&mut self, cx: &mut Context<'_>, from: NodeId) {
+        // A sender that offers again and again, because it cannot read its hints, must not keep the others waiting.
+        match self.admitted.get(&from).filter(|_| !self.waiting.is_empty()) {
+            Some(until) if *until > cx.instant() => return send_grant(cx, from),
+            Some(_) => self.on_sender_done(cx, from),
+            None => {}
+        }
         let now = cx.instant();
         self.admitted.retain(|_, until| *until > now);
         if self.admitted.len() >= SENDERS_MAX && !self.admitted.contains_key(&from) {
-            self.waiting.insert(from);
+            if !self.waiting.contains(&from) {
+                self.waiting.push_back(from);
+            }
             return sometimes!(cx, "hint receiver: sender must wait for a grant");
         }
-        self.waiting.remove(&from);
+        self.waiting.retain(|sender| *sender != from);
         self.admitted.insert(from, now + cx.link(from).timeout());
-        let bytes = cx.shared.config.hint_window_bytes;
-        cx.send(from, Body::Hint(HintMessage::Grant { bytes }));
+        send_grant(cx, from);
     }
 
     /// Extends an admitted sender's grant. Returns false if the sender has not been admitted.
@@ -101,7 +109,7 @@ impl HintReceiver {
     /// Handles the end of a sender's replay, and admits the next waiting sender.
     pub(super) fn on_sender_done(&mut self, cx: &mut Context<'_>, from: NodeId) {
         self.admitted.remove(&from);
-        if let Some(next) = self.waiting.pop_first() {
+        if let Some(next) = self.waiting.pop_front() {
             self.on_offer(cx, next);
         }
     }
@@ -160,6 +168,11 @@ impl Hints {
         sometimes!(cx, !has_capacity, "hint receiver: forwarded record is dropped for lack of capacity");
         has_capacity
     }
+}
+
+fn send_grant(cx: &mut Context<'_>, to: NodeId) {
+    let bytes = cx.shared.config.hint_window_bytes;
+    cx.send(to, Body::Hint(HintMessage::Grant { bytes }));
 }
 
 /// Returns the partition of a replayed record, or `None` if this node is not a replica of the key or disagrees with the
