@@ -51,7 +51,10 @@ impl ReplayOracle {
                     let abandoned = self.unacknowledged.range((to, 0)..=(to, u64::MAX));
                     let partitions: BTreeSet<PartitionRef> = abandoned.map(|(_, partition)| *partition).collect();
                     self.unacknowledged.retain(|(target, _), _| *target != to);
-                    self.stuck.extend(partitions.first().filter(|_| partitions.len() == 1).map(|only| (to, *only)));
+                    // A backlog that appears later may come after the next partition has been chosen.
+                    let has_choice =
+                        partitions.len() == 1 && check.view.node.hints().get(&to).is_some_and(|count| *count > 1);
+                    self.stuck.extend(partitions.first().filter(|_| has_choice).map(|only| (to, *only)));
                 }
                 Body::Hint(HintMessage::Weigh { of }) => {
                     let partition = PartitionRef::new(of.group, of.partition);
