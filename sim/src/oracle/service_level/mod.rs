@@ -40,7 +40,7 @@ use progress::Progress;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata};
 use quorate_node::io::effect::Outcome;
-use quorate_node::io::message::{Body, ChainMessage, HintMessage, RepairMessage};
+use quorate_node::io::message::{Body, ChainMessage, HintMessage, RepairMessage, ReplicaReply};
 use quorate_node::types::config::server_defaults;
 use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::keyspace::{Need, Versions};
@@ -274,7 +274,10 @@ impl ServiceLevelOracle {
         }
         let (conditions, has_large_values) = (&self.conditions, !self.large_keys.is_empty());
         match sent.body {
-            Body::Hint(HintMessage::Keep { .. }) => self.progress.on_new_hint(sent.to),
+            // After a refusal, a coordinator may keep a hint itself, which takes no message.
+            Body::Hint(HintMessage::Keep { .. }) | Body::ReplicaReply(ReplicaReply::Refused { .. }) => {
+                self.progress.on_new_hint(sent.to)
+            }
             Body::Repair(RepairMessage::List { .. }) => self.costs.on_keys_listed(),
             // A large value on a thin link holds up the updates behind it.
             Body::Chain(ChainMessage::Append { of, update })
