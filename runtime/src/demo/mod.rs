@@ -278,7 +278,7 @@ impl Demo {
             locals: None,
             locks: None,
             counter: None,
-            library_operations: None,
+            rust_client_operations: None,
             levels: None,
         };
         print_introduction(console, &cluster, &layout);
@@ -311,7 +311,7 @@ impl Demo {
                     .or_exit(Exit::Bug)?,
             );
             load.set_rate(0);
-            stats.library_operations = Some(library.stop().await);
+            stats.rust_client_operations = Some(library.stop().await);
             if let Some(levels) = &stats.levels {
                 levels.stop().await;
             }

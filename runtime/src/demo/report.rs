@@ -41,7 +41,7 @@ pub(super) struct RunStats {
     pub(super) locks: Option<LockResults>,
     pub(super) counter: Option<CounterResults>,
     /// The number of operations that users of the client library completed.
-    pub(super) library_operations: Option<u64>,
+    pub(super) rust_client_operations: Option<u64>,
     pub(super) levels: Option<Rc<LevelWorkload>>,
     /// The requests at a local consistency level in isolated regions.
     pub(super) locals: Option<AvailabilityCounts>,
@@ -114,8 +114,9 @@ impl RunStats {
         headline.extend(
             self.counter.as_ref().map(|counter| format!(", {} scripted increments", grouped(counter.increments))),
         );
-        headline
-            .extend(self.library_operations.map(|count| format!(", {} operations of the Rust client", grouped(count))));
+        headline.extend(
+            self.rust_client_operations.map(|count| format!(", {} operations of the Rust client", grouped(count))),
+        );
         let locals = self.locals.and_then(|locals| locals.describe("local_quorum requests in isolated regions"));
         headline.extend(locals.map(|text| format!(", {text}")));
         if result.lww_keys > 0 {
@@ -147,7 +148,7 @@ impl RunStats {
             "in_cut_off_regions": self.locals.map(AvailabilityCounts::to_json),
             "locks": self.locks.as_ref().map(LockResults::to_json),
             "scripted_increments": self.counter.as_ref().map(|counter| counter.increments),
-            "rust_client_operations": self.library_operations,
+            "rust_client_operations": self.rust_client_operations,
             "ledger_writes": result.writes_checked, "us": took.as_micros() as u64,
             "longest_gap_us": done.longest_gap.as_micros() as u64,
             "longest_gap_faults": done.longest_gap_faults.names(),
