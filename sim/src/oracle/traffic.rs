@@ -5,7 +5,7 @@
 //! a frequent protocol could hide another that sends ten times too much.
 
 use super::property::{CheckResult, Property, fail_check};
-use quorate_node::io::message::{ChainKind, ConfigLogKind, Kind};
+use quorate_node::io::message::{ChainKind, ConfigLogKind, Kind, StreamKind};
 use quorate_node::types::keyspace::Versions;
 use quorate_traces::{Cluster, Timeouts};
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ pub(crate) struct TrafficOracle {
 pub(crate) struct MessageCounts {
     /// The messages of each periodic protocol.
     periodic: [u64; PERIODIC_PROTOCOLS.len()],
-    /// The number and total bytes of the messages that transfer data between members.
+    /// The number and total bytes of the messages that transfer data between members. The bytes include streams' batches.
     transfers: (u64, u64),
     /// All other messages: those that a request waits for, or that change a node's data.
     others: u64,
@@ -94,7 +94,8 @@ impl MessageCounts {
             _ => None,
         };
         *protocol.map_or(&mut self.others, |at: usize| &mut self.periodic[at]) += 1;
-        self.bytes += bytes as u64;
+        let has_values = kind == Kind::Stream(StreamKind::Batch);
+        *(if has_values { &mut self.transfers.1 } else { &mut self.bytes }) += bytes as u64;
     }
 
     /// Returns the traffic since the counts `before`.
