@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 const WARM_UP: Duration = Duration::from_millis(300);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const FILL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// How clients use a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +19,10 @@ pub enum Access {
     Chain,
     Redis,
     Etcd,
+    /// A single node.
+    Plain,
+    /// A single node, with values of 1 kB.
+    Large,
 }
 
 /// One side of a comparison. Its clients are spread over the first `nodes` nodes.
@@ -59,7 +64,7 @@ impl Target<'_> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            match self.run(Load { kind: Kind::Fill, clients: 50, pipeline: 8, rate: None }, START_TIMEOUT).await {
+            match self.run(Load { kind: Kind::Fill, clients: 50, pipeline: 32, rate: None }, FILL_TIMEOUT).await {
                 Err(_) if Instant::now() < deadline => {}
                 result => return result.map(drop),
             }
@@ -73,12 +78,13 @@ impl Target<'_> {
 
     async fn connect(self, number: usize) -> Result<Client> {
         let port = self.cluster.client_port(number % self.nodes);
-        Ok(match self.access {
-            Access::Quorum => Client::Resp(resp::Client::connect(port, b"key:", false).await?),
-            Access::Chain => Client::Resp(resp::Client::connect(port, b"cas:", false).await?),
-            Access::Redis => Client::Resp(resp::Client::connect(port, b"key:", true).await?),
-            Access::Etcd => Client::Etcd(Box::new(etcd::Client::connect(port).await?)),
-        })
+        let prefix = match self.access {
+            Access::Etcd => return Ok(Client::Etcd(Box::new(etcd::Client::connect(port).await?))),
+            Access::Chain => b"cas:",
+            Access::Quorum | Access::Redis | Access::Plain | Access::Large => b"key:",
+        };
+        let (waits, is_large) = (matches!(self.access, Access::Redis), matches!(self.access, Access::Large));
+        Ok(Client::Resp(resp::Client::connect(port, prefix, waits, is_large).await?))
     }
 
     async fn measure(self, load: Load, time: Duration) -> Result<Measurement> {

@@ -1,16 +1,19 @@
-//! Benchmarks Quorate against Redis and etcd, each with three nodes on this machine, in alternating rounds.
+//! Benchmarks Quorate against Redis, etcd and Kvrocks on this machine, in alternating rounds.
 //!
 //! ```text
 //! cargo run --release --manifest-path runtime/peers/Cargo.toml -- QUORATE ETCD [ROUNDS] [SECONDS] [SUITE...]
 //! ```
 //!
-//! It needs Linux, `redis-server`, etcd 3.4 or later and, to build, `protoc`. Keys have 14 bytes and values 100.
+//! It needs Linux, `redis-server`, etcd 3.4 or later and, to build, `protoc`. Keys have 14 bytes and values 100,
+//! and clusters three nodes. The last two suites need `kvrocks` in the `PATH`, and run only if they are named.
 //!
 //! | suite | compares |
 //! |---|---|
-//! | `memory`, `durable` | quorum keys with Redis, which has two replicas and a `WAIT` after each pipeline of writes |
+//! | `memory`, `durable` | quorum keys with Redis, which has two replicas and a `WAIT` after each pipeline of writes; durable chain keys with quorum keys |
 //! | `etcd` | durable quorum and chain keys with etcd, at 50 clients |
 //! | `chains` | chain keys with etcd at 1 and 200 clients and in an open loop; reads through one to three members |
+//! | `kvrocks` | pipelined reads on one node with Kvrocks |
+//! | `zipfian` | one node with Kvrocks, both syncing every write: `GIGABYTES` (20) of 1 kB values, from a cold page cache |
 //!
 //! Members share this machine's cores, so read scaling on separate machines is estimated from the busiest one's CPU time.
 
@@ -19,6 +22,7 @@ mod load;
 mod resp;
 mod servers;
 mod workload;
+mod zipfian;
 
 use anyhow::{Context, Result, bail, ensure};
 use load::{Access, Load, Measurement, Target};
@@ -26,7 +30,8 @@ use servers::{Cluster, Processes};
 use std::time::Duration;
 use workload::Kind;
 
-const SUITES: [&str; 4] = ["memory", "durable", "etcd", "chains"];
+const SUITES: [&str; 6] = ["memory", "durable", "etcd", "chains", "kvrocks", "zipfian"];
+const DEFAULT_SUITES: usize = 4;
 const CHAIN_KINDS: [Kind; 3] = [Kind::Put, Kind::Get, Kind::Swap];
 
 struct Bench {
@@ -38,7 +43,7 @@ struct Bench {
 
 impl Bench {
     async fn against_redis(&self, is_durable: bool) -> Result<()> {
-        let quorate = Cluster::quorate(&self.quorate, if is_durable { "lsm" } else { "memory" })?;
+        let quorate = Cluster::quorate(&self.quorate, if is_durable { "lsm" } else { "memory" }, 3)?;
         let redis = Cluster::redis(is_durable)?;
         let target = |cluster, access| Target { cluster, access, nodes: 1, keys: 100_000 };
         let sides = [target(&quorate, Access::Quorum), target(&redis, Access::Redis)];
@@ -50,11 +55,41 @@ impl Bench {
         {
             self.compare(sides, Load { pipeline, ..closed_loop(kind, clients) }).await?;
         }
+        for clients in [50, 1].into_iter().filter(|_| is_durable) {
+            self.compare([Target { access: Access::Chain, ..sides[0] }, sides[0]], closed_loop(Kind::Put, clients))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn against_kvrocks(&self) -> Result<()> {
+        let clusters = [Cluster::quorate(&self.quorate, "lsm", 1)?, Cluster::kvrocks()?];
+        let sides =
+            clusters.each_ref().map(|cluster| Target { cluster, access: Access::Plain, nodes: 1, keys: 100_000 });
+        for side in sides {
+            side.fill().await?;
+        }
+        self.compare(sides, Load { pipeline: 16, ..closed_loop(Kind::Get, 50) }).await.map(drop)
+    }
+
+    async fn run_zipfian(&self) -> Result<()> {
+        let (mut quorate, mut kvrocks, keys) =
+            (Cluster::quorate(&self.quorate, "lsm", 1)?, Cluster::kvrocks()?, zipfian::keys()?);
+        zipfian::load("Quorate", &quorate, keys).await?;
+        zipfian::load("Kvrocks", &kvrocks, keys).await?;
+        zipfian::restart(&mut quorate, &[]).await?;
+        zipfian::restart(&mut kvrocks, &["--rocksdb.write_options.sync", "yes"]).await?;
+        let sides = [&quorate, &kvrocks].map(|cluster| zipfian::target(cluster, keys));
+        let slower = self.compare(sides, closed_loop(Kind::Zipfian, 50)).await?;
+        self.compare(sides, Load { rate: Some(slower / 2.0), ..closed_loop(Kind::Zipfian, 50) }).await?;
+        for (name, Cluster { processes, .. }) in [("Quorate", &quorate), ("Kvrocks", &kvrocks)] {
+            eprintln!("{name}: peak memory {} MiB since the restart", processes.figure("status", "VmHWM")? / 1_024);
+        }
         Ok(())
     }
 
     async fn against_etcd(&self, in_detail: bool) -> Result<()> {
-        let (quorate, etcd) = (Cluster::quorate(&self.quorate, "lsm")?, Cluster::etcd(&self.etcd)?);
+        let (quorate, etcd) = (Cluster::quorate(&self.quorate, "lsm", 3)?, Cluster::etcd(&self.etcd)?);
         let target = |cluster, access| Target { cluster, access, nodes: 3, keys: 10_000 };
         let sides @ [chain, other] = [target(&quorate, Access::Chain), target(&etcd, Access::Etcd)];
         for side in sides {
@@ -133,13 +168,16 @@ async fn main() -> Result<()> {
     if let Some(unknown) = suites.iter().find(|suite| !SUITES.contains(&suite.as_str())) {
         bail!("unknown suite {unknown:?}; choose from {}", SUITES.join(", "));
     }
-    for suite in SUITES.into_iter().filter(|suite| suites.is_empty() || suites.iter().any(|wanted| wanted == suite)) {
+    let is_default = |suite| suites.is_empty() && SUITES[..DEFAULT_SUITES].contains(&suite);
+    for suite in SUITES.into_iter().filter(|suite| is_default(*suite) || suites.iter().any(|wanted| wanted == suite)) {
         println!(
             "\n| {suite}: clients x pipeline | Quorate / other | requests/s | p50, µs | p99, µs | server CPU, µs |"
         );
         println!("|---|--:|--:|--:|--:|--:|");
         match suite {
             "memory" | "durable" => bench.against_redis(suite == "durable").await?,
+            "kvrocks" => bench.against_kvrocks().await?,
+            "zipfian" => bench.run_zipfian().await?,
             _ => bench.against_etcd(suite == "chains").await?,
         }
     }

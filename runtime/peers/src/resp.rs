@@ -1,11 +1,12 @@
-//! The client of Quorate and Redis. It checks every reply.
+//! The client of Quorate, Redis and Kvrocks. It checks every reply.
 
-use crate::workload::{Request, VALUE_BYTES, digits};
+use crate::workload::{Request, VALUE_BYTES, digits, large_value};
 use anyhow::{Result, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const VALUE_HEADER: &[u8] = b"$100\r\n";
+const LARGE_VALUE_HEADER: &[u8] = b"$1000\r\n";
 /// Waits for one replica, which makes two copies, as at W = 2.
 const WAIT: &[u8] = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n";
 
@@ -13,16 +14,17 @@ pub struct Client {
     stream: TcpStream,
     prefix: &'static [u8; 4],
     waits: bool,
+    has_large_values: bool,
     buffer: Vec<u8>,
     expected: Vec<u8>,
 }
 
 impl Client {
     /// With `waits`, each pipeline of writes ends with a `WAIT`.
-    pub async fn connect(port: u16, prefix: &'static [u8; 4], waits: bool) -> Result<Self> {
+    pub async fn connect(port: u16, prefix: &'static [u8; 4], waits: bool, has_large_values: bool) -> Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, prefix, waits, buffer: Vec::new(), expected: Vec::new() })
+        Ok(Self { stream, prefix, waits, has_large_values, buffer: Vec::new(), expected: Vec::new() })
     }
 
     /// Sends the requests as one pipeline.
@@ -46,7 +48,10 @@ impl Client {
 
     fn encode(&mut self, request: &Request) {
         let append = |out: &mut Vec<u8>, parts: &[&[u8]]| parts.iter().for_each(|part| out.extend_from_slice(part));
-        let put_value = |out: &mut Vec<u8>, value| append(out, &[VALUE_HEADER, &digits::<VALUE_BYTES>(value), b"\r\n"]);
+        let put_value = |out: &mut Vec<u8>, value| match self.has_large_values {
+            true => append(out, &[LARGE_VALUE_HEADER, &large_value(value), b"\r\n"]),
+            false => append(out, &[VALUE_HEADER, &digits::<VALUE_BYTES>(value), b"\r\n"]),
+        };
         let (command, key, values, reply): (&[u8], _, &[u64], &[u8]) = match *request {
             Request::Put { key, value } => (b"*3\r\n$3\r\nSET", key, &[value], b"+OK\r\n"),
             Request::Swap { key, old, new } => (b"*4\r\n$5\r\nQ.CAS", key, &[old, new], b":1\r\n"),

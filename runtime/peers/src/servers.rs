@@ -1,6 +1,6 @@
-//! Starts three-node clusters of Quorate, Redis and etcd on free loopback ports.
+//! Starts clusters of Quorate, Redis and etcd, and single nodes of Quorate and Kvrocks, on free loopback ports.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
@@ -24,12 +24,20 @@ impl Processes {
         Ok(())
     }
 
+    /// Returns a number in the `/proc` file of the first process, such as `VmHWM` in `status`.
+    pub fn figure(&self, file: &str, name: &str) -> Result<u64> {
+        let text = std::fs::read_to_string(format!("/proc/{}/{file}", self.0[0].id()))?;
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1));
+        Ok(value.with_context(|| format!("no {name} in {file}"))?.parse()?)
+    }
+
     /// Returns each process's CPU time in seconds, summed over its threads.
     pub fn cpu_seconds(&self) -> Result<Vec<f64>> {
         let of = |child: &Child| {
             let mut nanoseconds = 0.0;
             for thread in std::fs::read_dir(format!("/proc/{}/task", child.id()))? {
-                let text = std::fs::read_to_string(thread?.path().join("schedstat"))?;
+                // A thread may have ended meanwhile.
+                let Ok(text) = std::fs::read_to_string(thread?.path().join("schedstat")) else { continue };
                 nanoseconds += text.split(' ').next().unwrap_or_default().parse::<f64>()?;
             }
             Ok(nanoseconds / 1e9)
@@ -54,6 +62,8 @@ pub struct Cluster {
     /// The client, peer and admin port of each node.
     ports: [[u16; 3]; 3],
     folder: TempDir,
+    /// The command that starts a single node.
+    command: Option<Command>,
 }
 
 impl Cluster {
@@ -64,7 +74,7 @@ impl Cluster {
             *port = listener.local_addr()?.port();
             listeners.push(listener);
         }
-        Ok(Self { processes: Processes(Vec::new()), ports, folder: tempfile::tempdir()? })
+        Ok(Self { processes: Processes(Vec::new()), ports, folder: tempfile::tempdir()?, command: None })
     }
 
     pub fn client_port(&self, node: usize) -> u16 {
@@ -72,23 +82,60 @@ impl Cluster {
     }
 
     /// Keys that start with `cas:` use chains, and the others quorums with R = W = 2.
-    pub fn quorate(binary: &str, engine: &str) -> Result<Self> {
+    pub fn quorate(binary: &str, engine: &str, nodes: usize) -> Result<Self> {
         let mut cluster = Self::reserve()?;
         let addresses =
             |[client, peer, _]: [u16; 3]| format!("client = '127.0.0.1:{client}'\npeer = '127.0.0.1:{peer}'\n");
-        let mut shared = format!("[cluster]\nbootstrap = true\n[storage]\nengine = '{engine}'\n");
+        let mut shared = format!("[cluster]\nbootstrap = true\nrf = {nodes}\n[storage]\nengine = '{engine}'\n");
         shared += "[[keyspace]]\nprefix = ''\nmode = 'lww'\n[[keyspace]]\nprefix = 'cas:'\nmode = 'chain'\n";
-        for (id, ports) in (1..).zip(cluster.ports) {
+        for (id, ports) in (1..=nodes).zip(cluster.ports) {
             shared += &format!("[[member]]\nid = {id}\nname = 'n{id}'\n{}", addresses(ports));
         }
-        for (id, ports @ [.., admin]) in (1..).zip(cluster.ports) {
+        for (id, ports @ [.., admin]) in (1..=nodes).zip(cluster.ports) {
             let data = cluster.folder.path().join(format!("n{id}"));
             let listen = format!("[listen]\n{}admin = '127.0.0.1:{admin}'\n", addresses(ports));
             let file = data.with_extension("toml");
             std::fs::write(&file, format!("[node]\nid = 'n{id}'\ndata_dir = {data:?}\n{listen}{shared}"))?;
-            cluster.processes.spawn(Command::new(binary).args(["serve", "--config"]).arg(file))?;
+            let command = cluster.command.insert(Command::new(binary));
+            cluster.processes.spawn(command.args(["serve", "--config"]).arg(file))?;
         }
         Ok(cluster)
+    }
+
+    /// Starts one node, which does not sync its log.
+    pub fn kvrocks() -> Result<Self> {
+        let mut cluster = Self::reserve()?;
+        let port = cluster.client_port(0).to_string();
+        let command = cluster.command.insert(Command::new("kvrocks"));
+        cluster
+            .processes
+            .spawn(command.args(["--bind", "127.0.0.1", "--port", &port, "--dir"]).arg(cluster.folder.path()))?;
+        Ok(cluster)
+    }
+
+    /// Restarts a single node with more arguments, and with none of its files in the page cache.
+    pub fn restart_cold(&mut self, arguments: &[&str]) -> Result<()> {
+        self.processes = Processes(Vec::new());
+        let evict = [
+            "-type",
+            "f",
+            "-exec",
+            "dd",
+            "of={}",
+            "oflag=nocache",
+            "conv=notrunc,fdatasync",
+            "count=0",
+            "status=none",
+            ";",
+        ];
+        ensure!(Command::new("find").arg(self.folder.path()).args(evict).status()?.success(), "cannot evict the files");
+        self.processes.spawn(self.command.as_mut().context("only a single node can be restarted")?.args(arguments))
+    }
+
+    /// Returns the size of the nodes' directories.
+    pub fn disk_bytes(&self) -> Result<u64> {
+        let output = Command::new("du").args(["-s", "--block-size=1"]).arg(self.folder.path()).output()?;
+        Ok(String::from_utf8(output.stdout)?.split_whitespace().next().unwrap_or_default().parse()?)
     }
 
     /// The first node is the primary.

@@ -1,6 +1,11 @@
 //! The requests that each client sends.
 
 pub const VALUE_BYTES: usize = 100;
+pub const LARGE_VALUE_BYTES: usize = 1_000;
+/// The skew of YCSB's Zipfian distribution.
+const ZIPF_EXPONENT: f64 = 0.99;
+/// A prime above any number of keys. Multiplying by it spreads the popular keys over the whole range.
+const SCATTER: u64 = 4_294_967_291;
 /// The number of keys that one client swaps in turn.
 const OWN_KEYS: u64 = 64;
 
@@ -12,6 +17,8 @@ pub enum Kind {
     Get,
     /// Compare-and-set on keys private to the client, so that the expected value always matches.
     Swap,
+    /// Half reads and half writes, of keys with a Zipfian distribution.
+    Zipfian,
 }
 
 /// A request for the key with a number. A value is a number too; see [`digits`].
@@ -42,11 +49,28 @@ pub fn requests(kind: Kind, keys: u64, [client, clients]: [u64; 2]) -> impl Iter
             }
             Kind::Put => Some(Request::Put { key, value: key }),
             Kind::Get => Some(Request::Get { key }),
+            Kind::Zipfian => {
+                let key = zipfian_rank(random.f64(), keys) * SCATTER % keys;
+                Some(if random.bool() { Request::Get { key } } else { Request::Put { key, value: key } })
+            }
             // Overwrite any value left by an earlier round.
             Kind::Swap if sequence < OWN_KEYS => Some(Request::Put { key: own, value: sequence }),
             Kind::Swap => Some(Request::Swap { key: own, old: sequence - OWN_KEYS, new: sequence }),
         }
     })
+}
+
+/// Maps a uniform number below 1 to a rank below `keys`, with the continuous form of the distribution.
+fn zipfian_rank(uniform: f64, keys: u64) -> u64 {
+    let power = 1.0 - ZIPF_EXPONENT;
+    (1.0 + uniform * ((keys as f64).powf(power) - 1.0)).powf(1.0 / power) as u64 - 1
+}
+
+/// Returns the incompressible value that stands for a number.
+pub fn large_value(number: u64) -> [u8; LARGE_VALUE_BYTES] {
+    let mut value = [0; LARGE_VALUE_BYTES];
+    fastrand::Rng::with_seed(number).fill(&mut value);
+    value
 }
 
 /// Returns a number in decimal, padded with zeros. `format!` pads one byte at a time.
