@@ -89,7 +89,9 @@ impl<P: DerefMut<Target: Tree>> store::Tree for Adapter<P> {
         self.0.scan(range.into(), after, bytes_max)
     }
 
-    fn apply(&mut self, store::TreeBatch { rows, applied, keys_more }: store::TreeBatch) -> Result<(), StoreError> {
+    fn apply(&mut self, store::TreeBatch { mut rows, applied, keys_more }: store::TreeBatch) -> Result<(), StoreError> {
+        // The released interface promises the rows in order.
+        rows.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         let rows = rows.into_iter().map(|(row, value)| (row.into(), value)).collect();
         self.0.apply(TreeBatch { rows, applied, keys_more })
     }

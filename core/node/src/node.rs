@@ -64,7 +64,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// A cluster node, which may be serving, joining or fenced. [`Node::handle`] is the only way to change it.
+/// A cluster node, which may be serving, joining or fenced. It changes only through its inputs; see [`Node::handle`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Node {
     now: Instant,
@@ -302,11 +302,33 @@ impl Node {
     /// # Panics
     /// If monotonic time goes backwards or an invariant of the node is violated, since continuing would be unsafe.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
+        self.accept(now, input, effects);
+        self.end_batch();
+    }
+
+    /// Like [`Self::handle`], for one input of a batch. The effects are the same however the inputs are batched.
+    ///
+    /// Inputs may share a reading of the clock that was taken after all of them had arrived. The host must call
+    /// [`Self::end_batch`] before it relies on [`Self::next_deadline`].
+    ///
+    /// # Panics
+    /// As for [`Self::handle`].
+    pub fn accept(&mut self, now: Now, input: Input, effects: &mut Effects) {
         assert!(now.monotonic >= self.now, "monotonic time must not go backwards");
         self.now = now.monotonic;
         match &mut self.role {
-            Role::Initialized(node) => node.handle(now, input, effects),
+            Role::Initialized(node) => node.accept(now, input, effects),
             Role::Fenced { is_reported } => handle_fenced(is_reported, input, effects),
+        }
+    }
+
+    /// Sets the timers that follow from the node's state, and runs the cheap checks of its invariants.
+    ///
+    /// # Panics
+    /// If an invariant is violated.
+    pub fn end_batch(&mut self) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.end_batch();
         }
     }
 
@@ -318,7 +340,7 @@ impl Node {
         }
     }
 
-    /// Checks all invariants that hold between inputs. Constant-time checks already run after every input; this one
+    /// Checks all invariants that hold between inputs. Cheap checks already run after every batch; this one
     /// also visits every open request and peer, so a host should call it as often as it can afford.
     ///
     /// # Panics
@@ -666,7 +688,9 @@ fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
 }
 
 impl InitializedNode {
-    fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
+    // A separate call would copy the input once more.
+    #[inline(always)]
+    fn accept(&mut self, now: Now, input: Input, effects: &mut Effects) {
         let Self {
             shared,
             protocols,
@@ -703,12 +727,16 @@ impl InitializedNode {
         while let Some(message) = cx.shared.to_self.pop_front() {
             protocols.on_self_message(cx, message);
         }
-        protocols.update_timers(shared);
         // The identity tables are the largest part of a node in a big cluster, and no other input affects their
         // invariants.
         if concerns_identity {
             protocols.identity.invariants(shared);
         }
+    }
+
+    fn end_batch(&mut self) {
+        let Self { shared, protocols, .. } = self;
+        protocols.update_timers(shared);
         protocols.configuration.check_invariants(shared);
         protocols.config_log.check_invariants();
         protocols.membership.invariants(shared);

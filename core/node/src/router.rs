@@ -178,7 +178,7 @@ impl Protocols {
                 self.repair.compare_now(cx, is_serving);
             }
             Input::Tick => {
-                // A node from a recording of release 0.2.0 has not set these yet.
+                // The earlier inputs of this batch have not set these yet.
                 self.update_timers(cx.shared);
                 while let Some(timer) = cx.shared.timers.pop_due(cx.now.monotonic) {
                     self.on_timeout(cx, timer);

@@ -19,6 +19,9 @@ pub(crate) const OVERLAPPING_TABLES_MAX: usize = 12;
 /// Keys and values in key order. Nothing may be read after an error.
 pub(crate) type Rows = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + Send>;
 
+/// Takes a key and its value, or `None` to delete it.
+pub(crate) type RowSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
+
 /// One step of compaction. A merge of all tables may write up to `spare_bytes`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CompactionJob {
@@ -56,8 +59,16 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// `at` is the position of the last write. Only the built-in backend can also read an earlier position.
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault>;
 
-    /// Sets or deletes keys in the memtable. A flush includes all of them or none.
-    fn write(&self, rows: &mut dyn Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) -> Result<(), Fault>;
+    /// Sets or deletes the keys that `rows` passes to its sink, in the memtable. A flush includes all of them or none.
+    fn write_with(&self, rows: &mut dyn FnMut(&mut RowSink<'_>), at: LogPosition) -> Result<(), Fault>;
+
+    /// Like [`Self::write_with`], for rows that are already encoded.
+    fn write(&self, rows: &mut dyn Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) -> Result<(), Fault> {
+        self.write_with(&mut |sink| (&mut *rows).for_each(|(key, value)| sink(&key, value.as_deref())), at)
+    }
+
+    /// Lets flushes write blob files from now on, if the backend has them.
+    fn allow_blob_files(&self) {}
 
     /// Assigns all writes so far to the next flush. Returns false if there were none since the last call.
     fn rotate_memtable(&self) -> bool;
@@ -74,7 +85,7 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Lets flushes and compactions pause for clients during the next few milliseconds, unless compaction lags.
     fn allow_pauses(&self) {}
 
-    /// Verifies one second's share of the tables, and raises an alarm if they are corrupt.
+    /// Verifies one second's share of the files, and raises an alarm if they are corrupt.
     fn scrub(&self);
 
     /// Raises an alarm for a failed read between two keys, and has the next start verify the tables.
@@ -86,7 +97,7 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Returns the number of overlapping runs at the top level.
     fn overlapping_tables(&self) -> usize;
 
-    /// Returns the total size of all tables.
+    /// Returns the total size of all tables and blob files.
     fn table_bytes(&self) -> u64;
 
     /// Returns false if no read can need the disk.

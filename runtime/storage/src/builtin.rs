@@ -5,6 +5,7 @@
 //! is rotated only between them. All calls into the library go through [`catch_faults`].
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -12,8 +13,9 @@ use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo, SequenceNumberCounter, Tabl
 use quorate_node::types::id::LogPosition;
 
 use crate::alarms::Alarms;
-use crate::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, Rows};
-use crate::compactor::Compactor;
+use crate::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};
+use crate::blobs::{BlobFiles, BlobScrub, BlobWriter, is_blob_fault};
+use crate::compactor::{Compactor, TreeParts};
 use crate::fault::{Fault, catch_faults};
 use crate::merge_control::MergeControl;
 use crate::metadata_backup::MetadataBackup;
@@ -35,6 +37,9 @@ pub(crate) struct Builtin {
     tree: AnyTree,
     tables: Arc<dyn Tables>,
     unflushed: Arc<Unflushed>,
+    blobs: Arc<BlobFiles>,
+    writes_blobs: AtomicBool,
+    compresses_blobs: bool,
     memtable: MemtableKind,
     folder: PathBuf,
     alarms: Alarms,
@@ -49,6 +54,7 @@ impl Builtin {
         folder: &Path,
         config: impl FnOnce(SequenceNumberCounter) -> Config,
         memtable: MemtableKind,
+        compresses_blobs: bool,
         alarms: &Alarms,
     ) -> Result<Self, Fault> {
         let (versions, control) = (SequenceNumberCounter::default(), MergeControl::default());
@@ -58,21 +64,19 @@ impl Builtin {
             MemtableKind::Own => Arc::new(catch_faults(|| Ok(PinnedTables::new(tree.clone())))?),
             MemtableKind::Library => Arc::new(tree.clone()),
         };
-        let unflushed = Arc::default();
-        let compactor = Compactor::new(
-            tree.clone(),
-            Arc::clone(&tables),
-            Arc::clone(&unflushed),
-            folder,
-            alarms,
-            versions,
-            control.clone(),
-        );
-        let scrub = Mutex::new(Scrub::new(tree.clone(), folder, alarms));
+        let blobs = Arc::new(BlobFiles::open(folder, alarms)?);
+        let blob_scrub = BlobScrub::new(Arc::clone(&blobs), Arc::clone(&tables));
+        let parts = TreeParts { tree, tables, unflushed: Arc::default(), blobs };
+        let compactor = Compactor::new(parts.clone(), folder, alarms, versions, control.clone());
+        let TreeParts { tree, tables, unflushed, blobs } = parts;
+        let scrub = Mutex::new(Scrub::new(tree.clone(), blob_scrub, folder, alarms));
         Ok(Self {
             tree,
             tables,
             unflushed,
+            blobs,
+            writes_blobs: AtomicBool::new(false),
+            compresses_blobs,
             memtable,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
@@ -85,7 +89,9 @@ impl Builtin {
 
 impl Backend for Builtin {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        catch_faults(|| self.unflushed.get_over(&*self.tables, key, SeqNo::MAX))
+        let _reading = self.blobs.begin_read();
+        let stored = catch_faults(|| self.unflushed.get_over(&*self.tables, key, SeqNo::MAX))?;
+        stored.map(|stored| self.blobs.resolve(key, stored)).transpose()
     }
 
     fn get_unflushed(&self, key: &[u8]) -> Option<Option<Bytes>> {
@@ -93,25 +99,35 @@ impl Backend for Builtin {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault> {
+        let (reading, blobs) = (self.blobs.begin_read(), Arc::clone(&self.blobs));
         let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&*self.tables, [from, to], at)))?;
-        let next = move || catch_faults(|| rows.next().transpose()).transpose();
+        let next = move || {
+            // The scan owns the guard, so that its blobs outlast it.
+            let _reading = &reading;
+            let resolve = |(key, stored): (Bytes, Bytes)| blobs.resolve(&key, stored).map(|value| (key, value));
+            Some(catch_faults(|| rows.next().transpose()).transpose()?.and_then(resolve))
+        };
         Ok(Box::new(std::iter::from_fn(next)))
     }
 
-    fn write(&self, rows: &mut dyn Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) -> Result<(), Fault> {
+    fn write_with(&self, rows: &mut dyn FnMut(&mut RowSink<'_>), at: LogPosition) -> Result<(), Fault> {
         if self.memtable == MemtableKind::Own {
             self.unflushed.write(rows, at);
             return Ok(());
         }
         catch_faults(|| {
-            for (key, value) in rows {
+            rows(&mut |key, value| {
                 match value {
                     Some(value) => self.tree.insert(key, value, at.0),
                     None => self.tree.remove(key, at.0),
                 };
-            }
+            });
             Ok(())
         })
+    }
+
+    fn allow_blob_files(&self) {
+        self.writes_blobs.store(true, Relaxed);
     }
 
     fn rotate_memtable(&self) -> bool {
@@ -123,7 +139,8 @@ impl Backend for Builtin {
 
     fn flush(&self, backup: MetadataBackup) -> Result<(), Fault> {
         let watermark = gc_watermark(backup.cut);
-        self.compactor.flush(backup, watermark)
+        let blobs = BlobWriter::new(&self.blobs, self.writes_blobs.load(Relaxed), self.compresses_blobs);
+        self.compactor.flush(backup, watermark, blobs)
     }
 
     fn compact(&self, job: CompactionJob, applied: LogPosition) -> Progress {
@@ -145,6 +162,9 @@ impl Backend for Builtin {
     }
 
     fn report_corruption(&self, [from, to]: [&[u8]; 2], fault: &Fault) {
+        if is_blob_fault(fault) {
+            return;
+        }
         let overlaps = |table: &&Table| {
             let range = &table.metadata.key_range;
             range.min().as_ref() <= to && range.max().as_ref() >= from
@@ -167,7 +187,7 @@ impl Backend for Builtin {
     }
 
     fn table_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tables.file_bytes())).unwrap_or(0)
+        catch_faults(|| Ok(self.tables.file_bytes())).unwrap_or(0) + self.blobs.disk_bytes()
     }
 
     fn may_have_tables(&self) -> bool {

@@ -10,13 +10,14 @@
 use quorate_node::types::id::LogPosition;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use lsm_tree::{AbstractTree, AnyTree, KeyRange, SeqNo, SequenceNumberCounter};
 use quorate_console::debug;
 
 use crate::alarms::{Alarm, AlarmKind, Alarms};
 use crate::backend::{CompactionJob, OVERLAPPING_TABLES_MAX, Progress};
+use crate::blobs::{BlobFiles, BlobReclaimer, BlobWriter};
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::garbage::{self, Visible};
 use crate::incremental_sync::with_incremental_sync;
@@ -32,11 +33,22 @@ const TABLE_BYTES: u64 = 64 << 20;
 /// The most dead tables that one step verifies and drops, because leveled compaction waits meanwhile.
 const DROPS_MAX: usize = 8;
 
+/// The places that hold the rows of a tree. A clone shares them.
+#[derive(Clone)]
+pub(super) struct TreeParts {
+    pub(super) tree: AnyTree,
+    pub(super) tables: Arc<dyn Tables>,
+    pub(super) unflushed: Arc<Unflushed>,
+    pub(super) blobs: Arc<BlobFiles>,
+}
+
 /// See the module documentation.
 pub(super) struct Compactor {
     tree: AnyTree,
     tables: Arc<dyn Tables>,
     unflushed: Arc<Unflushed>,
+    blobs: Arc<BlobFiles>,
+    blob_reclaimer: Mutex<BlobReclaimer>,
     folder: PathBuf,
     alarms: Alarms,
     /// The tree's flushed position and its tables. A flush holds the lock throughout, so that a compaction cannot record
@@ -51,9 +63,7 @@ pub(super) struct Compactor {
 impl Compactor {
     /// `version_counter` numbers the tree's versions, and `control` is its compaction filter.
     pub(super) fn new(
-        tree: AnyTree,
-        tables: Arc<dyn Tables>,
-        unflushed: Arc<Unflushed>,
+        TreeParts { tree, tables, unflushed, blobs }: TreeParts,
         folder: &Path,
         alarms: &Alarms,
         version_counter: SequenceNumberCounter,
@@ -61,8 +71,10 @@ impl Compactor {
     ) -> Self {
         Self {
             tree,
+            blob_reclaimer: Mutex::new(BlobReclaimer::new(Arc::clone(&blobs), Arc::clone(&tables))),
             tables,
             unflushed,
+            blobs,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
             table_index: Mutex::new(TableIndex::read(folder)),
@@ -81,19 +93,43 @@ impl Compactor {
     /// failure, the same flush can be retried.
     ///
     /// The metadata backup is written first: the tree may lag behind it, because the log has the rest.
-    pub(super) fn flush(&self, backup: MetadataBackup, gc_watermark: SeqNo) -> Result<(), Fault> {
+    pub(super) fn flush(
+        &self,
+        backup: MetadataBackup,
+        gc_watermark: SeqNo,
+        mut blobs: BlobWriter<'_>,
+    ) -> Result<(), Fault> {
         if catch_faults(|| Ok(self.tree.l0_run_count()))? >= OVERLAPPING_TABLES_MAX {
             self.control.interrupt();
             drop(self.writers.write());
         }
         backup.write(&self.folder)?;
         let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
-        self.with_cleanup_on_failure(|tree| {
+        let flushed = self.with_cleanup_on_failure(|tree| {
             tree.flush(&tree.get_flush_lock(), gc_watermark)?;
-            self.unflushed.flush_to(tree, &*self.tables, gc_watermark, &self.control.pauses)
-        })?;
+            self.unflushed.flush_to(tree, &*self.tables, gc_watermark, &self.control.pauses, &mut blobs)
+        });
+        // A version that failed after it was made current on the disk needs the file at the next start.
+        if let Some(file) = blobs.finished().filter(|_| flushed.is_ok() || self.is_version_current()) {
+            self.blobs.add(file);
+            if flushed.is_err() {
+                // A retry writes its own file. After an error here, a later pass frees this one.
+                let _ = catch_faults(|| self.blob_reclaimer().reclaim_file(file));
+            }
+        }
+        flushed?;
         self.update_table_index(&mut table_index, backup.cut);
         Ok(())
+    }
+
+    fn blob_reclaimer(&self) -> MutexGuard<'_, BlobReclaimer> {
+        self.blob_reclaimer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the next start would open the version of the tree that is in use.
+    fn is_version_current(&self) -> bool {
+        let Ok(version) = catch_faults(|| Ok(self.tree.current_version().id())) else { return false };
+        fs::read(self.folder.join("current")).is_ok_and(|current_file| current_file.starts_with(&version.to_le_bytes()))
     }
 
     /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
@@ -109,7 +145,7 @@ impl Compactor {
     /// are rejected individually, so compaction cannot hide them.
     fn is_damaged(&self) -> bool {
         let is_in_this_tree = |alarm: &Alarm| alarm.kind == AlarmKind::Damaged && alarm.path.starts_with(&self.folder);
-        self.alarms.active().iter().any(is_in_this_tree)
+        self.alarms.active().iter().any(|alarm| is_in_this_tree(alarm) && !self.blobs.is_subject_of(alarm))
     }
 
     /// Runs one compaction step.
@@ -138,6 +174,9 @@ impl Compactor {
     }
 
     fn survey(&self, spare_bytes: u64) -> lsm_tree::Result<Progress> {
+        if self.blob_reclaimer().has_garbage(|key| self.unflushed.get(key).is_some())? {
+            return Ok(Progress::GarbageFound);
+        }
         let visible = Visible { unflushed: &self.unflushed, below: SeqNo::MAX };
         Ok(match garbage::worthwhile_merge_bytes(&self.tree, visible)? {
             Some(bytes) if fits(bytes, spare_bytes) => Progress::GarbageFound,
@@ -147,8 +186,12 @@ impl Compactor {
         })
     }
 
-    /// Drops dead tables, which needs no space. If there are none, merges all tables if that is worthwhile.
+    /// Frees dead blobs or drops dead tables, which needs no space. Otherwise merges all tables if that is worthwhile.
     fn reclaim(&self, spare_bytes: u64, gc_watermark: SeqNo) -> Result<Progress, Fault> {
+        match catch_faults(|| self.blob_reclaimer().step())? {
+            Progress::Unchanged => {}
+            progress => return Ok(progress),
+        }
         // Deletions in the memtable do not count: the tables must stay a snapshot of the position that they record.
         let Some(flushed) = catch_faults(|| Ok(self.tree.get_highest_persisted_seqno()))? else {
             return Ok(Progress::Unchanged);
@@ -225,8 +268,7 @@ impl Compactor {
             let _exclusive = self.writers.write();
             let Ok(version) = catch_faults(|| Ok(self.tree.current_version())) else { return };
             // If the new version was already made current when the failure occurred, the next start needs these tables.
-            let is_version_unchanged = fs::read(self.folder.join("current"))
-                .is_ok_and(|current_file| current_file.starts_with(&version.id().to_le_bytes()));
+            let is_version_unchanged = self.is_version_current();
             for table in first..next().unwrap_or(first) {
                 if is_version_unchanged && version.iter_tables().all(|used| used.id() != table) {
                     // Ignore errors: the file does not exist, or the next start removes it.
@@ -278,10 +320,14 @@ mod tests {
         let tree = library_config(folder.path(), &OPTIONS).open().unwrap();
         tree.insert("key", "value", 1);
         tree.rotate_memtable().expect("the memtable is not empty");
+        let blobs = Arc::new(BlobFiles::open(folder.path(), &alarms).unwrap());
         let compactor = Compactor::new(
-            tree.clone(),
-            Arc::new(tree.clone()),
-            Arc::default(),
+            TreeParts {
+                tree: tree.clone(),
+                tables: Arc::new(tree.clone()),
+                unflushed: Arc::default(),
+                blobs: blobs.clone(),
+            },
             folder.path(),
             &alarms,
             SequenceNumberCounter::default(),
@@ -290,7 +336,12 @@ mod tests {
         let result = compactor.with_cleanup_on_failure(|tree| {
             fs::write(table_path(folder.path(), tree.get_next_table_id()), "partial").unwrap();
             let backup = MetadataBackup { cut: LogPosition(1), own: Vec::new() };
-            std::thread::scope(|scope| scope.spawn(|| compactor.flush(backup, 0).unwrap()).join().unwrap());
+            std::thread::scope(|scope| {
+                scope
+                    .spawn(|| compactor.flush(backup, 0, BlobWriter::new(&blobs, false, false)).unwrap())
+                    .join()
+                    .unwrap()
+            });
             Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into())
         });
         assert!(result.is_err());

@@ -302,12 +302,12 @@ fn hint_row(name: u64) -> Row {
 }
 
 /// Applies `steps` and waits until all have completed.
-fn apply(rig: &mut TestStore, steps: impl IntoIterator<Item = Step>) {
+pub(super) fn apply(rig: &mut TestStore, steps: impl IntoIterator<Item = Step>) {
     let count = steps.into_iter().map(|step| assert_eq!(rig.submit(StoreOp::step(step)), None)).count();
     rig.wait_for(count);
 }
 
-fn lose_the_newest_table(folder: &Path) {
+pub(super) fn lose_the_newest_table(folder: &Path) {
     let tables = fs::read_dir(folder.join("tree/tables")).unwrap().map(|entry| entry.unwrap().path());
     let number = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().parse::<u64>().unwrap();
     fs::remove_file(tables.max_by_key(number).unwrap()).unwrap();
@@ -361,23 +361,28 @@ fn lost_range_fails_until_written_off_then_accepts_writes() {
     assert_eq!(read_all(folder.path(), 60, "a missing table").1, 0, "no other key was lost");
 }
 
+/// Returns the step that makes a store a member of a cluster with `n` replicas.
+pub(super) fn identity_with_replicas(n: u8) -> Step {
+    let members = (1..4).map(|node| Member::new(NodeId(node), "", "")).collect();
+    let quorum = n.min(2);
+    let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [n, quorum, quorum]);
+    let bootstrap = BootstrapConfig::checked(ClusterId(5), members, 16, 3, vec![keyspace]).unwrap();
+    let identity = IdentityRecord {
+        me: NodeId(1),
+        incarnation: Incarnation(7),
+        founding: bootstrap,
+        stage: IdentityStage::Member,
+    };
+    Step::Fact(Box::new(Fact::Identity(identity)))
+}
+
 #[test]
 fn corrupt_table_is_discarded_at_restart_only_if_replicated() {
     for n in [1, 3] {
         let folder = tempfile::tempdir().unwrap();
-        let members = (1..4).map(|node| Member::new(NodeId(node), "", "")).collect();
-        let quorum = n.min(2);
-        let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [n, quorum, quorum]);
-        let bootstrap = BootstrapConfig::checked(ClusterId(5), members, 16, 3, vec![keyspace]).unwrap();
-        let identity = IdentityRecord {
-            me: NodeId(1),
-            incarnation: Incarnation(7),
-            founding: bootstrap,
-            stage: IdentityStage::Member,
-        };
         {
             let (mut rig, _) = TestStore::open(folder.path());
-            apply(&mut rig, [Step::Fact(Box::new(Fact::Identity(identity)))]);
+            apply(&mut rig, [identity_with_replicas(n)]);
         }
         fill(folder.path(), 60);
         flip(&largest_table(&folder.path().join("tree")), 1, 3);

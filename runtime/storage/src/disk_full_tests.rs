@@ -81,10 +81,14 @@ fn clear(folder: &Path) {
 
 #[test]
 fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
-    for (options, by_files) in [("size=24m", false), ("size=200m,nr_inodes=40", true)] {
+    let limits = [("size=24m", false), ("size=200m,nr_inodes=40", true)];
+    for ((options, by_files), has_blobs) in limits.into_iter().flat_map(|limit| [(limit, false), (limit, true)]) {
         let Some(small) = SmallFileSystem::mount(options) else { return };
         let folder = small.0.path();
         let (mut rig, _) = TestStore::open(folder);
+        if has_blobs {
+            rig.store.allow_blob_files();
+        }
         assert!(matches!(put(&mut rig, 0, 1, value(1)), StoreOutcome::Applied { .. }));
         // The space reserve is created in the background.
         let deadline = Instant::now() + Duration::from_secs(60);

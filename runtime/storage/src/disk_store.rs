@@ -32,7 +32,6 @@ use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, St
 use quorate_node::storage::store::{Opened, Piece, Store};
 use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
 use quorate_node::types::id::{LogPosition, StoreToken};
-use quorate_node::types::non_empty::NonEmpty;
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::backend::{CompactionJob, Progress};
@@ -77,7 +76,7 @@ pub struct StorageStats {
     pub flushes: u64,
     /// Compaction steps so far.
     pub compactions: u64,
-    /// Total size of the tree's tables.
+    /// Total size of the tree's tables and blob files.
     pub tree_bytes: u64,
     /// Number of times that writes stalled waiting for a flush.
     pub stalls: u64,
@@ -282,6 +281,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
     }
 
+    pub(crate) fn allow_blob_files(&self) {
+        self.store.tree().backend().allow_blob_files();
+    }
+
     pub(crate) fn rejects_values(&self) -> bool {
         self.store.is_full()
     }
@@ -307,7 +310,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.stats.records += u64::from(batch.records());
         if let Some(pool) = &mut self.read_pool {
             let operations = self.store.waiting().take(batch.records() as usize);
-            pool.prefetch(self.store.tree(), operations.flat_map(NonEmpty::iter));
+            pool.prefetch(self.store.tree(), operations);
         }
         let is_small = batch.records() <= INLINE_RECORDS_MAX && batch.bytes() <= INLINE_BYTES_MAX;
         if inline && is_small && !batch.allocates_segment() {

@@ -20,7 +20,7 @@ use lsm_tree::Table;
 
 use crate::worker::{Priority, Worker};
 
-const STEP_BYTES: u64 = 4 << 20;
+pub(crate) const STEP_BYTES: u64 = 4 << 20;
 /// How long a reader may keep a replaced table before it has to free the file itself.
 pub(crate) const READER_WAIT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

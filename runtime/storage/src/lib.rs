@@ -11,13 +11,15 @@
 //! | `builtin`          | the default backend, on top of the `lsm-tree` crate                        |
 //! | `memtable`         | its in-memory table                                                        |
 //! | `unflushed`        | its active and sealed memtables, and reads across them and the tables      |
+//! | `blobs`            | its files for large values                                                 |
 //! | `rocks`            | the RocksDB backend, with the cargo feature `rocksdb`                      |
 //! | `disk_engine`      | the choice of backend, and its record in a data directory                  |
 //! | `compactor`        | flushes and compactions                                                    |
 //! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others  |
 //! | `gradual_deletion` | frees the space of replaced tables in small steps                          |
 //! | `merge_control`    | stops a merge of all tables                                                |
-//! | `scrub`            | verifies the checksums of tables                                           |
+//! | `scrub`            | verifies the checksums of tables and blob files                            |
+//! | `direct_io`        | reads that bypass the page cache                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
 //! | `sizing`           | the default size of the block cache, within `memory_limit`                 |
 //! | `write_stall`      | slows writes down while flushes fall behind                                |
@@ -51,10 +53,12 @@
 pub mod alarms;
 pub mod atomic_file;
 mod backend;
+mod blobs;
 mod builtin;
 mod compactor;
 mod compat;
 pub mod descriptors;
+mod direct_io;
 pub mod disk;
 mod disk_engine;
 mod disk_store;
@@ -226,6 +230,8 @@ impl<D: Disk + Send + 'static> Engine<D> {
     }
 }
 
+#[cfg(all(test, target_os = "linux"))]
+mod blob_tests;
 #[cfg(test)]
 mod conformance_tests;
 #[cfg(test)]

@@ -12,7 +12,7 @@
 //! 0 | format        number u32 (little-endian)
 //! 0 | lost | number a range of rows that must not be read: a `LostRange`, in postcard encoding
 //! a row's key       as encoded by the core's `Row`; kinds start at 1
-//!                   the value is a record in its WAL encoding, or raw bytes
+//!                   the value is a record in its WAL encoding, or raw bytes; a table may point to a large record (`blobs`)
 //! ```
 //!
 //! Unreadable data fails the affected row and raises an alarm, but never stops the node. The library does not skip what
@@ -35,7 +35,7 @@ use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use lsm_tree::config::{
     BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
 };
@@ -46,14 +46,14 @@ use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::version::Record;
 
 use crate::alarms::{AlarmKind, Alarms};
-use crate::backend::{Backend, Rows};
+use crate::backend::{Backend, RowSink, Rows};
 use crate::builtin::{Builtin, MemtableKind};
 use crate::descriptors::open_tables_max;
 use crate::expiring::ExpiringKeys;
 use crate::fault::{Fault, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
-use crate::packed::pack_key;
+use crate::packed::{encode_in, pack_key};
 pub(crate) use cache::Prefetched;
 use cache::RowCache;
 pub(super) use snapshot::{Cursor, TreeSnapshot};
@@ -136,8 +136,8 @@ impl LsmTree {
         memtable: MemtableKind,
         alarms: &Alarms,
     ) -> Result<Self, TreeOpenError> {
-        let backend =
-            Builtin::open(folder, |versions| config_with_counter(folder, options, versions), memtable, alarms)?;
+        let config = |versions| config_with_counter(folder, options, versions);
+        let backend = Builtin::open(folder, config, memtable, options.compress, alarms)?;
         Self::with_backend(Arc::new(backend), options, alarms)
     }
 
@@ -492,32 +492,38 @@ impl Tree for LsmTree {
                 u64::from(value.as_ref().is_none_or(|value| value.record().is_some_and(Record::is_deleted)));
         }
         let (cache, own) = (self.cache.get_mut(), &mut self.metadata_rows);
-        let encoded = rows.into_iter().map(|(row, value)| {
-            let name = row.encode();
-            match value {
-                Some(RowValue::Record(record)) => {
-                    let bytes = record.encode();
-                    cache.on_written(&name, &bytes, record.is_deleted());
-                    (name, Some(bytes))
-                }
-                Some(RowValue::Bytes(bytes)) => {
-                    if row.range.kind.is_own() {
-                        own.insert(row, bytes.clone());
+        let (mut name, mut encoded) = (Vec::new(), BytesMut::new());
+        let mut write_rows = |sink: &mut RowSink<'_>| {
+            for (row, value) in &rows {
+                name.clear();
+                name.extend_from_slice(&row.range.encode());
+                name.extend_from_slice(&row.key);
+                match value {
+                    Some(RowValue::Record(record)) => {
+                        let bytes = encode_in(&mut encoded, record);
+                        cache.on_written(&name, bytes, record.is_deleted());
+                        sink(&name, Some(bytes));
                     }
-                    (name, Some(bytes))
-                }
-                None => {
-                    if row.range.kind.holds_records() {
-                        cache.remove(&name);
-                    } else if row.range.kind.is_own() {
-                        own.remove(&row);
+                    Some(RowValue::Bytes(bytes)) => {
+                        if row.range.kind.is_own() {
+                            own.insert(row.clone(), bytes.clone());
+                        }
+                        sink(&name, Some(bytes));
                     }
-                    (name, None)
+                    None => {
+                        if row.range.kind.holds_records() {
+                            cache.remove(&name);
+                        } else if row.range.kind.is_own() {
+                            own.remove(row);
+                        }
+                        sink(&name, None);
+                    }
                 }
             }
-        });
-        let mut rows = encoded.chain([applied_row(applied, keys, expiring)]);
-        let written = self.backend.write(&mut rows, applied);
+            let (name, value) = applied_row(applied, keys, expiring);
+            sink(&name, value.as_deref());
+        };
+        let written = self.backend.write_with(&mut write_rows, applied);
         self.forget_prefetched();
         written.map_err(|_| StoreError::Io)?;
         (self.applied, self.keys, self.expiring) = (applied, keys, expiring);

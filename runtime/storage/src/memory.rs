@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use foldhash::HashMap;
 use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
@@ -18,7 +18,7 @@ use quorate_node::types::id::LogPosition;
 use quorate_node::types::row::{Row, RowRange, RowValue};
 
 use crate::expiring::ExpiringKeys;
-use crate::packed::{PackedKey, PackedValue, pack_key};
+use crate::packed::{PackedKey, PackedValue, encode_in, pack_key};
 
 /// A longer value has its own read buffer and is stored without copying. A shorter one is copied out of the buffer that
 /// it shares with other requests.
@@ -44,6 +44,7 @@ struct Rows {
     /// The number of keys that have a value.
     keys: u64,
     expiring: ExpiringKeys,
+    scratch: BytesMut,
 }
 
 impl MemoryStore {
@@ -79,7 +80,9 @@ impl Rows {
             self.by_key.insert(key, PackedValue::new(value, detach));
             return;
         };
-        if !value.record().is_some_and(|record| stored.overwrite(record.encoded_bytes(), || record.encode())) {
+        let scratch = &mut self.scratch;
+        if !value.record().is_some_and(|record| stored.overwrite(record.encoded_bytes(), || encode_in(scratch, record)))
+        {
             *stored = PackedValue::new(value, detach);
         }
     }

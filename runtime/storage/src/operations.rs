@@ -2,7 +2,8 @@
 
 use crate::alarms::Alarms;
 use crate::disk::DirectoryGuard;
-use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake};
+use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake, blobs};
+use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_node::storage::store::Opened;
 use quorate_node::storage::wal::Disk;
@@ -32,6 +33,9 @@ pub trait Operations {
 
     /// Returns whether writes that need space are rejected.
     fn is_disk_full(&self) -> bool;
+
+    /// Reports the disk version that the data directory durably records, so that the engine may use its formats.
+    fn on_disk_version(&self, version: ClusterVersion);
 }
 
 impl<D: Disk + Send + 'static> Operations for Engine<D> {
@@ -68,6 +72,14 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
 
     fn is_disk_full(&self) -> bool {
         matches!(self, Self::Disk(store) if store.rejects_values())
+    }
+
+    fn on_disk_version(&self, version: ClusterVersion) {
+        if let Self::Disk(store) = self
+            && version >= blobs::DISK_VERSION
+        {
+            store.allow_blob_files();
+        }
     }
 }
 

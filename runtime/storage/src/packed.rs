@@ -3,7 +3,7 @@
 //! Such a table is larger than the CPU's caches, so each pointer that a lookup follows costs a cache miss, as does
 //! freeing an old value. Short keys are therefore stored in the table itself, and small values are overwritten in place.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_node::types::row::{Row, RowValue};
 use quorate_node::types::version::Record;
 use smallvec::SmallVec;
@@ -18,6 +18,15 @@ pub(crate) fn pack_key(row: &Row) -> PackedKey {
     let mut key = PackedKey::from_slice(&row.range.encode());
     key.extend_from_slice(&row.key);
     key
+}
+
+/// Encodes a record in a buffer that is used again and again.
+pub(crate) fn encode_in<'a>(buffer: &'a mut BytesMut, record: &Record) -> &'a [u8] {
+    buffer.clear();
+    if let Some(value) = record.put_head(buffer) {
+        buffer.extend_from_slice(value);
+    }
+    buffer
 }
 
 /// The value of a row.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_node::storage::wal::{Disk, DiskError, SegmentId};
 
+use crate::blobs;
 use crate::disk::{DirectoryError, parse_segment_name};
 use crate::recovery::{StartError, TABLES, is_table, is_tree_file};
 
@@ -123,6 +124,7 @@ impl TreeView {
                 fs::copy(tree.join(&name), self.folder.join(&name))?;
             }
         }
+        symlink(tree.join(blobs::FOLDER), self.folder.join(blobs::FOLDER))?;
         let (tables, links) = (tree.join(TABLES), self.folder.join(TABLES));
         fs::create_dir(&links)?;
         for name in names_in(&tables)? {

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{self, Piece, Tree, TreeBatch};
 use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::version::Record;
 
@@ -30,6 +31,8 @@ const READS_MAX: usize = 16_384;
 const PREFETCH_ROWS_MIN: usize = 16;
 /// A larger row is not kept after its prefetch, to bound memory. The driver then finds it in the page cache.
 const PREFETCH_ROW_BYTES_MAX: usize = 64 << 10;
+/// A scan for sorted rows gives way to point reads once it has read this much for each, because those are then cheaper.
+const SPAN_BYTES_PER_ROW: usize = 1 << 10;
 
 /// See the module documentation.
 pub(crate) struct ReadPool {
@@ -98,6 +101,8 @@ impl Drop for ReadPool {
 enum Job {
     Read(Vec<StoreToken>, Row),
     Prefetch(Vec<Row>),
+    /// Prefetches the rows of a transfer's batch with one scan, which mostly finds nothing.
+    PrefetchSorted(TreeSnapshot, Vec<Row>),
     /// Prefetches for a step whose reads depend on what it finds, by running it without effect.
     Rehearse(TreeSnapshot, Step),
 }
@@ -148,10 +153,15 @@ impl ReadPool {
         }
     }
 
-    /// Starts to read what the steps of a sealed batch will need.
-    pub(crate) fn prefetch<'a>(&mut self, tree: &LsmTree, steps: impl Iterator<Item = &'a Step>) {
-        if !tree.has_tables() {
-            return;
+    /// Starts to read what the operations of a sealed batch will need.
+    pub(crate) fn prefetch<'a>(&mut self, tree: &LsmTree, operations: impl Iterator<Item = &'a NonEmpty<Step>>) {
+        let mut steps = Vec::new();
+        for operation in operations {
+            let sorted = sorted_merges(operation);
+            steps.extend(operation.iter().skip(sorted.len()).filter(|_| tree.has_tables()));
+            if !sorted.is_empty() {
+                self.send_prefetch(Job::PrefetchSorted(tree.snapshot(), sorted));
+            }
         }
         let mut rows = Vec::new();
         for step in steps {
@@ -227,11 +237,10 @@ fn run(reader: &TreeSnapshot, job: Job) -> Done {
             let found = reader.get_newest(&row);
             Done::Read(tokens, row, found)
         }
-        Job::Prefetch(rows) => {
-            let recorder = Recorder::of(reader);
-            recorder.read.borrow_mut().rows.reserve(rows.len());
-            rows.iter().for_each(|row| drop(recorder.get(row)));
-            Done::Prefetched(recorder.read.into_inner())
+        Job::Prefetch(rows) => Done::Prefetched(read_each(reader, &rows)),
+        Job::PrefetchSorted(snapshot, rows) => {
+            let span = snapshot.read_span([&rows[0], &rows[rows.len() - 1]], rows.len() * SPAN_BYTES_PER_ROW);
+            Done::Prefetched(span.unwrap_or_else(|| read_each(reader, &rows)))
         }
         Job::Rehearse(snapshot, step) => {
             let mut recorder = Recorder::of(&snapshot);
@@ -239,6 +248,23 @@ fn run(reader: &TreeSnapshot, job: Job) -> Done {
             Done::Prefetched(recorder.read.into_inner())
         }
     }
+}
+
+fn read_each(reader: &TreeSnapshot, rows: &[Row]) -> Prefetched {
+    let recorder = Recorder::of(reader);
+    recorder.read.borrow_mut().rows.reserve(rows.len());
+    rows.iter().for_each(|row| drop(recorder.get(row)));
+    recorder.read.into_inner()
+}
+
+/// Returns the rows of the merges that an operation starts with, if they are many and ascend within one range.
+fn sorted_merges(operation: &NonEmpty<Step>) -> Vec<Row> {
+    if operation.count() < PREFETCH_ROWS_MIN {
+        return Vec::new();
+    }
+    let rows = operation.iter().map_while(|step| if let Step::Merge { row, .. } = step { Some(row) } else { None });
+    let is_sorted = rows.clone().is_sorted_by(|a, b| a.range == b.range && a.key < b.key);
+    if is_sorted { rows.cloned().collect() } else { Vec::new() }
 }
 
 /// A tree that keeps what is read from it and discards what is written.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_node::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
+use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::RowValue;
 use quorate_node::types::version::{Content, Expiry, Hlc, Record, Version, VersionedValue};
 use tempfile::TempDir;
@@ -110,4 +111,21 @@ fn new_keys_are_read_from_memory_and_evict_no_cached_record() {
     run(&mut rig, [merge(3 * KEYS, record(20))]);
     let reads = [1, 3 * KEYS, 3 * KEYS - 1].map(|name| rig.submit(StoreOp::Read { row: row(name) }));
     assert_eq!(reads, [Some(found(Some(record(20)))), Some(found(Some(record(20)))), None]);
+}
+
+#[test]
+fn sorted_merges_see_the_stored_rows_and_read_no_others() {
+    // The second range has too many stored rows for one scan.
+    for (names, reads) in [((395..415).collect::<Vec<u64>>(), 8), ((100..400).step_by(15).collect(), 20)] {
+        let (mut rig, _folder) = cold_store();
+        let merges = names.iter().map(|name| Step::Merge { row: row(*name), record: record(5) });
+        let outcomes = run(&mut rig, [StoreOp::Apply { steps: NonEmpty::of(merges.collect()).unwrap() }]);
+        assert!(matches!(outcomes[..], [StoreOutcome::Applied { .. }]));
+        // The keys of 4, 40 and 41 sort among these.
+        assert!(rig.store.disk_reads().in_pool == reads && rig.store.disk_reads().blocking == 0);
+        for name in names {
+            let expected = record(if name < KEYS { 10 } else { 5 });
+            assert_eq!(run(&mut rig, [StoreOp::Read { row: row(name) }]), [found(Some(expected))], "key {name}");
+        }
+    }
 }

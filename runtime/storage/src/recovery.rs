@@ -31,16 +31,17 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
+use crate::blobs::{self, damaged_blobs};
 use crate::builtin::MemtableKind;
 use crate::disk::DirectoryError;
 use crate::disk_engine::DiskEngine;
-use crate::fault::{Fault, FaultKind};
+use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::loss::LostRange;
-use crate::lsm::{LsmOptions, LsmTree, TreeOpenError};
+use crate::lsm::{LsmOptions, LsmTree, TreeOpenError, library_config};
 use crate::metadata_backup::MetadataBackup;
 #[cfg(feature = "rocksdb")]
 use crate::rocks::Rocks;
-use crate::salvage::{adopt_all_tables, damaged_path, remove_dir_if_exists, salvage, unlink_adopted_tables};
+use crate::salvage::{adopt_all_tables, damaged_path, remove_dir_if_exists, salvage, unlink_adopted_files};
 use crate::scrub::{checksum_of, table_path};
 use crate::table_index::{self, TableIndex};
 use crate::table_trailer;
@@ -123,7 +124,7 @@ pub(super) fn open<D: Disk>(
     engine.check_tree(folder)?;
     let backup = MetadataBackup::read(folder);
     let flushed = backup.as_ref().map_or(LogPosition::ZERO, |backup| backup.cut);
-    let fault = match prepare(engine, folder, backup.as_ref()) {
+    let fault = match prepare(engine, folder, backup.as_ref(), &options.tree) {
         Ok(()) => match open_without_repair(engine, disk, folder, options, alarms) {
             Ok((tree_position, store, opened)) => {
                 // A crash during a flush leaves the tree behind its metadata backup, but then the WAL has the rest.
@@ -151,7 +152,7 @@ pub(super) fn open<D: Disk>(
         }
     }
     replace_tree(folder, &new).map_err(|error| start_error(folder, error.into()))?;
-    unlink_adopted_tables(folder);
+    unlink_adopted_files(folder);
     table_index::clear_corruption_marker(folder);
     open_without_repair(engine, disk, folder, options, alarms).map(|(_, store, opened)| (store, opened))
 }
@@ -286,8 +287,13 @@ fn replace_tree(folder: &Path, new: &Path) -> io::Result<()> {
 }
 
 /// Finishes a tree replacement that a crash interrupted, and checks the tree before it is opened. If corruption was
-/// recorded earlier and other nodes can restore the data, that includes the checksums of all tables.
-fn prepare(engine: DiskEngine, folder: &Path, backup: Option<&MetadataBackup>) -> Result<(), Fault> {
+/// recorded earlier and other nodes can restore the data, that includes the checksums of all tables and blobs.
+fn prepare(
+    engine: DiskEngine,
+    folder: &Path,
+    backup: Option<&MetadataBackup>,
+    options: &LsmOptions,
+) -> Result<(), Fault> {
     let new = folder.with_extension("new");
     let has_manifest = new.join(if engine == DiskEngine::Lsm { CURRENT } else { "CURRENT" }).exists();
     if fs::symlink_metadata(folder).is_err() && has_manifest && damaged_path(folder).exists() {
@@ -300,7 +306,7 @@ fn prepare(engine: DiskEngine, folder: &Path, backup: Option<&MetadataBackup>) -
             move_foreign_files(folder, folder, is_tree_file)?;
             move_foreign_files(folder, &folder.join(TABLES), is_table)?;
             check_before_opening(folder)?;
-            if is_suspect { check_tables(folder) } else { Ok(()) }
+            if is_suspect { check_files(folder, options) } else { Ok(()) }
         }
         #[cfg(feature = "rocksdb")]
         DiskEngine::RocksDb if is_suspect => Rocks::check_tables(folder),
@@ -317,7 +323,10 @@ pub(super) fn is_table(name: &str) -> bool {
 /// Returns whether `name` is one that the library uses in a tree's directory.
 pub(super) fn is_tree_file(name: &str) -> bool {
     let is_version = name.strip_prefix('v').is_some_and(is_table);
-    [CURRENT, TABLES, "blobs"].contains(&name) || is_version || name.starts_with(".tmp")
+    [CURRENT, TABLES, "blobs", blobs::FOLDER].contains(&name)
+        || name.starts_with(blobs::LIST)
+        || is_version
+        || name.starts_with(".tmp")
 }
 
 fn move_foreign_files(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool) -> io::Result<()> {
@@ -348,14 +357,18 @@ fn move_foreign_files(tree: &Path, folder: &Path, is_ours: impl Fn(&str) -> bool
     Ok(())
 }
 
-/// Verifies the checksums of all tables.
-fn check_tables(folder: &Path) -> Result<(), Fault> {
+/// Verifies the checksums of all tables and blobs.
+fn check_files(folder: &Path, options: &LsmOptions) -> Result<(), Fault> {
     let Some(table_index) = TableIndex::read(folder) else { return Ok(()) };
     for table in table_index.runs.iter().flatten() {
         let path = table_path(folder, table.table);
         if checksum_of(&path)? != table.checksum {
             return Err(Fault::damaged(format!("{}: checksum mismatch", path.display())));
         }
+    }
+    let tree = catch_faults(|| library_config(folder, options).open())?;
+    if let Some(damaged) = damaged_blobs(folder, &tree)?.first() {
+        return Err(Fault::damaged(format!("{}: {}", blobs::path_in(folder, damaged.file).display(), damaged.fault)));
     }
     table_index::clear_corruption_marker(folder);
     Ok(())

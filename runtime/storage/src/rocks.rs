@@ -24,7 +24,7 @@ use quorate_node::types::id::LogPosition;
 use rocksdb::{DB, DBRawIterator, ReadOptions, WriteBatch};
 
 use crate::alarms::{AlarmKind, Alarms};
-use crate::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, Rows};
+use crate::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};
 use crate::fault::{Fault, FaultKind};
 use crate::garbage::GARBAGE_BYTES_MIN;
 use crate::lsm::LsmOptions;
@@ -163,17 +163,15 @@ impl Backend for Rocks {
         })))
     }
 
-    fn write(&self, rows: &mut dyn Iterator<Item = (Bytes, Option<Bytes>)>, _: LogPosition) -> Result<(), Fault> {
+    fn write_with(&self, rows: &mut dyn FnMut(&mut RowSink<'_>), _: LogPosition) -> Result<(), Fault> {
         if self.is_read_only {
             return Ok(());
         }
         let mut batch = WriteBatch::default();
-        for (key, value) in rows {
-            match value {
-                Some(value) => batch.put(key, value),
-                None => batch.delete(key),
-            }
-        }
+        rows(&mut |key, value| match value {
+            Some(value) => batch.put(key, value),
+            None => batch.delete(key),
+        });
         self.memtable_bytes.fetch_add((batch.size_in_bytes() + batch.len() * ROW_OVERHEAD_BYTES) as u64, Relaxed);
         self.db.write_without_wal(batch).map_err(|error| self.on_write_error(error)).inspect_err(|fault| {
             self.alarms.raise(AlarmKind::WritingStopped, &self.folder, None, fault.reason.clone());

@@ -1,17 +1,22 @@
 //! Salvage: builds a new tree from the intact tables when corrupt ones prevent the library from opening the old tree.
 //!
-//! Intact tables are hard-linked into the new tree, so nothing is copied. The row ranges that the other tables may have
-//! held are durably marked as lost there. The old tree is not modified.
+//! Intact tables and all blob files are hard-linked into the new tree, so nothing is copied. The row ranges that the other
+//! tables may have held, and those of damaged blobs, are durably marked as lost there. The old tree is not modified.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Checksum, Table};
+use quorate_node::storage::store::Tree;
 
 use crate::alarms::Alarms;
+use crate::atomic_file::sync_parent_dir;
+use crate::blobs::{self, BlobFiles, DamagedBlob, damaged_blobs};
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::loss::LostRange;
 use crate::lsm::{self, LsmOptions, LsmTree};
@@ -20,18 +25,30 @@ use crate::scrub::{checksum_of, table_path};
 use crate::table_index::{TableEntry, TableIndex};
 use crate::table_trailer;
 
-/// Builds the new tree in the empty directory `new`. Returns false if no individual table is corrupt, or if the old
-/// tree has no valid table index.
+/// What a new tree lacks.
+struct Damage {
+    lost: Vec<LostRange>,
+    /// The rows that point to a damaged blob. They are deleted, so that a rebuild can write them again.
+    unreadable_rows: Vec<Bytes>,
+}
+
+/// Builds the new tree in the empty directory `new`. Returns false if no individual table or blob is corrupt, or if the
+/// old tree has no valid table index.
 pub(super) fn salvage(old: &Path, new: &Path, backup: &MetadataBackup, options: &LsmOptions) -> Result<bool, Fault> {
     let Some(table_index) = TableIndex::read(old) else { return Ok(false) };
-    // The library can open some tables that are corrupt inside. Verify checksums only if all tables open.
-    let lost = match adopt_intact_tables(old, new, &table_index, options, false)? {
-        None => adopt_intact_tables(old, new, &table_index, options, true)?,
-        lost => lost,
+    // The library can open some tables that are corrupt inside. Verify checksums only if all tables open, or if they
+    // must be read anyway.
+    let has_blobs = old.join(blobs::FOLDER).exists() || old.join(blobs::LIST).exists();
+    let damage = match adopt_intact_files(old, new, &table_index, options, has_blobs)? {
+        None if !has_blobs => adopt_intact_files(old, new, &table_index, options, true)?,
+        damage => damage,
     };
-    let Some(lost) = lost else { return Ok(false) };
+    let Some(Damage { lost, unreadable_rows }) = damage else { return Ok(false) };
     let alarms = Alarms::default();
     let mut tree = LsmTree::open(new, options, &alarms).map_err(|error| Fault::damaged(error.to_string()))?;
+    // These deletions must be newer than any row. They do not hide the next batch, which cannot write a lost row.
+    let after_all = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?.max(table_index.cut).next();
+    tree.backend().write(&mut unreadable_rows.into_iter().map(|key| (key, None)), after_all)?;
     tree.record_loss(backup, table_index.cut, lost)?;
     tree.flush(backup.cut)?;
     Ok(true)
@@ -41,17 +58,17 @@ pub(super) fn salvage(old: &Path, new: &Path, backup: &MetadataBackup, options: 
 /// false unless all of them are intact. The result may be an earlier version of the old tree.
 pub(super) fn adopt_all_tables(old: &Path, new: &Path, options: &LsmOptions) -> Result<bool, Fault> {
     let Some(table_index) = TableIndex::read_any_version(old) else { return Ok(false) };
-    Ok(adopt_intact_tables(old, new, &table_index, options, true)?.is_none())
+    Ok(adopt_intact_files(old, new, &table_index, options, true)?.is_none())
 }
 
-/// Adds the intact tables to a new tree. Returns the row ranges of the corrupt ones, or `None` if all are intact.
-fn adopt_intact_tables(
+/// Adds the intact tables to a new tree, and all blob files. Returns `None` if nothing is damaged.
+fn adopt_intact_files(
     old: &Path,
     new: &Path,
     table_index: &TableIndex,
     options: &LsmOptions,
     verify_checksums: bool,
-) -> Result<Option<Vec<LostRange>>, Fault> {
+) -> Result<Option<Damage>, Fault> {
     remove_dir_if_exists(new)?;
     let tree = catch_faults(|| lsm::library_config(new, options).open())?;
     let (mut all_intact, mut lost) = (true, Vec::new());
@@ -72,7 +89,43 @@ fn adopt_intact_tables(
             catch_faults(|| tree.register_tables(&intact, None, None, &[], 0))?;
         }
     }
-    Ok((!all_intact).then_some(lost))
+    link_blob_files(old, new)?;
+    let damaged = if verify_checksums { damaged_blobs(new, &tree)? } else { Vec::new() };
+    lost.extend(lost_blob_ranges(old, &damaged, &lost));
+    let unreadable_rows: Vec<Bytes> = damaged.into_iter().map(|blob| blob.key).collect();
+    Ok((!all_intact || !unreadable_rows.is_empty()).then_some(Damage { lost, unreadable_rows }))
+}
+
+/// Adds the blob files that exist to the new tree.
+fn link_blob_files(old: &Path, new: &Path) -> io::Result<()> {
+    let [from, to] = [old, new].map(|tree| BlobFiles::open(tree, &Alarms::default()));
+    let (from, to) = (from?, to?);
+    for (number, _) in from.list().into_iter().filter(|(number, _)| from.path(*number).is_file()) {
+        fs::create_dir_all(to.folder())?;
+        link_or_copy(&from.path(number), &to.path(number))?;
+        to.add(number);
+    }
+    let Some((last, _)) = to.list().pop() else { return Ok(()) };
+    sync_parent_dir(&to.path(last)).and_then(|()| sync_parent_dir(&to.folder()))
+}
+
+/// Returns one range for the damaged blobs of each file. Those that `known` covers are left out: a lost table uncovers
+/// older rows, whose blobs may have been freed.
+fn lost_blob_ranges(old: &Path, damaged: &[DamagedBlob], known: &[LostRange]) -> Vec<LostRange> {
+    let mut by_file = BTreeMap::new();
+    for DamagedBlob { key, file, fault } in damaged {
+        if !known.iter().any(|loss| (&loss.first..=&loss.last).contains(&key)) {
+            let path = blobs::path_in(&damaged_path(old), *file);
+            let loss = || LostRange::new([key.clone(), key.clone()], path, fault.reason.clone());
+            by_file.entry(file).or_insert_with(loss).last = key.clone();
+        }
+    }
+    by_file.into_values().collect()
+}
+
+fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
+    // Not every file system supports hard links.
+    fs::hard_link(from, to).or_else(|_| fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all()))
 }
 
 /// Returns the lost range of a table, or `None` if it held only the node's own rows, which the metadata backup
@@ -95,10 +148,7 @@ fn adopt_table(
     }
     fs::metadata(&from)?;
     table_trailer::check(&from)?;
-    // Not every file system supports hard links.
-    if fs::hard_link(&from, &to).is_err() {
-        fs::copy(&from, &to)?;
-    }
+    link_or_copy(&from, &to)?;
     let open = || open(&to, entry, tree);
     catch_faults(open).inspect_err(|_| drop(fs::remove_file(&to)))
 }
@@ -124,15 +174,17 @@ pub(super) fn remove_dir_if_exists(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the old hard links of tables that the new tree has adopted. Otherwise their space would never be freed.
-pub(super) fn unlink_adopted_tables(tree: &Path) {
+/// Removes the old hard links of the files that the new tree has adopted. Otherwise their space would never be freed.
+pub(super) fn unlink_adopted_files(tree: &Path) {
     let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    let Ok(tables) = fs::read_dir(damaged_path(tree).join("tables")) else { return };
-    for old in tables.filter_map(|entry| Some(entry.ok()?.path())) {
-        let new = tree.join("tables").join(old.file_name().unwrap_or_default());
-        if inode(&old).is_some() && inode(&old) == inode(&new) {
-            // A leftover link only wastes space.
-            let _ = fs::remove_file(&old);
+    for folder in ["tables", blobs::FOLDER] {
+        let Ok(files) = fs::read_dir(damaged_path(tree).join(folder)) else { continue };
+        for old in files.filter_map(|entry| Some(entry.ok()?.path())) {
+            let new = tree.join(folder).join(old.file_name().unwrap_or_default());
+            if inode(&old).is_some() && inode(&old) == inode(&new) {
+                // A leftover link only wastes space.
+                let _ = fs::remove_file(&old);
+            }
         }
     }
 }

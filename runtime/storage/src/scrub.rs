@@ -1,15 +1,12 @@
-//! The scrub: verifies the checksums of the LSM tree's tables in the background, and finds the corrupt table after a
-//! failed read.
+//! The scrub: verifies the checksums of the LSM tree's tables and blob files in the background, and finds the corrupt
+//! table after a failed read.
 //!
 //! It reads a few megabytes per second, so that corruption is found before a read needs the row. The LSM library stores a
 //! whole-file checksum for every table, but never verifies it.
-//!
-//! Tables are read with direct I/O where the file system allows it. Through the page cache, the scrub would verify the
-//! copy in memory instead of the disk, and would evict the pages that clients need.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -17,6 +14,8 @@ use lsm_tree::{AbstractTree, AnyTree, TableId};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::alarms::{AlarmKind, Alarms};
+use crate::blobs::BlobScrub;
+use crate::direct_io;
 use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::table_index;
 
@@ -26,8 +25,6 @@ const SCRUB_STEPS: usize = SCRUB_BYTES_PER_SECOND / SCRUB_BYTES;
 pub(super) const SCRUB_BYTES_PER_SECOND: usize = 8 << 20;
 /// Minimum interval between the starts of two scrub passes.
 pub(super) const SCRUB_INTERVAL: Duration = Duration::from_secs(30);
-/// Direct I/O needs a buffer that is aligned to the disk's logical block size, which is at most this.
-const ALIGNMENT: usize = 4_096;
 
 /// The progress of the scrub.
 pub(super) struct Scrub {
@@ -36,19 +33,21 @@ pub(super) struct Scrub {
     alarms: Alarms,
     current: Option<TableScan>,
     pending: VecDeque<TableId>,
+    blobs: BlobScrub,
     pass_started_at: Option<Instant>,
 }
 
 struct TableScan {
     table: TableId,
     file: File,
+    offset: u64,
     hasher: Xxh3,
 }
 
 impl Scrub {
-    pub(super) fn new(tree: AnyTree, folder: &Path, alarms: &Alarms) -> Self {
+    pub(super) fn new(tree: AnyTree, blobs: BlobScrub, folder: &Path, alarms: &Alarms) -> Self {
         let (folder, alarms) = (folder.to_owned(), alarms.clone());
-        Self { tree, folder, alarms, current: None, pending: VecDeque::new(), pass_started_at: None }
+        Self { tree, folder, alarms, current: None, pending: VecDeque::new(), blobs, pass_started_at: None }
     }
 
     /// Does one second's share of the work.
@@ -60,20 +59,23 @@ impl Scrub {
     fn step(&mut self) {
         if self.current.is_none() {
             if self.pending.is_empty() {
-                if self.pass_started_at.is_some_and(|started| started.elapsed() < SCRUB_INTERVAL) {
+                if self.blobs.step(SCRUB_BYTES)
+                    || self.pass_started_at.is_some_and(|started| started.elapsed() < SCRUB_INTERVAL)
+                {
                     return;
                 }
                 self.pass_started_at = Some(Instant::now());
                 self.pending = tables(&self.tree).into();
+                self.blobs.begin_pass();
             }
             let Some(table) = self.pending.pop_front() else { return };
-            match open_direct(&table_path(&self.folder, table)) {
-                Ok(file) => self.current = Some(TableScan { table, file, hasher: Xxh3::new() }),
+            match direct_io::open(&table_path(&self.folder, table)) {
+                Ok(file) => self.current = Some(TableScan { table, file, offset: 0, hasher: Xxh3::new() }),
                 Err(error) => return self.check_table(table, Err(error)),
             }
         }
         let Some(scan) = &mut self.current else { return };
-        match hash_chunk(&mut scan.file, &mut scan.hasher) {
+        match hash_chunk(&scan.file, &mut scan.offset, &mut scan.hasher) {
             Ok(false) => {}
             Ok(true) => {
                 let (table, sum) = (scan.table, scan.hasher.digest128());
@@ -107,43 +109,17 @@ pub(super) fn table_path(folder: &Path, table: TableId) -> PathBuf {
 
 /// Computes the checksum of a whole file.
 pub(super) fn checksum_of(path: &Path) -> io::Result<u128> {
-    let (mut file, mut sum) = (open_direct(path)?, Xxh3::new());
-    while !hash_chunk(&mut file, &mut sum)? {}
+    let (file, mut offset, mut sum) = (direct_io::open(path)?, 0, Xxh3::new());
+    while !hash_chunk(&file, &mut offset, &mut sum)? {}
     Ok(sum.digest128())
 }
 
-fn open_direct(path: &Path) -> io::Result<File> {
-    let file = File::open(path)?;
-    // A file system without direct I/O is read through the page cache.
-    let _ = set_direct(&file, true);
-    Ok(file)
-}
-
-#[cfg(target_os = "linux")]
-fn set_direct(file: &File, is_direct: bool) -> io::Result<()> {
-    use rustix::fs::{OFlags, fcntl_setfl};
-    Ok(fcntl_setfl(file, if is_direct { OFlags::DIRECT } else { OFlags::empty() })?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn set_direct(_: &File, _: bool) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-/// Feeds up to [`SCRUB_BYTES`] of a file into a checksum. Returns true at end of file.
-fn hash_chunk(file: &mut File, sum: &mut Xxh3) -> io::Result<bool> {
-    let mut buffer = vec![0; SCRUB_BYTES + ALIGNMENT];
-    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-    let buffer = &mut buffer[padding..][..SCRUB_BYTES];
-    let count = match file.read(buffer) {
-        // A file system may refuse only the read, for example at the unaligned offset after a short one.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            set_direct(file, false).and_then(|()| file.read(buffer))?
-        }
-        read => read?,
-    };
-    sum.update(&buffer[..count]);
-    Ok(count == 0)
+/// Feeds the [`SCRUB_BYTES`] at `offset` into a checksum, and advances the offset. Returns true at end of file.
+fn hash_chunk(file: &File, offset: &mut u64, sum: &mut Xxh3) -> io::Result<bool> {
+    let chunk = direct_io::read(file, *offset, SCRUB_BYTES)?;
+    sum.update(&chunk);
+    *offset += chunk.len() as u64;
+    Ok(chunk.len() < SCRUB_BYTES)
 }
 
 /// Returns why a table is corrupt, given the result of checksumming its file. Returns `None` if it is intact, has since
@@ -196,22 +172,10 @@ mod tests {
     #[test]
     fn checksum_covers_a_file_of_any_length() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for length in [0, 1, ALIGNMENT, SCRUB_BYTES, SCRUB_BYTES + 1] {
+        for length in [0, 1, direct_io::ALIGNMENT, SCRUB_BYTES, SCRUB_BYTES + 1] {
             let contents: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
             std::fs::write(&file, &contents).unwrap();
             assert_eq!(checksum_of(file.path()).unwrap(), xxhash_rust::xxh3::xxh3_128(&contents), "{length}");
         }
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn table_is_read_past_the_page_cache_where_that_is_supported() {
-        use rustix::fs::{Mode, OFlags, fcntl_getfl, open};
-        let table = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&table, vec![7; 2 * SCRUB_BYTES]).unwrap();
-        let is_supported = open(table.path(), OFlags::DIRECT, Mode::empty()).is_ok();
-        let mut file = open_direct(table.path()).unwrap();
-        assert!(!hash_chunk(&mut file, &mut Xxh3::new()).unwrap());
-        assert_eq!(fcntl_getfl(&file).unwrap().contains(OFlags::DIRECT), is_supported);
     }
 }

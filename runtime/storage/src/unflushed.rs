@@ -11,6 +11,8 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, ValueType};
 use quorate_node::types::id::LogPosition;
 
+use crate::backend::RowSink;
+use crate::blobs::BlobWriter;
 use crate::index_log::IndexLog;
 use crate::memtable::{Memtable, RowVersion, SortKey};
 use crate::pacing::PausePermits;
@@ -45,10 +47,10 @@ impl Unflushed {
         read(&self.active()).bytes()
     }
 
-    pub(crate) fn write(&self, rows: impl Iterator<Item = (Bytes, Option<Bytes>)>, at: LogPosition) {
+    pub(crate) fn write(&self, rows: impl FnOnce(&mut RowSink<'_>), at: LogPosition) {
         let active = self.active();
         let mut active = write(&active);
-        rows.for_each(|(key, value)| active.insert(&key, value.as_deref(), at));
+        rows(&mut |key, value| active.insert(key, value, at));
     }
 
     /// Seals the active memtable. Returns false if it is empty.
@@ -92,19 +94,23 @@ impl Unflushed {
         tables: &dyn Tables,
         gc_watermark: SeqNo,
         pauses: &PausePermits,
+        blobs: &mut BlobWriter<'_>,
     ) -> Result<()> {
         let _only_flush = tree.get_flush_lock();
         let mut sealed = read(&self.memtables).clone();
         sealed.pop();
         let all = |memtable| scan(Arc::clone(memtable), &[], None, LogPosition(u64::MAX));
         let Some(versions) = sealed.iter().map(all).reduce(overlay) else { return Ok(()) };
-        let to_library = |RowVersion { key, value, position }| {
+        let to_library = |row: Result<RowVersion>| {
+            let RowVersion { key, value, position } = row?;
             let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
-            InternalValue::from_components(key, value.unwrap_or_default(), position.0, kind)
+            let stored = blobs.separate(&key, value.unwrap_or_default())?;
+            Ok(InternalValue::from_components(key, stored, position.0, kind))
         };
         let mut pacer = pauses.pacer();
-        let rows = versions.inspect(|_| pacer.on_row()).map(|row| row.map(to_library));
+        let rows = versions.inspect(|_| pacer.on_row()).map(to_library);
         if let Some((written, _)) = tree.flush_to_tables(rows)? {
+            blobs.finish()?;
             tree.register_tables(&written, None, None, &[], gc_watermark)?;
             tables.refresh();
         }
@@ -184,6 +190,8 @@ fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::alarms::Alarms;
+    use crate::blobs::BlobFiles;
     use crate::tables::PinnedTables;
     use lsm_tree::{Config, SequenceNumberCounter};
     use proptest::collection::vec;
@@ -193,6 +201,17 @@ mod tests {
 
     fn open(folder: &std::path::Path) -> AnyTree {
         Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open().unwrap()
+    }
+
+    fn flush(unflushed: &Unflushed, tree: &AnyTree, tables: &dyn Tables, watermark: SeqNo) -> Result<()> {
+        let blobs = BlobFiles::open(&tree.tree_config().path, &Alarms::default())?;
+        unflushed.flush_to(
+            tree,
+            tables,
+            watermark,
+            &PausePermits::default(),
+            &mut BlobWriter::new(&blobs, false, false),
+        )
     }
 
     /// Returns keys in ascending order. The first 200 are the rows of two partition indexes.
@@ -216,7 +235,7 @@ mod tests {
                 let value = |length: u8| Bytes::from(vec![length; usize::from(length) * 24]);
                 let rows = rows.into_iter().map(|(number, length)| (key(number), length.map(value)));
                 model.extend(rows.clone());
-                unflushed.write(rows, position);
+                unflushed.write(|sink| rows.for_each(|(key, value)| sink(&key, value.as_deref())), position);
                 if rotates {
                     unflushed.rotate();
                 }
@@ -225,7 +244,7 @@ mod tests {
                 scan.peek();
                 scans.push((scan, live.collect::<Vec<_>>()));
                 if flushes {
-                    unflushed.flush_to(&tree, &tables, position.0, &PausePermits::default()).unwrap();
+                    flush(&unflushed, &tree, &tables, position.0).unwrap();
                 }
                 for (key, value) in &model {
                     prop_assert_eq!(&unflushed.get_over(&tables, key, SeqNo::MAX).unwrap(), value);
@@ -241,16 +260,16 @@ mod tests {
     fn failed_flush_keeps_its_rows_and_the_retry_writes_only_sealed_ones() {
         let folder = tempfile::tempdir().unwrap();
         let (tree, unflushed) = (open(folder.path()), Unflushed::default());
-        let put = |number| unflushed.write([(key(number), Some(key(0)))].into_iter(), LogPosition(number.into()));
+        let put = |number: u8| unflushed.write(|sink| sink(&key(number), Some(&key(0))), LogPosition(number.into()));
         std::fs::remove_dir(folder.path().join("tables")).unwrap();
         for number in [1, 2] {
             put(number);
             assert!(unflushed.rotate() && !unflushed.rotate());
-            assert!(unflushed.flush_to(&tree, &tree, 0, &PausePermits::default()).is_err());
+            assert!(flush(&unflushed, &tree, &tree, 0).is_err());
         }
         put(3);
         std::fs::create_dir(folder.path().join("tables")).unwrap();
-        unflushed.flush_to(&tree, &tree, 0, &PausePermits::default()).unwrap();
+        flush(&unflushed, &tree, &tree, 0).unwrap();
         assert_eq!([1, 2, 3].map(|number| unflushed.get(&key(number)).is_some()), [false, false, true]);
         drop(tree);
         let tree = open(folder.path());

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! while let Some(event) = queue.pop() {
-//!     node.handle(clock.of(node, now), event.input, &mut effects);
+//!     node.accept(clock.of(node, now), event.input, &mut effects);
 //!     for effect in effects.drain() { perform(effect) }       // network, disk, clients: each has its own random stream
 //!     wake_at(node.next_deadline());
 //! }

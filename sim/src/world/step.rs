@@ -37,8 +37,13 @@ use std::collections::VecDeque;
 type CompletedOps = VecDeque<(StoreToken, StoreOutcome)>;
 
 impl Hosts {
-    /// Hands an input to a node and carries out its effects, including the results of reads that complete immediately.
+    /// Hands a node a batch of one input, and of the results of the reads that complete immediately.
     pub(crate) fn feed_input(&mut self, cx: &mut Context, node: usize, input: Input) {
+        self.feed_in_batch(cx, node, input, true);
+    }
+
+    /// Like [`Self::feed_input`], but the batch continues unless `is_last`.
+    pub(crate) fn feed_in_batch(&mut self, cx: &mut Context, node: usize, input: Input, is_last: bool) {
         let mut completed = CompletedOps::new();
         // As on a server, the disk can reject a write before the node has heard that it is full.
         let mut is_alive = self.step_node(cx, node, input, &mut completed)
@@ -48,6 +53,9 @@ impl Hosts {
             let Some((token, outcome)) = completed.pop_front() else { break };
             let synced = running.store.synced();
             is_alive = self.step_node(cx, node, Input::Stored { token, outcome, synced }, &mut completed);
+        }
+        if let Some(running) = self.all[node].running_mut().filter(|_| is_last) {
+            running.node.end_batch();
         }
         self.seal_batch(cx, node);
         self.schedule_wake(cx, node);
@@ -133,11 +141,11 @@ impl Hosts {
         match &mut self.recording {
             Some((recorded, trace)) if *recorded == node => {
                 let trace = trace.get_or_insert_with(|| quorate_traces::internal::start_node_trace(&running.node));
-                running.node.handle(read, input.clone(), effects);
+                running.node.accept(read, input.clone(), effects);
                 let effects = effects.as_slice().iter().cloned().map(Into::into).collect();
                 trace.steps.push(quorate_traces::Step { now: read, input: input.into(), effects });
             }
-            Some(_) | None => running.node.handle(read, input, effects),
+            Some(_) | None => running.node.accept(read, input, effects),
         }
     }
 

@@ -3,9 +3,10 @@
 //! Setting a timer that is already set moves its deadline. Due timers fire in deadline order, with ties broken by the
 //! order of [`Timer`], so a run never depends on how they are stored.
 
+use crate::types::fifo_map::FifoMap;
 use crate::types::id::RequestId;
 use crate::types::time::Instant;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 /// A timer, grouped by the protocol that owns it.
@@ -246,29 +247,35 @@ impl Timer {
 /// The set of pending timers.
 #[derive(Clone, Default, Debug)]
 pub struct Timers {
-    pub(crate) by_deadline: BTreeSet<(Instant, Timer)>,
-    /// Timers with a single instance. Kept apart from the per-request timers because invariant checks query them after
-    /// every input.
+    /// Timers with a single instance. Invariant checks query them often.
     singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
-    requests: BTreeMap<RequestId, Instant>,
+    singles_by_deadline: BTreeSet<(Instant, Timer)>,
+    requests: FifoMap<RequestId, Instant>,
+    requests_by_deadline: FifoMap<(Instant, RequestId), ()>,
 }
 
 impl Timers {
     /// Sets or moves a timer.
     pub fn set(&mut self, timer: impl Into<Timer>, at: Instant) {
         let timer = timer.into();
-        let before = match timer.slot() {
-            Slot::Single(protocol, kind) => self.singles[protocol][kind].replace(at),
-            Slot::Request(request) => self.requests.insert(request, at),
-        };
-        if let Some(before) = before {
-            self.by_deadline.remove(&(before, timer));
+        match timer.slot() {
+            Slot::Single(protocol, kind) => {
+                if let Some(before) = self.singles[protocol][kind].replace(at) {
+                    self.singles_by_deadline.remove(&(before, timer));
+                }
+                self.singles_by_deadline.insert((at, timer));
+            }
+            Slot::Request(request) => {
+                if let Some(before) = self.requests.insert(request, at) {
+                    self.requests_by_deadline.remove(&(before, request));
+                }
+                self.requests_by_deadline.insert((at, request), ());
+            }
         }
-        self.by_deadline.insert((at, timer));
     }
 
     /// Sets a timer, or cancels it for `None`. It is cheap if nothing changes.
-    // Several calls follow every input. Inlined with a constant timer, each is one comparison.
+    // Several calls follow every batch of inputs. Inlined with a constant timer, each is one comparison.
     #[inline(always)]
     pub fn update(&mut self, timer: Timer, at: Option<Instant>) {
         match at {
@@ -281,15 +288,17 @@ impl Timers {
     /// Cancels a timer. Does nothing if it is not set.
     pub fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
-        if let Some(at) = self.take_deadline(timer) {
-            self.by_deadline.remove(&(at, timer));
-        }
-    }
-
-    fn take_deadline(&mut self, timer: Timer) -> Option<Instant> {
         match timer.slot() {
-            Slot::Single(protocol, kind) => self.singles[protocol][kind].take(),
-            Slot::Request(request) => self.requests.remove(&request),
+            Slot::Single(protocol, kind) => {
+                if let Some(at) = self.singles[protocol][kind].take() {
+                    self.singles_by_deadline.remove(&(at, timer));
+                }
+            }
+            Slot::Request(request) => {
+                if let Some(at) = self.requests.remove(&request) {
+                    self.requests_by_deadline.remove(&(at, request));
+                }
+            }
         }
     }
 
@@ -308,19 +317,29 @@ impl Timers {
 
     /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.by_deadline.first().map(|&(at, _)| at)
+        self.earliest().map(|(at, _)| at)
     }
 
     /// Removes and returns the earliest timer that is due.
     pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
-        let &(at, timer) = self.by_deadline.first()?;
-        if at > now {
-            return None;
-        }
-        self.by_deadline.pop_first();
-        self.take_deadline(timer);
+        let (_, timer) = self.earliest().filter(|(at, _)| *at <= now)?;
+        self.cancel(timer);
         Some(timer)
     }
+
+    /// Returns all timers with their deadlines.
+    pub(crate) fn pending(&self) -> BTreeSet<(Instant, Timer)> {
+        self.singles_by_deadline.iter().copied().chain(self.requests_by_deadline.keys().map(request_timer)).collect()
+    }
+
+    fn earliest(&self) -> Option<(Instant, Timer)> {
+        let request = self.requests_by_deadline.first_key().map(request_timer);
+        self.singles_by_deadline.first().copied().into_iter().chain(request).min()
+    }
+}
+
+fn request_timer(&(at, request): &(Instant, RequestId)) -> (Instant, Timer) {
+    (at, CoordinatorTimer::Request(request).into())
 }
 
 #[cfg(test)]

@@ -43,7 +43,15 @@ enum Activity {
 
 impl IndexBackfill {
     /// Issues the next storage operation if one is due. A node that is not serving may have a stale disk, and waits.
+    // It follows every input, and mostly has nothing to do.
+    #[inline(always)]
     pub(crate) fn advance(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        if !self.is_started || !self.unchecked.is_empty() || matches!(self.activity, Activity::Paused(..)) {
+            self.issue_next(cx, is_serving);
+        }
+    }
+
+    fn issue_next(&mut self, cx: &mut Context<'_>, is_serving: bool) {
         match self.activity {
             Activity::Idle if is_serving => self.check_next(cx),
             Activity::Paused(partition, _) if !is_serving => {

@@ -23,13 +23,15 @@ use crate::state::context::{Context, NodeState};
 use crate::state::restart::Service;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
+use crate::types::fifo_map::FifoMap;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::{Record, Summary, check_drift};
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +42,7 @@ pub(crate) struct Replica {
     pending: VecDeque<(StoreToken, PendingRequest)>,
     /// An index of the writes in `pending`.
     #[serde(skip)]
-    writes: BTreeSet<WriteId>,
+    writes: WriteIndex,
 }
 
 /// What a snapshot holds of a [`Replica`].
@@ -51,15 +53,43 @@ struct SavedReplica {
 
 impl From<SavedReplica> for Replica {
     fn from(SavedReplica { pending }: SavedReplica) -> Self {
-        let writes = pending.iter().filter_map(|(_, request)| request.write_id()).collect();
+        let mut writes = WriteIndex::default();
+        for id in pending.iter().filter_map(|(_, request)| request.write_id()) {
+            writes.insert(id);
+        }
         Self { pending, writes }
     }
 }
 
-/// Identifies a write and its resends. The field that differs most often comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A set of writes. Those of one coordinator mostly arrive and complete in the order of their ids.
+#[derive(Clone, Default, Debug)]
+struct WriteIndex {
+    by_coordinator: BTreeMap<NodeId, FifoMap<(RequestId, u32), ()>>,
+}
+
+impl WriteIndex {
+    /// Returns whether the write is new.
+    fn insert(&mut self, WriteId { from, request, phase }: WriteId) -> bool {
+        self.by_coordinator.entry(from).or_default().insert((request, phase), ()).is_none()
+    }
+
+    fn remove(&mut self, WriteId { from, request, phase }: WriteId) {
+        if let Entry::Occupied(mut writes) = self.by_coordinator.entry(from) {
+            writes.get_mut().remove(&(request, phase));
+            if writes.get().len() == 0 {
+                writes.remove();
+            }
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.by_coordinator.values().map(FifoMap::len).sum()
+    }
+}
+
+/// Identifies a write and its resends.
+#[derive(Clone, Copy, Debug)]
 struct WriteId {
-    counter: u64,
     from: NodeId,
     request: RequestId,
     phase: u32,
@@ -68,7 +98,7 @@ struct WriteId {
 impl WriteId {
     /// Returns `None` for a write that wants no reply, and is therefore never resent.
     fn of(from: NodeId, Round { request, phase, .. }: Round) -> Option<Self> {
-        (phase > 0).then_some(Self { counter: request.counter, from, request, phase })
+        (phase > 0).then_some(Self { from, request, phase })
     }
 }
 
@@ -232,7 +262,7 @@ impl Replica {
         };
         let (_, request) = taken.expect("each storage operation completes exactly once");
         if let Some(id) = request.write_id() {
-            self.writes.remove(&id);
+            self.writes.remove(id);
         }
         request
     }

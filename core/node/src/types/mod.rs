@@ -7,6 +7,7 @@ pub mod config;
 pub mod coverage;
 pub(crate) mod decimal;
 pub mod dedup;
+pub(crate) mod fifo_map;
 pub(crate) mod fingerprint;
 pub mod id;
 pub(crate) mod key_hash;

@@ -31,7 +31,7 @@ impl<T> NonEmpty<T> {
     }
 
     /// Iterates over the elements in order.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub fn iter(&self) -> impl Iterator<Item = &T> + Clone {
         core::iter::once(&self.first).chain(&self.more)
     }
 }

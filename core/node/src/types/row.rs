@@ -93,9 +93,7 @@ pub struct RowRange {
 impl Ord for RowRange {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let packed =
-            |range: &Self| (range.kind as u32) << 24 | u32::from(range.group.0) << 16 | u32::from(range.partition.0);
-        packed(self).cmp(&packed(other))
+        self.packed().cmp(&other.packed())
     }
 }
 
@@ -140,6 +138,12 @@ impl RowRange {
     /// Returns the row with this key in the range.
     pub fn row(self, key: Bytes) -> Row {
         Row { range: self, key }
+    }
+
+    /// Returns all fields as one number that sorts like the range.
+    #[inline]
+    pub(crate) fn packed(self) -> u32 {
+        (self.kind as u32) << 24 | u32::from(self.group.0) << 16 | u32::from(self.partition.0)
     }
 
     /// Returns the prefix shared by the encoded keys of all rows in the range.

@@ -18,7 +18,7 @@ struct StoredTimers {
 
 impl From<Timers> for StoredTimers {
     fn from(timers: Timers) -> Self {
-        Self { by_deadline: timers.by_deadline, ..Self::default() }
+        Self { by_deadline: timers.pending(), ..Self::default() }
     }
 }
 

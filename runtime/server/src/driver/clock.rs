@@ -1,16 +1,15 @@
 //! The monotonic clock and the wall clock of a real node.
 //!
 //! Deadlines and leases use a clock that keeps running while the machine is suspended (`CLOCK_BOOTTIME`), because a
-//! lease must expire even on a suspended laptop or a paused virtual machine. It is read once for each input, after the
-//! input has arrived, and a reading is never shared between inputs. The process can be paused for hours between a
-//! reading and a later input, and with the stale reading the node would serve reads under a lease that another node
-//! holds by then.
+//! lease must expire even on a suspended laptop or a paused virtual machine. It is read once for each group of
+//! inputs, after all of them have arrived. A reading is never used for a later input: the process can be paused for hours
+//! in between, and with the stale reading the node would serve reads under a lease that another node holds by then.
 //!
 //! The wall clock is read once per event loop iteration and advanced with the monotonic clock in between. It only
 //! timestamps versions, whose rules tolerate clock jumps, and a jump is noticed by the next iteration at the latest.
 //!
 //! A reading costs 25 to 40 ns if it needs no system call, as for both clocks on Linux
-//! (`cargo bench -p quorate-runtime --bench clock_cost`). A replicated write takes eight inputs on three nodes.
+//! (`cargo bench -p quorate-runtime --bench clock_cost`).
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -334,9 +334,9 @@ impl Host {
         driver.update_request_quota();
         let mut calls = std::mem::take(&mut driver.scratch);
         let polled = driver.clients.poll(id, driver.now, cx, &mut calls);
-        for HostCall { sequence, request } in calls.drain(..) {
+        driver.feed_all(calls.drain(..), |driver, HostCall { sequence, request }| {
             driver.submit_call(CallOrigin::Resp(id).call_id(sequence), request);
-        }
+        });
         driver.scratch = calls;
         polled
     }
@@ -411,9 +411,7 @@ impl PeerHost for Host {
     fn heard_internal(&self, from: NodeId, messages: &mut Vec<Message>) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
-        for message in messages.drain(..) {
-            driver.feed(Input::Message { from, message });
-        }
+        driver.feed_all(messages.drain(..), |driver, message| driver.on_message(from, message));
     }
 
     /// Reports a closed peer connection immediately. The kernel closes the connections of a dead process, so a chain

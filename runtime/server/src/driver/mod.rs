@@ -5,7 +5,7 @@
 //! clients, then to the disk.
 //!
 //! ```text
-//! connection tasks:   read once -> decode -> Node::handle -> effects: outboxes, sessions, WAL
+//! connection tasks:   read once -> decode -> Node::accept -> effects: outboxes, sessions, WAL
 //! end of iteration:   storage completions -> timers -> one write per dirty peer -> one write per dirty client
 //!                     -> one group commit (inline if it is small and syncs are fast, else on the sync thread) -> repeat
 //! ```
@@ -17,7 +17,7 @@
 //! the iteration ends, because the first of them wakes the task that ends it, which then queues behind the rest.
 //!
 //! Storage operations that complete immediately (reads) return to the node through a queue, never by recursion. The
-//! clock is read for each input, after the input has arrived (see `clock`). After a disk failure nothing more is
+//! clock is read once for the inputs that have arrived together (see `clock`). After a disk failure nothing more is
 //! delivered, sent or answered: the process exits, and the node recovers from its durable state.
 
 mod accept;

@@ -57,7 +57,9 @@ impl Driver {
             self.service_calls.last_sequence += 1;
             let sequence = self.service_calls.last_sequence;
             self.service_calls.in_flight.insert(sequence, reply);
-            self.submit_request(CallOrigin::Service.call_id(sequence), request);
+            self.feed_all([request], |driver, request| {
+                driver.submit_request(CallOrigin::Service.call_id(sequence), request)
+            });
         }
     }
 }

@@ -1,9 +1,12 @@
 //! One turn of the event loop: feeds inputs to the node, executes its effects, writes to sockets and commits the log.
 
+use std::collections::VecDeque;
+
 use quorate_node::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
 use quorate_node::io::input::{Command, Input, Request};
+use quorate_node::io::message::Message;
 use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{CallId, Owner, StoreToken};
+use quorate_node::types::id::{CallId, NodeId, Owner, StoreToken};
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Version;
 use quorate_storage::Failure;
@@ -20,6 +23,9 @@ use crate::service::memory;
 /// Idle time after which a commit marker is appended to the WAL, so that corruption of its newest records is detected
 /// as data loss.
 const COMMIT_MARKER_DELAY: Duration = Duration::from_millis(10);
+
+/// Effects are executed in groups of about this size, which still fit in the CPU's first cache.
+const PENDING_EFFECTS_MAX: usize = 48;
 
 impl Driver {
     /// Begins an iteration unless one is in progress: reads the wall clock, and schedules the iteration's end behind
@@ -46,26 +52,48 @@ impl Driver {
         self.clients.set_sender(self.node.sender());
     }
 
-    /// Delivers one input to the node. All inputs go through this function. The clock is read at delivery, so the node
-    /// acts on the current time even if the iteration began long ago or the process was paused.
+    /// Delivers one input to the node, and executes its effects.
     pub(super) fn feed(&mut self, input: Input) {
+        self.feed_all([input], Self::accept);
+    }
+
+    /// Passes each item to `deliver`, which calls [`Self::accept`], and executes the effects. The items must exist
+    /// already: the clock is read once, so that the node acts on a time after their arrival, even if the iteration began
+    /// long ago or the process was paused.
+    pub(super) fn feed_all<T>(&mut self, items: impl IntoIterator<Item = T>, mut deliver: impl FnMut(&mut Self, T)) {
+        self.now = self.clock.now();
+        for item in items {
+            deliver(self, item);
+            if self.effects.as_slice().len() >= PENDING_EFFECTS_MAX {
+                self.execute_effects();
+            }
+        }
+        self.execute_effects();
+    }
+
+    /// Passes one input to the node. All inputs go through this function.
+    // A separate call would copy the input once more.
+    #[inline(always)]
+    fn accept(&mut self, input: Input) {
         if self.failed {
             return;
         }
         self.inputs += 1;
-        self.now = self.clock.now();
-        if let Input::Message { from, message } = &input {
-            self.replica_requests.on_message(*from, &message.body, self.now.monotonic, &self.cluster);
-            traffic::count(&message.body, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics);
-        }
         match &mut self.recorder {
             Some(recorder) if recorder.is_active() => {
-                self.node.handle(self.now, input.clone(), &mut self.effects);
-                recorder.record(self.now, input, self.effects.as_slice());
+                let earlier_effects = self.effects.as_slice().len();
+                self.node.accept(self.now, input.clone(), &mut self.effects);
+                recorder.record(self.now, input, &self.effects.as_slice()[earlier_effects..]);
             }
-            Some(_) | None => self.node.handle(self.now, input, &mut self.effects),
+            Some(_) | None => self.node.accept(self.now, input, &mut self.effects),
         }
-        self.execute_effects();
+    }
+
+    #[inline(always)]
+    pub(super) fn on_message(&mut self, from: NodeId, message: Message) {
+        self.replica_requests.on_message(from, &message.body, self.now.monotonic, &self.cluster);
+        traffic::count(&message.body, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics);
+        self.accept(Input::Message { from, message });
     }
 
     fn execute_effects(&mut self) {
@@ -130,21 +158,23 @@ impl Driver {
             self.publish_key_counts();
         }
         loop {
-            for (token, outcome) in std::mem::take(&mut self.completions) {
-                self.on_storage_completion(token, outcome);
+            if !self.completions.is_empty() {
+                let completions = std::mem::take(&mut self.completions);
+                self.feed_completions(completions);
             }
             self.resume_listings();
             if self.immediate_completions.is_empty() {
                 self.advance_upgrade();
             }
-            if self.now.monotonic < deadline
-                && let Some((token, outcome)) = self.immediate_completions.pop_front()
-            {
-                self.on_storage_completion(token, outcome);
-            } else if let Some((call, request)) = self.follow_up_calls.pop_front() {
-                self.submit_call(call, request);
+            if self.now.monotonic < deadline && !self.immediate_completions.is_empty() {
+                let next = VecDeque::with_capacity(self.immediate_completions.len());
+                let completions = std::mem::replace(&mut self.immediate_completions, next);
+                self.feed_completions(completions);
+            } else if !self.follow_up_calls.is_empty() {
+                let calls = std::mem::take(&mut self.follow_up_calls);
+                self.feed_all(calls, |driver, (call, request)| driver.submit_call(call, request));
             } else if let Some(effect) = self.scripts.effects.pop_front() {
-                self.execute_script_effect(effect);
+                self.feed_all([effect], Self::execute_script_effect);
             } else {
                 // Writes complete in order, so these must stay ahead of those that the next commit completes.
                 return self.completions.extend(self.immediate_completions.drain(..));
@@ -171,6 +201,7 @@ impl Driver {
         self.clients.shared.update_facts(|facts| facts.expiring_keys = self.engine.expiring_keys());
     }
 
+    /// Must be called through [`Self::feed_all`], as must [`Self::submit_request`].
     pub(super) fn submit_call(&mut self, call: CallId, request: HostRequest) {
         match request {
             HostRequest::Node(request) => self.submit_request(call, request),
@@ -195,16 +226,15 @@ impl Driver {
             return self
                 .deliver_response(call, ClientResponse::of(Outcome::Unavailable(Unavailable::Blank), Version::ABSENT));
         }
-        self.feed(Input::Client { call, request });
+        self.accept(Input::Client { call, request });
     }
 
-    fn on_storage_completion(&mut self, token: StoreToken, outcome: StoreOutcome) {
-        if token.owner == Owner::Host {
-            self.now = self.clock.now();
-            return self.on_scan_completed(token, outcome);
-        }
+    fn feed_completions(&mut self, completions: impl IntoIterator<Item = (StoreToken, StoreOutcome)>) {
         let synced = self.engine.synced();
-        self.feed(Input::Stored { token, outcome, synced });
+        self.feed_all(completions, |driver, (token, outcome)| match token.owner {
+            Owner::Host => driver.on_scan_completed(token, outcome),
+            _ => driver.accept(Input::Stored { token, outcome, synced }),
+        });
     }
 
     /// Ends the iteration, so that all delivered inputs take effect. Returns the deadline for the end of the next
@@ -229,6 +259,7 @@ impl Driver {
     fn finish_iteration(&mut self) -> Result<(), Failure> {
         self.engine.collect_completions(&mut self.completions)?;
         self.exchange_disk_states();
+        self.node.end_batch();
         if self.node.next_deadline().is_some_and(|deadline| deadline <= self.now.monotonic) {
             self.feed(Input::Tick);
         }
@@ -262,6 +293,8 @@ impl Driver {
                 // Submit these calls even so, or their connections' next ones could overtake them.
                 self.drain_queues(deadline);
             }
+            // Nothing is sent or committed by a node whose invariants do not hold.
+            self.node.end_batch();
             self.peers.flush();
             self.clients.write();
             self.commit()?;

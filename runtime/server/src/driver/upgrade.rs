@@ -8,6 +8,7 @@ use quorate_console::{info, warn};
 use quorate_node::cluster::{ClusterState, ClusterVersion, NEWEST_VERSION, finalization_up_to};
 use quorate_node::io::input::Input;
 use quorate_node::types::id::Epoch;
+use quorate_storage::internal::Operations;
 use quorate_storage::marker;
 
 use super::Driver;
@@ -44,9 +45,12 @@ impl Driver {
         self.publish_versions();
     }
 
-    /// Passes the node's versions on to the peer connections and the metrics.
+    /// Passes the node's versions on to the engine, the peer connections and the metrics.
     pub(super) fn publish_versions(&mut self) {
         let version = self.node.cluster().map_or(ClusterVersion::INITIAL, ClusterState::version);
+        if self.upgrade.data_dir.is_some() {
+            self.engine.on_disk_version(self.node.disk_version());
+        }
         self.cluster.metrics.set_versions(version, self.node.disk_version());
         self.peers.set_own_versions(self.cluster.metrics.supported_version(), self.node.disk_version());
         for disconnected in self.peers.set_cluster_version(version) {

@@ -5,6 +5,7 @@
 
 use std::collections::hash_map::Entry;
 use std::convert::identity;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use foldhash::HashMap;
@@ -37,6 +38,8 @@ pub(crate) struct Prefetched {
     /// The rows by their encoded key, with `None` for those that do not exist.
     pub(crate) rows: HashMap<Bytes, Option<RowValue>>,
     pub(crate) pages: Vec<(PageRequest, Piece)>,
+    /// Ranges of encoded keys in which all existing rows are in `rows`.
+    pub(crate) spans: Vec<RangeInclusive<Bytes>>,
 }
 
 /// The arguments of a scan: its range, the key after which it starts, and its size.
@@ -62,7 +65,10 @@ impl RowCache {
     pub(super) fn get(&self, name: &[u8]) -> Option<Option<RowValue>> {
         match self.records.get(name) {
             Some(record) => Some(Some(record.unpack())),
-            None => self.prefetched.rows.get(name).cloned(),
+            None => {
+                let is_in_span = || self.prefetched.spans.iter().any(|span| span.start() <= name && span.end() >= name);
+                self.prefetched.rows.get(name).cloned().or_else(|| is_in_span().then_some(None))
+            }
         }
     }
 
@@ -76,7 +82,7 @@ impl RowCache {
 
     /// Caches a record that is being written, if its row is cached already or a value overwrites it. New keys and
     /// deletions are left out, so that a bulk load or a rebuild does not evict the records that clients use.
-    pub(super) fn on_written(&mut self, name: &[u8], encoded: &Bytes, is_deletion: bool) {
+    pub(super) fn on_written(&mut self, name: &[u8], encoded: &[u8], is_deletion: bool) {
         self.cancel_fill(name);
         let must_insert = match self.records.get_mut(name) {
             Some(mut cached) => !cached.overwrite(encoded.len(), || encoded),
@@ -84,7 +90,8 @@ impl RowCache {
         };
         if must_insert {
             // The record that was written may share the client's read buffer.
-            self.insert(name, Record::decode(encoded.clone()).expect("a record that was just encoded decodes"));
+            let record = Record::decode(Bytes::copy_from_slice(encoded));
+            self.insert(name, record.expect("a record that was just encoded decodes"));
         }
     }
 
@@ -120,7 +127,8 @@ impl RowCache {
         }
     }
 
-    pub(super) fn add_prefetched(&mut self, Prefetched { rows, pages }: Prefetched) {
+    pub(super) fn add_prefetched(&mut self, Prefetched { rows, pages, spans }: Prefetched) {
+        self.prefetched.spans.extend(spans);
         self.prefetched.rows.extend(rows);
         self.prefetched.pages.extend(pages);
     }

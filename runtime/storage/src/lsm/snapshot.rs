@@ -9,7 +9,7 @@ use quorate_node::io::storage_op::StoreError;
 use quorate_node::storage::store::Piece;
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 
-use super::{decode, end_of_prefix};
+use super::{Prefetched, decode, end_of_prefix};
 use crate::backend::{Backend, Rows};
 use crate::fault::{Fault, FaultKind};
 use crate::loss::LostRange;
@@ -83,6 +83,21 @@ impl TreeSnapshot {
             true => Err(StoreError::Corrupt),
             false => Ok(piece),
         }
+    }
+
+    /// Reads all rows from `first` to `last`, which are in one range, unless they have more than `bytes_max` bytes.
+    /// The caller checks that they are not lost.
+    pub(crate) fn read_span(&self, [first, last]: [&Row; 2], bytes_max: usize) -> Option<Prefetched> {
+        let (span, mut bytes) = (first.encode()..=last.encode(), 0);
+        let mut read = Prefetched::default();
+        // The caller then reads the rows one by one, which reports any error.
+        for row in self.backend.scan(span.start(), &[span.end(), &[0][..]].concat(), self.position).ok()? {
+            let (name, value) = row.ok()?;
+            bytes = Some(bytes + name.len() + value.len()).filter(|bytes| *bytes <= bytes_max)?;
+            read.rows.insert(name, Some(decode(first.range.kind, value).ok()?));
+        }
+        read.spans.push(span);
+        Some(read)
     }
 
     /// Reads the newest value of a row, which may be newer than the snapshot. The caller checks that it is not lost.

@@ -154,13 +154,14 @@ impl Hosts {
                 StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. } => {}
             }
         }
-        for (token, outcome) in completed {
+        let count = completed.len();
+        for (number, (token, outcome)) in (1..).zip(completed) {
             let Some(running) = self.all[node].running() else { return };
             if self.all[node].generation != generation || cx.has_violation() {
                 return;
             }
             let synced = running.store.synced();
-            self.feed_input(cx, node, Input::Stored { token, outcome, synced });
+            self.feed_in_batch(cx, node, Input::Stored { token, outcome, synced }, number == count);
         }
         if self.all[node].generation == generation {
             self.seal_batch(cx, node);

@@ -197,8 +197,9 @@ impl Chain {
 
     /// Returns whether a key belongs to a chain keyspace.
     pub(crate) fn owns_key(shared: &NodeState, key: &Key) -> bool {
-        shared.cluster.has_chains()
-            && shared.cluster.locate_served(key).is_some_and(|partition| shared.cluster.is_chain(partition.group))
+        let cluster = &shared.cluster;
+        let is_chain = |keyspace| cluster.is_chain(cluster.group_of_keyspace(keyspace));
+        cluster.has_chains() && cluster.keyspace_number(key.bytes()).is_some_and(is_chain) && !cluster.is_fenced(key)
     }
 
     /// Returns whether there is work to do after a restart.

@@ -70,16 +70,21 @@ impl<T: Tree> CachedTree<T> {
         Ok(())
     }
 
-    fn on_written(&mut self, Row { range, key }: &Row, value: Option<&RowValue>) {
-        if key == HEADER_KEY {
-            match value {
+    fn on_written(&mut self, rows: &[(Row, Option<RowValue>)]) {
+        let index_rows = || rows.iter().filter(|(row, _)| row.range.kind == RowKind::Index);
+        // A new header must precede its totals.
+        for (Row { range, .. }, header) in index_rows().filter(|(row, _)| row.key == HEADER_KEY) {
+            match header {
                 Some(header) => self.indexes.entry(*range).or_default().header = Some(header.clone()),
                 None => self.forget(*range),
             }
-        } else if let Some(slot) = total_slot(key)
-            && let Some(index) = self.indexes.get_mut(range)
-        {
-            index.set_total(slot, value);
+        }
+        for (Row { range, key }, value) in index_rows() {
+            if let Some(slot) = total_slot(key)
+                && let Some(index) = self.indexes.get_mut(range)
+            {
+                index.set_total(slot, value.as_ref());
+            }
         }
     }
 
@@ -108,10 +113,7 @@ impl<T: Tree> Tree for CachedTree<T> {
     }
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
-        // The rows are in order, so a new header precedes its totals.
-        for (row, value) in batch.rows.iter().filter(|(row, _)| row.range.kind == RowKind::Index) {
-            self.on_written(row, value.as_ref());
-        }
+        self.on_written(&batch.rows);
         self.inner.apply(batch)
     }
 

@@ -14,6 +14,7 @@ use crate::types::id::PartitionRef;
 use crate::types::key_hash::KeyHash;
 use crate::types::row::{Row, RowRange, RowValue};
 use crate::types::version::{Hlc, Record, Summary};
+use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// The rows as the current step sees them.
@@ -44,12 +45,20 @@ impl IndexedState {
     }
 }
 
-/// Updates the index for a data row that changes from the first state to the second.
-pub(super) fn on_replaced(rows: &mut impl RowAccess, Row { range, key }: &Row, change: [&IndexedState; 2]) {
-    let partition = PartitionRef::new(range.group, range.partition);
-    let updated = read_header(rows, partition).and_then(|header| match header {
-        Some(header) if header.covers(key) => update(rows, partition, header.seed, key, change),
-        Some(_) | None => Ok(()),
+/// A data row that changes from the first state to the second.
+#[derive(Debug)]
+pub(super) struct DataChange {
+    pub(super) row: Row,
+    pub(super) states: [IndexedState; 2],
+}
+
+/// Updates the index for one or more changes in one partition.
+pub(super) fn on_replaced(rows: &mut impl RowAccess, changed: &[DataChange]) {
+    let partition = PartitionRef::new(changed[0].row.range.group, changed[0].row.range.partition);
+    let updated = read_header(rows, partition).and_then(|header| {
+        let Some(header) = header else { return Ok(()) };
+        let is_indexed = |DataChange { row: Row { key, .. }, .. }: &&DataChange| header.covers(key);
+        update(rows, partition, header.seed, changed.iter().filter(is_indexed))
     });
     // The write must not fail with the index: it may be an acknowledged one that is being replayed.
     if updated.is_err() {
@@ -89,29 +98,61 @@ fn clear_chunk(rows: &mut impl RowAccess, step: Backfill, after: &Bytes) -> Resu
 
 fn index_chunk(rows: &mut impl RowAccess, step: Backfill, after: Option<&Bytes>) -> Result<Progress, StoreError> {
     let Backfill { partition, seed, bytes_max } = step;
-    let chunk = rows.scan(RowRange::data(partition.group, partition.id), after, bytes_max.min(SCAN_BYTES_MAX))?;
-    for (key, value) in &chunk.rows {
-        update(rows, partition, seed, key, [&IndexedState::default(), &IndexedState::of(value.record())])?;
-    }
+    let range = RowRange::data(partition.group, partition.id);
+    let chunk = rows.scan(range, after, bytes_max.min(SCAN_BYTES_MAX))?;
+    let added = |(key, value): (Bytes, RowValue)| DataChange {
+        row: range.row(key),
+        states: [IndexedState::default(), IndexedState::of(value.record())],
+    };
+    update(rows, partition, seed, chunk.rows.into_iter().map(added).collect::<Vec<_>>().iter())?;
     Ok(chunk.resume.map_or(Progress::Complete, Progress::IndexedTo))
 }
 
-fn update(
+/// Writes the entries of these changes, and then the totals that they affect.
+fn update<'a>(
     rows: &mut impl RowAccess,
     partition: PartitionRef,
     seed: Option<u64>,
-    key: &[u8],
-    change: [&IndexedState; 2],
+    changed: impl Iterator<Item = &'a DataChange> + Clone,
 ) -> Result<(), StoreError> {
     if let Some(seed) = seed {
-        let hash = KeyHash::of(seed, key);
-        let [old, new] = change.map(|state| state.summary.as_ref().map(|summary| hash.entry_hash(summary)));
-        if old != new {
-            update_total(rows, leaf_row(partition, hash.leaf()), |leaf| leaf ^ old.unwrap_or(0) ^ new.unwrap_or(0))?;
-            rows.set(hash_entry_row(partition, hash.leaf(), key), new.map(encode_number));
+        let mut deltas = changed.clone().filter_map(|change| set_hash_entry(rows, partition, seed, change));
+        // The first is kept apart, so that a single write allocates nothing here.
+        let (first, mut more) = (deltas.next(), deltas.collect::<Vec<_>>());
+        more.sort_unstable();
+        let sum = |same: &[(usize, u64)]| (same[0].0, same.iter().fold(0, |sum, (_, delta)| sum ^ delta));
+        for (leaf, delta) in first.into_iter().chain(more.chunk_by(|a, b| a.0 == b.0).map(sum)) {
+            update_total(rows, leaf_row(partition, leaf), |hash| hash ^ delta)?;
         }
     }
-    let [old, new] = change.map(IndexedState::deleted_at);
+    match changed.map(|change| set_tombstone_entry(rows, partition, change)).sum() {
+        0 => Ok(()),
+        added => update_total(rows, tombstone_count_row(partition), |count| count.saturating_add_signed(added)),
+    }
+}
+
+/// Returns the row's leaf and the change of that leaf's hash, if there is one.
+fn set_hash_entry(
+    rows: &mut impl RowAccess,
+    partition: PartitionRef,
+    seed: u64,
+    DataChange { row: Row { key, .. }, states }: &DataChange,
+) -> Option<(usize, u64)> {
+    let hash = KeyHash::of(seed, key);
+    let [old, new] = states.each_ref().map(|state| state.summary.as_ref().map(|summary| hash.entry_hash(summary)));
+    (old != new).then(|| {
+        rows.set(hash_entry_row(partition, hash.leaf(), key), new.map(encode_number));
+        (hash.leaf(), old.unwrap_or(0) ^ new.unwrap_or(0))
+    })
+}
+
+/// Returns the change in the number of tombstones.
+fn set_tombstone_entry(
+    rows: &mut impl RowAccess,
+    partition: PartitionRef,
+    DataChange { row: Row { key, .. }, states }: &DataChange,
+) -> i64 {
+    let [old, new] = states.each_ref().map(IndexedState::deleted_at);
     if old != new {
         if let Some(deleted_at) = old {
             rows.set(tombstone_entry_row(partition, deleted_at, key), None);
@@ -119,10 +160,8 @@ fn update(
         if let Some(deleted_at) = new {
             rows.set(tombstone_entry_row(partition, deleted_at, key), Some(RowValue::Bytes(Bytes::new())));
         }
-        let added = i64::from(new.is_some()) - i64::from(old.is_some());
-        update_total(rows, tombstone_count_row(partition), |count| count.saturating_add_signed(added))?;
     }
-    Ok(())
+    i64::from(new.is_some()) - i64::from(old.is_some())
 }
 
 fn update_total(rows: &mut impl RowAccess, row: Row, change: impl FnOnce(u64) -> u64) -> Result<(), StoreError> {

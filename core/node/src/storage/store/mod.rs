@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `tree` | the interface to the sorted tree, and how scans are paginated |
 //! | `step` | the only implementation of each step's effect on rows |
+//! | `buffer` | the rows that a batch of steps has changed |
 //! | `index` | the rows of a partition's index: Merkle leaves, entry hashes and tombstones |
 //! | `index_update`, `index_cache`, `index_check` | their maintenance, caching and verification |
 //! | `operand` | the encoding of an operation as a log record |
@@ -20,6 +21,7 @@
 //! If the log has lost acknowledged state, [`Opened::lost`] reports it and the caller decides what to do. The node must
 //! not serve from that disk.
 
+mod buffer;
 mod index;
 mod index_cache;
 mod index_check;
@@ -142,7 +144,7 @@ impl<T: Tree> Store<T> {
         let applied = tree.cut().map_err(OpenError::Tree)?.max(LogPosition(options.counts_from));
         let flushed_facts = facts(&tree).map_err(OpenError::Tree)?;
         let tree = CachedTree::open(tree, &flushed_facts);
-        let mut replay = Replay::new(tree, applied);
+        let mut replay = Replay::new(tree, applied, Changes::with_seed(options.salt));
         let (log, recovered) =
             Log::open(disk, options, applied, &mut |record| replay.apply_record(record)).map_err(OpenError::Log)?;
         let (tree, applied, mut reached) = replay.finish()?;
@@ -289,7 +291,7 @@ impl<T: Tree> Store<T> {
             sometimes!(self.reached, "store: a batch has no records");
             return Ok(());
         }
-        let (mut changes, mut before) = (Changes::default(), self.applied);
+        let (mut changes, mut before) = (Changes::with_seed(self.log.salt()), self.applied);
         for PendingOperation { token, steps, position } in self.waiting.drain(..count) {
             step::write_off(&mut self.tree, &mut changes, &steps, [before, position]).map_err(|_| Stopped)?;
             before = position;

@@ -31,6 +31,7 @@ use crate::types::id::PartitionRef;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Label, Row, RowKind, RowRange};
 use crate::types::version::{CausalContext, Expiry, Hlc, Put, Record, VersionedValue};
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -47,27 +48,38 @@ const SETTLE: u8 = 9;
 const WRITE_OFF: u8 = 10;
 /// Upper bound on the size of a step apart from keys and values: tag, range, lengths and record header.
 const HEAD_BYTES: usize = 48;
+/// A longer value is shared with the log. Copying a shorter one costs less than another chunk.
+const COPIED_BYTES_MAX: usize = 256;
 
-/// Appends an operation to the log. Values share their buffers with the caller and are not copied.
+/// Appends an operation to the log.
 ///
 /// # Panics
 /// Panics if the steps span two partitions, or if a step does not match the kind of its row.
 pub(super) fn append(log: &mut Log, steps: &NonEmpty<Step>) -> LogPosition {
-    let label = label(steps).number();
-    if steps.more.is_empty() {
-        let (head, tail) = encode(&steps.first);
-        return match tail {
-            Some(tail) => log.append(label, &[head, tail]),
-            None => log.append(label, &[head]),
-        };
-    }
-    let mut chunks = Vec::with_capacity(2 * steps.count());
+    log.append_owned(label(steps).number(), chunks(steps))
+}
+
+/// Returns the encoding of an operation in parts.
+fn chunks(steps: &NonEmpty<Step>) -> impl Iterator<Item = Bytes> + use<> {
+    let (mut chunks, mut out) = (Vec::new(), BytesMut::with_capacity(steps.iter().map(estimated_bytes).sum()));
     for step in steps.iter() {
-        let (head, tail) = encode(step);
-        chunks.push(head);
-        chunks.extend(tail);
+        match encode(step, &mut out) {
+            Some(tail) if tail.len() > COPIED_BYTES_MAX => chunks.extend([out.split().freeze(), tail.into_owned()]),
+            Some(tail) => out.extend_from_slice(&tail),
+            None => {}
+        }
     }
-    log.append(label, &chunks)
+    chunks.into_iter().chain((!out.is_empty()).then(|| out.freeze()))
+}
+
+/// Returns the size of the part of a step that is copied. It is close only for the most common steps.
+fn estimated_bytes(step: &Step) -> usize {
+    let (key_bytes, value_bytes) = match step {
+        Step::Merge { row, record } => (row.key.len(), record.value_bytes()),
+        Step::Put { row, value } => (row.key.len(), value.len()),
+        _ => (0, 0),
+    };
+    HEAD_BYTES + key_bytes + if value_bytes > COPIED_BYTES_MAX { 0 } else { value_bytes }
 }
 
 fn label(steps: &NonEmpty<Step>) -> Label {
@@ -102,19 +114,21 @@ fn label(steps: &NonEmpty<Step>) -> Label {
     Label(label)
 }
 
-fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
-    let mut out = BytesMut::new();
+/// Appends a step except for its trailing value, which it returns.
+fn encode<'a>(step: &'a Step, out: &mut BytesMut) -> Option<Cow<'a, Bytes>> {
     let mut tail = None;
     match step {
-        Step::Purge { .. } | Step::Backfill(_) => return encode(&step.sealed()),
+        Step::Purge { .. } | Step::Backfill(_) => {
+            tail = encode(&step.sealed(), out).map(|value| Cow::Owned(value.into_owned()))
+        }
         Step::Merge { row, record } => {
-            put_step_header(&mut out, MERGE, row);
-            out.put_u32_le(record.encoded_bytes() as u32);
-            tail = record.put_head(&mut out).cloned();
+            put_step_header(out, MERGE, row);
+            out.extend_from_slice(&(record.encoded_bytes() as u32).to_le_bytes());
+            tail = record.put_head(out).map(Cow::Borrowed);
         }
         Step::AssignDot { row, put } => {
             let Put { version, content, ends, seen, values_max, bytes_max, is_alone } = &**put;
-            put_step_header(&mut out, if *is_alone { MINT_ALONE } else { MINT }, row);
+            put_step_header(out, if *is_alone { MINT_ALONE } else { MINT }, row);
             out.put_u16_le(*values_max);
             out.put_u32_le(*bytes_max);
             let context = CausalContext::of(seen.clone()).to_bytes();
@@ -124,21 +138,21 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
             let expiry = ends.map(|ends| Expiry { said: version.hlc, ends: Some(ends) });
             let record = Record::versioned(*version, content.clone()).with_expiry(expiry);
             out.put_u32_le(record.encoded_bytes() as u32);
-            tail = record.put_head(&mut out).cloned();
+            tail = record.put_head(out).cloned().map(Cow::Owned);
         }
         Step::Put { row, value } => {
-            put_step_header(&mut out, PUT, row);
+            put_step_header(out, PUT, row);
             out.put_u32_le(value.len() as u32);
-            tail = Some(value.clone());
+            tail = Some(Cow::Borrowed(value));
         }
-        Step::Delete { row } => put_step_header(&mut out, DELETE, row),
+        Step::Delete { row } => put_step_header(out, DELETE, row),
         Step::DeleteRange { range, after, bytes_max } => {
             out.put_u8(DELETE_RANGE);
             out.put_slice(&range.encode());
             out.put_u32_le(*bytes_max);
             out.put_u8(after.is_some().into());
             if let Some(key) = after {
-                put_key(&mut out, key);
+                put_key(out, key);
             }
         }
         Step::Expire { range, by, bytes_max } => {
@@ -157,29 +171,28 @@ fn encode(step: &Step) -> (Bytes, Option<Bytes>) {
             let fact = fact.encode();
             out.put_u8(FACT);
             out.put_u32_le(fact.len() as u32);
-            tail = Some(fact);
+            tail = Some(Cow::Owned(fact));
         }
         Step::WriteOff(written_off) => {
             let written_off = postcard::to_allocvec(written_off).expect("serializing plain data cannot fail");
             out.put_u8(WRITE_OFF);
             out.put_u32_le(written_off.len() as u32);
-            tail = Some(written_off.into());
+            tail = Some(Cow::Owned(written_off.into()));
         }
     }
-    (out.freeze(), tail)
+    tail
 }
 
 fn put_step_header(out: &mut BytesMut, kind: u8, row: &Row) {
-    out.reserve(HEAD_BYTES + row.key.len());
-    out.put_u8(kind);
-    out.put_slice(&row.range.encode());
+    out.extend_from_slice(&[kind]);
+    out.extend_from_slice(&row.range.encode());
     put_key(out, &row.key);
 }
 
 fn put_key(out: &mut BytesMut, key: &Bytes) {
     assert!(key.len() <= Row::KEY_BYTES_MAX, "row keys have a bounded length");
-    out.put_u16_le(key.len() as u16);
-    out.put_slice(key);
+    out.extend_from_slice(&(key.len() as u16).to_le_bytes());
+    out.extend_from_slice(key);
 }
 
 /// Decodes a log record. Returns `None` if the format is not recognized.
@@ -308,8 +321,7 @@ mod tests {
         ]
     }
     fn bytes_of(steps: &NonEmpty<Step>) -> Bytes {
-        let parts = steps.iter().map(encode).map(|(head, tail)| [head, tail.unwrap_or_default()].concat());
-        parts.collect::<Vec<_>>().concat().into()
+        chunks(steps).collect::<Vec<_>>().concat().into()
     }
 
     #[test]

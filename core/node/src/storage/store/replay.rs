@@ -10,8 +10,9 @@ use crate::storage::wal;
 use crate::types::coverage::Reached;
 use crate::types::id::LogPosition;
 
-/// Number of replayed records per tree batch. Bounds memory use during recovery.
+/// A tree batch ends at either of these numbers, which bounds memory use during recovery.
 const RECORDS_PER_BATCH: usize = 1_024;
+const ROWS_PER_BATCH: usize = 16_384;
 
 pub(super) struct Replay<T> {
     pub(super) tree: T,
@@ -25,8 +26,8 @@ pub(super) struct Replay<T> {
 }
 
 impl<T: Tree> Replay<T> {
-    pub(super) fn new(tree: T, applied: LogPosition) -> Self {
-        Self { tree, changes: Changes::default(), applied, error: None, has_gap: false, records_replayed: 0 }
+    pub(super) fn new(tree: T, applied: LogPosition, changes: Changes) -> Self {
+        Self { tree, changes, applied, error: None, has_gap: false, records_replayed: 0 }
     }
 
     pub(super) fn apply_record(&mut self, record: wal::Record) {
@@ -52,7 +53,7 @@ impl<T: Tree> Replay<T> {
         }
         self.applied = position;
         self.records_replayed += 1;
-        if self.records_replayed.is_multiple_of(RECORDS_PER_BATCH) {
+        if self.records_replayed.is_multiple_of(RECORDS_PER_BATCH) || self.changes.len() >= ROWS_PER_BATCH {
             self.flush();
         }
     }

@@ -6,8 +6,9 @@
 //!
 //! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
 
+use super::buffer::WriteBuffer;
 use super::index::header_row;
-use super::index_update::{self, IndexedState, RowAccess};
+use super::index_update::{self, DataChange, IndexedState, RowAccess};
 use super::tree::{Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
 use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
@@ -21,20 +22,16 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
-use core::ops::Bound;
 
-/// Write buffer for the tree batch being built.
+/// The changes of the tree batch being built.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    rows: BTreeMap<Row, Option<RowValue>>,
+    rows: WriteBuffer,
     key_count_delta: i64,
-    /// Undo log of the current operation, oldest entry first. Present only if the operation may fail after a write.
-    undo: Option<Vec<(Row, PreviousEntry)>>,
+    /// The changes of data rows that their index does not have yet. Empty between operations.
+    unindexed: Vec<DataChange>,
     reached: Reached,
 }
-
-/// A row's previous entry in the write buffer, or `None` if it had no entry.
-type PreviousEntry = Option<Option<RowValue>>;
 
 /// The write buffer on top of its tree.
 struct Overlay<'a, T: ?Sized> {
@@ -57,9 +54,19 @@ impl<T: Tree + ?Sized> RowAccess for Overlay<'_, T> {
 }
 
 impl Changes {
+    /// See [`WriteBuffer::with_seed`].
+    pub(super) fn with_seed(seed: u64) -> Self {
+        Self { rows: WriteBuffer::with_seed(seed), ..Self::default() }
+    }
+
+    /// Returns the number of changed rows.
+    pub(super) fn len(&self) -> usize {
+        self.rows.rows().len()
+    }
+
     /// Drains the buffer into a batch for log position `applied`.
     pub(super) fn take(&mut self, applied: LogPosition) -> TreeBatch {
-        let rows = core::mem::take(&mut self.rows).into_iter().collect();
+        let rows = self.rows.take();
         TreeBatch { rows, applied, keys_more: core::mem::take(&mut self.key_count_delta) }
     }
 
@@ -69,16 +76,10 @@ impl Changes {
     }
 
     fn insert(&mut self, row: Row, value: Option<RowValue>) {
-        match &mut self.undo {
-            None => drop(self.rows.insert(row, value)),
-            Some(undo) => {
-                let before = self.rows.insert(row.clone(), value);
-                undo.push((row, before));
-            }
-        }
+        self.rows.insert(row, value);
     }
 
-    /// Replaces or removes the record in a row. For data rows, also updates the key count and the indexes.
+    /// Replaces or removes the record in a row. For data rows, also updates the key count and the expiry index.
     fn replace<T: Tree + ?Sized>(&mut self, tree: &T, row: Row, before: IndexedState, record: Option<Record>) {
         if row.range.kind == RowKind::Data {
             let after = IndexedState::of(record.as_ref());
@@ -90,19 +91,23 @@ impl Changes {
                 after.expires_at.map(index_row).into_iter().for_each(|row| self.insert(row, value()));
             }
             if tree.indexes_hashes() || before.deleted_at() != after.deleted_at() {
-                index_update::on_replaced(&mut Overlay { tree, changes: self }, &row, [&before, &after]);
+                self.unindexed.push(DataChange { row: row.clone(), states: [before, after] });
             }
         }
         self.insert(row, record.map(RowValue::Record));
     }
 
-    fn roll_back(&mut self, undo: Vec<(Row, PreviousEntry)>) {
-        for (row, before) in undo.into_iter().rev() {
-            match before {
-                Some(value) => drop(self.rows.insert(row, value)),
-                None => drop(self.rows.remove(&row)),
-            }
+    /// Brings the indexes up to date with the data rows.
+    fn update_indexes<T: Tree + ?Sized>(&mut self, tree: &T) {
+        if self.unindexed.is_empty() {
+            return;
         }
+        let mut unindexed = core::mem::take(&mut self.unindexed);
+        for changed in unindexed.chunk_by(|a, b| a.row.range == b.row.range) {
+            index_update::on_replaced(&mut Overlay { tree, changes: self }, changed);
+        }
+        unindexed.clear();
+        self.unindexed = unindexed;
     }
 
     fn get<T: Tree + ?Sized>(&mut self, tree: &T, row: &Row) -> Result<Option<RowValue>, StoreError> {
@@ -131,11 +136,13 @@ impl Changes {
             let until = part.resume;
             let mut rows: BTreeMap<Bytes, Option<RowValue>> =
                 part.rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
-            let from = after.map_or(Bound::Included(Bytes::new()), Bound::Excluded);
-            let changed = self.rows.range((from.map(|key| range.row(key)), Bound::Unbounded));
-            let is_in_part =
-                |(row, _): &(&Row, _)| row.range == range && until.as_ref().is_none_or(|end| row.key <= *end);
-            rows.extend(changed.take_while(is_in_part).map(|(row, value)| (row.key.clone(), value.clone())));
+            let is_in_part = |(row, _): &&(Row, _)| {
+                row.range == range
+                    && after.as_ref().is_none_or(|start| row.key > *start)
+                    && until.as_ref().is_none_or(|end| row.key <= *end)
+            };
+            let changed = self.rows.rows().iter().filter(is_in_part);
+            rows.extend(changed.map(|(row, value)| (row.key.clone(), value.clone())));
             for (key, value) in rows {
                 if let Some(value) = value
                     && page.push(key, value, bytes_max)
@@ -163,18 +170,38 @@ pub(super) fn apply<T: Tree + ?Sized>(
     let NonEmpty { first, more } = steps;
     if more.is_empty() && !matches!(first, Step::Settle { .. } | Step::Backfill(_)) {
         // Any other single step writes only after its last possible failure, so it needs no undo log.
-        return Ok(NonEmpty::one(apply_step(tree, changes, first)?));
+        let done = apply_step(tree, changes, first)?;
+        changes.update_indexes(tree);
+        return Ok(NonEmpty::one(done));
     }
-    changes.undo = Some(Vec::new());
+    changes.rows.set_savepoint();
     let key_count_delta = changes.key_count_delta;
-    let all = core::iter::once(first).chain(more).map(|step| apply_step(tree, changes, step));
-    let done: Result<Vec<StepOutcome>, StoreError> = all.collect();
-    let undo = changes.undo.take().expect("the undo log was set above");
-    if done.is_err() {
-        changes.roll_back(undo);
+    let done = apply_steps(tree, changes, NonEmpty { first, more });
+    if done.is_ok() {
+        changes.rows.release_savepoint();
+    } else {
+        changes.rows.roll_back();
+        changes.unindexed.clear();
         changes.key_count_delta = key_count_delta;
     }
-    Ok(NonEmpty::of(done?).expect("every step has a result"))
+    done
+}
+
+fn apply_steps<T: Tree + ?Sized>(
+    tree: &T,
+    changes: &mut Changes,
+    NonEmpty { first, more }: NonEmpty<Step>,
+) -> Result<NonEmpty<StepOutcome>, StoreError> {
+    let mut done = NonEmpty { first: apply_step(tree, changes, first)?, more: Vec::with_capacity(more.len()) };
+    for step in more {
+        // A merge reads no index row, so all the records of a transfer's batch are indexed together.
+        if !matches!(step, Step::Merge { .. }) {
+            changes.update_indexes(tree);
+        }
+        done.more.push(apply_step(tree, changes, step)?);
+    }
+    changes.update_indexes(tree);
+    Ok(done)
 }
 
 /// Calls [`apply`] and converts the result to a [`StoreOutcome`].
@@ -459,6 +486,6 @@ mod tests {
         let step = Step::Settle { range: RowRange::own(RowKind::Chain), after: u64::MAX, up_to: u64::MAX };
         let mut changes = Changes::default();
         assert!(apply(&MapTree::default(), &mut changes, NonEmpty::one(step)).is_ok());
-        assert!(changes.rows.is_empty());
+        assert_eq!(changes.len(), 0);
     }
 }

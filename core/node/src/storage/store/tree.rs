@@ -59,7 +59,7 @@ pub trait Tree {
 /// An atomic update of the tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeBatch {
-    /// The new row values in order, each row at most once. `None` deletes the row.
+    /// The new row values in any order, each row at most once. `None` deletes the row.
     pub rows: Vec<(Row, Option<RowValue>)>,
     /// The log position that the tree reflects after this batch.
     pub applied: LogPosition,

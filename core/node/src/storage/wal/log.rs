@@ -149,19 +149,30 @@ impl Log {
     ///
     /// The record must not exceed [`Options::record_bytes_max`], and the log must not have stopped.
     pub fn append(&mut self, label: u32, chunks: &[Bytes]) -> LogPosition {
+        self.append_owned(label, chunks.iter().cloned())
+    }
+
+    /// Like [`Self::append`]. The first clone of a new buffer would allocate.
+    pub(crate) fn append_owned(&mut self, label: u32, chunks: impl Iterator<Item = Bytes>) -> LogPosition {
         assert!(!self.stopped, "cannot append to a stopped log; reopen it first");
-        let bytes: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        let (mut count, mut bytes, mut checksum) = (0, 0, 0);
+        for chunk in chunks {
+            (count, bytes, checksum) = (count + 1, bytes + chunk.len() as u64, crc32c::crc32c_append(checksum, &chunk));
+            self.pending.chunks.push_back(chunk);
+        }
         assert!(
             bytes <= u64::from(self.options.record_bytes_max),
             "the store must keep records within record_bytes_max"
         );
-        let checksum = chunks.iter().fold(0, |sum, chunk| crc32c::crc32c_append(sum, chunk));
-        let entry = Entry { bytes: bytes as u32, label, checksum };
-        self.pending.entries.push_back((entry, chunks.len() as u32));
-        self.pending.chunks.extend(chunks.iter().cloned());
+        self.pending.entries.push_back((Entry { bytes: bytes as u32, label, checksum }, count));
         self.pending.bytes += bytes;
         self.appended = self.appended.next();
         self.appended
+    }
+
+    /// Returns [`Options::salt`], which clients cannot guess.
+    pub(crate) fn salt(&self) -> u64 {
+        self.options.salt
     }
 
     /// Seals as many pending records as fit into one batch. Returns `None` if no records are pending, a batch is in

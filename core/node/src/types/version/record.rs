@@ -283,7 +283,7 @@ impl Record {
             out.put_u8(WITH_EXPIRY);
             expiry.encode_into(out);
         }
-        out.put_u8(if *content == Content::Tombstone { TOMBSTONE } else { VALUE });
+        out.extend_from_slice(&[if *content == Content::Tombstone { TOMBSTONE } else { VALUE }]);
         put_version(out, *version);
         match content {
             Content::Value(value) => Some(value),

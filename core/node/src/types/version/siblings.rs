@@ -273,14 +273,18 @@ fn sibling_of(version: Version, content: &Content, ends: Option<Hlc>) -> Option<
 /// Encoded size of a version: HLC `u64`, node `u32`, incarnation `u64` and sequence `u64`, all little-endian.
 pub(super) const VERSION_BYTES: usize = 28;
 
-pub(crate) fn put_version(out: &mut impl BufMut, version: Version) {
+pub(crate) fn put_version(out: &mut BytesMut, version: Version) {
+    out.extend_from_slice(&encode_version(version));
+}
+
+pub(super) fn encode_version(version: Version) -> [u8; VERSION_BYTES] {
     let Version { hlc, dot: Dot { actor, sequence } } = version;
     let mut bytes = [0; VERSION_BYTES];
     bytes[..8].copy_from_slice(&hlc.as_ticks().to_le_bytes());
     bytes[8..12].copy_from_slice(&actor.node.0.to_le_bytes());
     bytes[12..20].copy_from_slice(&actor.incarnation.0.to_le_bytes());
     bytes[20..].copy_from_slice(&sequence.to_le_bytes());
-    out.put_slice(&bytes);
+    bytes
 }
 
 pub(crate) fn take_version(bytes: &mut Bytes) -> Option<Version> {

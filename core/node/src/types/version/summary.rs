@@ -5,7 +5,7 @@
 //! and the order is total. In a `siblings` keyspace, a summary is the set of events seen.
 
 use super::events::EventSet;
-use super::siblings::{VERSION_BYTES, put_version, take_version};
+use super::siblings::{VERSION_BYTES, encode_version, take_version};
 use super::{Expiry, Version};
 use crate::types::keyspace::Versions;
 use alloc::boxed::Box;
@@ -113,9 +113,7 @@ impl Summary {
 
     /// Returns a seeded 64-bit hash. Equal summaries have equal hashes.
     pub(crate) fn hash(&self, seed: u64) -> u64 {
-        let mut newest = [0; VERSION_BYTES];
-        put_version(&mut &mut newest[..], self.newest);
-        let newest = xxhash_rust::xxh3::xxh3_64_with_seed(&newest, seed);
+        let newest = xxhash_rust::xxh3::xxh3_64_with_seed(&encode_version(self.newest), seed);
         match &self.more {
             None => newest,
             Some(_) => xxhash_rust::xxh3::xxh3_64_with_seed(&self.encode_detail(), newest),
@@ -240,7 +238,7 @@ impl CausalContext {
         let mut bytes = Vec::with_capacity(1 + VERSION_BYTES);
         let events = self.0.events();
         bytes.put_u8(if events.is_some() { EVENTS } else { VERSION_ONLY });
-        put_version(&mut bytes, self.0.newest);
+        bytes.extend(encode_version(self.0.newest));
         if let Some(events) = events {
             events.encode_into(&mut bytes);
         }
