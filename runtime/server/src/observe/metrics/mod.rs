@@ -247,7 +247,7 @@ metrics! {
     pub overlapping_tables: Gauge, "quorate_lsm_overlapping_tables",
         "Tables in the top level of the LSM tree that await compaction; a growing number means that compaction is \
          falling behind";
-    pub tree_bytes: Gauge, "quorate_lsm_bytes", "Total size of the LSM tree's tables";
+    pub tree_bytes: Gauge, "quorate_lsm_bytes", "Total size of the LSM tree's tables and blob files";
     pub stalls: Gauge, "quorate_lsm_stalls", "Write stalls since startup: times that writes waited for a flush";
     pub(crate) pool_reads: Gauge, "quorate_lsm_pool_reads", "Rows and pages that the read pool has read since startup";
     pub(crate) blocking_reads: Gauge, "quorate_lsm_blocking_reads",
