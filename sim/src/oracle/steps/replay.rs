@@ -51,6 +51,8 @@ impl ReplayOracle {
                     let abandoned = self.unacknowledged.range((to, 0)..=(to, u64::MAX));
                     let partitions: BTreeSet<PartitionRef> = abandoned.map(|(_, partition)| *partition).collect();
                     self.unacknowledged.retain(|(target, _), _| *target != to);
+                    // A replay that was dropped before its first scan, as on a slow disk, has used up a turn too.
+                    self.stuck.remove(&to);
                     // A backlog that appears later may come after the next partition has been chosen.
                     let has_choice =
                         partitions.len() == 1 && check.view.node.hints().get(&to).is_some_and(|count| *count > 1);
