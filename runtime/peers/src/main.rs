@@ -82,6 +82,7 @@ impl Bench {
         let sides = [&quorate, &kvrocks].map(|cluster| zipfian::target(cluster, keys));
         let slower = self.compare(sides, closed_loop(Kind::Zipfian, 50)).await?;
         self.compare(sides, Load { rate: Some(slower / 2.0), ..closed_loop(Kind::Zipfian, 50) }).await?;
+        zipfian::print_timeouts();
         for (name, Cluster { processes, .. }) in [("Quorate", &quorate), ("Kvrocks", &kvrocks)] {
             eprintln!("{name}: peak memory {} MiB since the restart", processes.figure("status", "VmHWM")? / 1_024);
         }

@@ -2,6 +2,7 @@
 
 use crate::workload::{Request, VALUE_BYTES, digits, large_value};
 use anyhow::{Result, ensure};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -9,6 +10,10 @@ const VALUE_HEADER: &[u8] = b"$100\r\n";
 const LARGE_VALUE_HEADER: &[u8] = b"$1000\r\n";
 /// Waits for one replica, which makes two copies, as at W = 2.
 const WAIT: &[u8] = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n";
+const TIMEOUT: &[u8] = b"(indeterminate)";
+
+/// How many pipelines have been repeated.
+pub static TIMED_OUT_PIPELINES: AtomicU64 = AtomicU64::new(0);
 
 pub struct Client {
     stream: TcpStream,
@@ -27,8 +32,20 @@ impl Client {
         Ok(Self { stream, prefix, waits, has_large_values, buffer: Vec::new(), expected: Vec::new() })
     }
 
-    /// Sends the requests as one pipeline.
+    /// Sends the requests as one pipeline, and again after each timeout of a large write.
     pub async fn send(&mut self, requests: &[Request]) -> Result<()> {
+        loop {
+            match self.send_once(requests).await {
+                Err(_) if self.has_large_values && self.buffer.windows(TIMEOUT.len()).any(|part| part == TIMEOUT) => {
+                    TIMED_OUT_PIPELINES.fetch_add(1, Relaxed);
+                    *self = Self::connect(self.stream.peer_addr()?.port(), self.prefix, self.waits, true).await?;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn send_once(&mut self, requests: &[Request]) -> Result<()> {
         requests.iter().for_each(|request| self.encode(request));
         let waits = self.waits && !matches!(requests, [Request::Get { .. }, ..]);
         self.buffer.extend_from_slice(if waits { WAIT } else { b"" });

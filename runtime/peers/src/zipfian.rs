@@ -1,9 +1,11 @@
 //! Loads one node of Quorate and one of Kvrocks with 1 kB values, and prepares both for a workload from cold caches.
 
 use crate::load::{Access, Load, Target};
+use crate::resp::TIMED_OUT_PIPELINES;
 use crate::servers::Cluster;
 use crate::workload::{Kind, LARGE_VALUE_BYTES};
 use anyhow::{Context, Result};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,7 +38,13 @@ pub async fn load(name: &str, cluster: &Cluster, keys: u64) -> Result<()> {
         cluster.disk_bytes()? as f64 / 1e9,
         cluster.processes.figure("status", "VmHWM")? / 1_024
     );
+    print_timeouts();
     Ok(())
+}
+
+/// Prints the number of timeouts since the last call.
+pub fn print_timeouts() {
+    eprintln!("{} pipelines timed out and were repeated", TIMED_OUT_PIPELINES.swap(0, Relaxed));
 }
 
 /// Restarts the node with cold caches, and waits until it serves.

@@ -124,6 +124,8 @@ pub struct DiskStore<D> {
     unwritten: Option<Batch>,
     /// When the last batch completed.
     last_batch: Instant,
+    /// How long the next batch must wait after that one, because a compaction lags.
+    compaction_delay: Duration,
     folder: PathBuf,
     alarms: Alarms,
     /// Whether writing has stopped after an I/O error.
@@ -213,6 +215,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             stalled: false,
             unwritten: None,
             last_batch: Instant::now(),
+            compaction_delay: Duration::ZERO,
             folder: tree_folder.to_owned(),
             alarms: alarms.clone(),
             is_stopped: false,
@@ -324,15 +327,14 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok(())
     }
 
-    /// Returns how much longer [`Self::commit`] delays the pending writes because a flush lags. Returns zero if there
-    /// is no delay, and also if only the end of the flush can help, since that wakes the driver.
+    /// Returns how much longer [`Self::commit`] delays the pending writes because a flush or compaction lags. Returns
+    /// zero if there is no delay, and also if only the end of the flush can help, since that wakes the driver.
     pub fn commit_delay(&self) -> Duration {
-        match self.backlog() {
-            Some(backlog) if self.store.bytes_waiting() > 0 => {
-                backlog.batch_delay().saturating_sub(self.last_batch.elapsed())
-            }
-            Some(_) | None => Duration::ZERO,
+        let delay = self.backlog().map_or(Duration::ZERO, |backlog| backlog.batch_delay()).max(self.compaction_delay);
+        if delay.is_zero() || self.store.bytes_waiting() == 0 {
+            return Duration::ZERO;
         }
+        delay.saturating_sub(self.last_batch.elapsed())
     }
 
     /// Appends a commit marker to an idle WAL, which proves that its last batch is durable; see [`Store::seal_commit_marker`].
@@ -474,6 +476,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let SyncResult { disk, batch, result, took } = synced;
         self.disk = Some(disk);
         self.last_batch = Instant::now();
+        self.compaction_delay = self.compaction.delay_after(batch.bytes());
         self.syncing_since = None;
         self.syncs.push(took);
         if result == Err(DiskError::Full) && !batch.allocates_segment() {

@@ -22,7 +22,7 @@
 //! | `direct_io`        | reads that bypass the page cache                                           |
 //! | `read_pool`        | threads for reads that need the disk, and the prefetch for writes          |
 //! | `sizing`           | the default size of the block cache, within `memory_limit`                 |
-//! | `write_stall`      | slows writes down while flushes fall behind                                |
+//! | `write_stall`      | slows writes down while flushes or compactions fall behind                 |
 //! | `incremental_sync` | syncs tables while they are written                                        |
 //! | `recovery`         | opens a tree that is damaged, replaced or missing                          |
 //! | `salvage`          | builds a new tree from the intact tables                                   |

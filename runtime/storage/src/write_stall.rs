@@ -1,4 +1,4 @@
-//! Write stall: throttles writes while a flush of the LSM tree lags behind.
+//! Write stall: throttles writes while a flush or a compaction of the LSM tree lags behind.
 //!
 //! The delay between WAL batches grows gradually, so clients first see higher latency. Writes stop only when the
 //! memtable or the WAL reaches its bound. Without the ramp, writers would hit the bound at full speed and wait there
@@ -6,8 +6,13 @@
 
 use std::time::Duration;
 
+use crate::backend::OVERLAPPING_TABLES_MAX;
+
 /// Delay between batches at the maximum lag. It is well below the request timeout.
 const DELAY_MAX: Duration = Duration::from_millis(200);
+/// Writes are limited from this many overlapping tables on, and to this rate. Each further table halves it.
+const OVERLAPPING_TABLES_SLOW: usize = 9;
+const SLOW_BYTES_PER_SECOND: u32 = 32_000_000;
 
 /// The data accumulated since the current flush began.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +49,14 @@ impl FlushBacklog {
     }
 }
 
+/// Returns the delay after a batch while a compaction runs. A compaction can take longer than a request may, and so must
+/// end before a flush has to wait for it. The delay follows the batch's size, so that light traffic does not notice it.
+pub(super) fn compaction_delay(overlapping_tables: usize, batch_bytes: u32) -> Duration {
+    let excess = overlapping_tables.min(OVERLAPPING_TABLES_MAX).checked_sub(OVERLAPPING_TABLES_SLOW);
+    let delay = |halvings| Duration::from_secs(batch_bytes.into()) / (SLOW_BYTES_PER_SECOND >> halvings);
+    excess.map_or(Duration::ZERO, delay).min(DELAY_MAX)
+}
+
 /// Returns how far `now` has advanced from `from` to `to`, in thousandths.
 fn progress_permille(now: u64, from: u64, to: u64) -> u32 {
     let permille = now.saturating_sub(from).saturating_mul(1_000) / (to - from).max(1);
@@ -53,6 +66,13 @@ fn progress_permille(now: u64, from: u64, to: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lagging_compaction_limits_the_byte_rate() {
+        let micros = |tables, bytes| compaction_delay(tables, bytes).as_micros();
+        assert_eq!([8, 9, 10, 11, 12, 99].map(|tables| micros(tables, 32_000)), [0, 1_000, 2_000, 4_000, 8_000, 8_000]);
+        assert_eq!([200, u32::MAX].map(|bytes| micros(12, bytes)), [50, 200_000]);
+    }
 
     #[test]
     fn writes_are_slowed_before_they_are_stopped() {

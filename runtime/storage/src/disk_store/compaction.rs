@@ -11,7 +11,7 @@ use quorate_node::storage::wal::Disk;
 
 use super::DiskStore;
 use crate::backend::{Backend, CompactionJob, Progress};
-use crate::write_stall::FlushBacklog;
+use crate::write_stall::{FlushBacklog, compaction_delay};
 
 /// The minimum pause before a survey.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });
@@ -44,6 +44,11 @@ impl Compaction {
 
     pub(super) fn on_flushed(&mut self) {
         (self.is_leveling_due, self.surveyed_deletions) = (true, None);
+    }
+
+    /// Returns how long writes must pause after a WAL batch of this size, so that compaction keeps up.
+    pub(super) fn delay_after(&self, batch_bytes: u32) -> Duration {
+        self.running.map_or(Duration::ZERO, |_| compaction_delay(self.backend.overlapping_tables(), batch_bytes))
     }
 
     /// Records the end of the step in progress.
