@@ -118,6 +118,7 @@ impl Host {
             follow_up_calls: VecDeque::new(),
             scratch: Vec::new(),
             last_commit: Instant::ZERO,
+            delayed_commit: None,
             next_housekeeping: Instant::ZERO,
             log_bytes_seen: 0,
             streamed_bytes_seen: (0, 0),

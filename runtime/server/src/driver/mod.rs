@@ -126,6 +126,8 @@ struct Driver {
     follow_up_calls: VecDeque<(CallId, HostRequest)>,
     scratch: Vec<HostCall>,
     last_commit: Instant,
+    /// When the writes that storage is holding back may be committed.
+    delayed_commit: Option<Instant>,
     next_housekeeping: Instant,
     log_bytes_seen: u64,
     /// The bytes that streams had sent and received at the last update of the metrics.

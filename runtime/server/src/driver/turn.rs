@@ -324,6 +324,10 @@ impl Driver {
 
     fn commit(&mut self) -> Result<(), Failure> {
         let (started_at, completed_before) = (self.clock.now().monotonic, self.completions.len());
+        // Ask first: a delay that ended just after the attempt would leave the writes without a timer.
+        let pause = self.engine.commit_delay();
+        self.delayed_commit =
+            (!pause.is_zero()).then(|| started_at + Duration::from_micros(pause.as_micros() as u64 + 1));
         self.engine.commit_writes(self.stalls.are_syncs_fast(), &mut self.completions)?;
         self.now = self.clock.now();
         self.stalls.on_commit(self.now.monotonic.since(started_at));
@@ -345,13 +349,10 @@ impl Driver {
     fn wake_at(&self) -> Instant {
         let mark = self.engine.is_commit_marker_due().then(|| self.last_commit + COMMIT_MARKER_DELAY);
         let deadline = self.node.next_deadline();
-        let pause = self.engine.commit_delay();
-        let commit =
-            (!pause.is_zero()).then(|| self.now.monotonic + Duration::from_micros(pause.as_micros() as u64 + 1));
         let queued = (self.service_calls_due() > 0).then_some(self.now.monotonic);
         let poll = Duration::from_micros(memory::POLL_INTERVAL.as_micros() as u64);
         let memory = self.clients.waits_for_memory().then(|| self.now.monotonic + poll);
-        let earliest = [mark, deadline, commit, queued, memory, self.scripts.next_deadline()]
+        let earliest = [mark, deadline, self.delayed_commit, queued, memory, self.scripts.next_deadline()]
             .into_iter()
             .flatten()
             .fold(self.next_housekeeping, Instant::min);
