@@ -320,6 +320,23 @@ fn truncated_batches_are_not_recovered_after_their_replacement() {
     }
 }
 
+/// The dropped batch has the next position and a later number, as if only commit markers before it were unreadable.
+#[test]
+fn truncated_batch_that_fits_by_position_is_reported_as_a_loss() {
+    let (mut log, mut disk, segment) = log_of(&[&["first"]]);
+    commit_batches(&mut log, &mut disk, &[&["old"], &[], &["older"], &["later"]]);
+    let intact = disk.clone().read(segment, 0, 4_096).expect("the range is within the segment");
+    disk.write(segment, SECTOR_BYTES, &[Bytes::from(vec![0; 3_000])]).expect("the range is within the segment");
+    let (mut log, _, _) = open(&mut disk, LogPosition::ZERO);
+    commit_batches(&mut log, &mut disk, &[&["a", "b"]]);
+    let from = 4 * SECTOR_BYTES;
+    disk.write(segment, from, &[intact.slice(from as usize..)]).expect("the range is within the segment");
+    for _ in 0..2 {
+        let (_, recovered, _) = open(&mut disk, LogPosition::ZERO);
+        assert_eq!(recovered.lost, [Lost { first: LogPosition(4), last: None, label: None }]);
+    }
+}
+
 /// Builds a log like `log_of`, plus one more batch of which only the header reached the disk.
 fn log_with_torn_tail(batches: &[&[&'static str]]) -> (SimDisk, SegmentId) {
     let (mut log, mut disk, segment) = log_of(batches);

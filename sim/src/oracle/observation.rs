@@ -199,6 +199,15 @@ pub(crate) enum Observation<'a> {
     Started { node: usize, lost: &'a [wal::Lost], recovered: bool },
     /// A WAL ends before its last durable position without reporting a loss, and no fault excuses that.
     WalTruncated { node: usize, synced: LogPosition, recovered: LogPosition },
+    /// A copy of a node's WAL was recovered after batches that it had dropped became readable again.
+    StaleBatchesReturned {
+        node: usize,
+        expected: &'a [wal::Record],
+        found: &'a [wal::Record],
+        has_new_loss: bool,
+        /// Whether a dropped batch cannot be told from one that follows lost batches.
+        is_ambiguous: bool,
+    },
     /// A node has replayed its WAL up to the position that its tree had `before` the crash.
     Replayed { node: usize, before: &'a MapTree, after: &'a MapTree },
     /// The versions of a key that a node has recovered from its disk.

@@ -120,6 +120,7 @@ impl Oracles {
             | Observation::DiskReplaced { .. }
             | Observation::Started { .. }
             | Observation::WalTruncated { .. }
+            | Observation::StaleBatchesReturned { .. }
             | Observation::Replayed { .. }
             | Observation::Recovered { .. }
             | Observation::UndetectedDiskLoss { .. }
@@ -358,6 +359,10 @@ impl Oracles {
             }
             Observation::WalTruncated { node, synced, recovered } => {
                 violations.record(None, None, WalLossOracle::report_silent_truncation(node, synced, recovered));
+            }
+            Observation::StaleBatchesReturned { node, expected, found, has_new_loss, is_ambiguous } => {
+                let result = WalLossOracle::check_stale_batches(node, expected, found, has_new_loss, is_ambiguous);
+                violations.record(None, None, result);
             }
             Observation::Replayed { node, before, after } => {
                 violations.record(None, None, whole_states::check_replay(node, before, after));

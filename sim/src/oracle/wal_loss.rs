@@ -81,6 +81,29 @@ impl WalLossOracle {
         fail_check(Property::HonestLog, message)
     }
 
+    /// Checks that a recovery returns the `expected` records, and no dropped one unless it reports a loss.
+    pub(crate) fn check_stale_batches(
+        node: usize,
+        expected: &[wal::Record],
+        found: &[wal::Record],
+        has_new_loss: bool,
+        is_ambiguous: bool,
+    ) -> CheckResult {
+        let problem = match found.strip_prefix(expected) {
+            None => "lose the records that replaced them".to_owned(),
+            Some([stale, ..]) if !has_new_loss => format!("return the one at {} and report no loss", stale.position),
+            Some(_) if has_new_loss && !is_ambiguous => {
+                "report a loss although it can tell that they are stale".to_owned()
+            }
+            Some(_) => return Ok(()),
+        };
+        let name = node_id_at(node);
+        fail_check(
+            Property::HonestLog,
+            format!("if dropped records were readable again, the WAL of {name} would {problem}"),
+        )
+    }
+
     pub(crate) fn check_open_failure(&self, node: usize, error: &str) -> CheckResult {
         if self.is_damaged(node) {
             return Ok(());

@@ -10,6 +10,7 @@ use crate::node_settings;
 use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
+use crate::world::probes::stale_batches::check_stale_batches;
 use quorate_node::Input;
 use quorate_node::io::storage_op::{StepOutcome, StoreError, StoreOutcome};
 use quorate_node::storage::store::OpenError;
@@ -294,6 +295,7 @@ impl Hosts {
             cx.on_undetected_disk_loss(node);
         } else if start == Start::Recovered {
             self.check_recovered_wal(cx, node);
+            check_stale_batches(cx, node, &self.all[node]);
             let after = self.all[node].tree().all();
             if let Some(before) = &rows_at_crash
                 .filter(|before| before.applied() == after.applied() && !self.all[node].tree().has_lost_rows())

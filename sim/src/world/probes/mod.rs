@@ -8,3 +8,4 @@ mod gc;
 mod index;
 pub(crate) mod layout;
 pub(crate) mod merkle;
+pub(super) mod stale_batches;

@@ -63,6 +63,8 @@ pub use format::FORMAT;
 pub use log::{Committed, Log, Prepared};
 pub use recovery::{Lost, OpenError, Record, Recovered, TornTail, foreign_format, read_format_1};
 
+const BLOCK_BYTES_MAX: u32 = 65_536;
+
 /// Size limits of a log. The host supplies them and validates them once, at configuration time, with
 /// [`Options::check`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +142,7 @@ impl core::error::Error for OptionsError {}
 impl Options {
     /// Checks that the limits are valid and consistent.
     pub fn check(&self) -> Result<(), OptionsError> {
-        if !self.block_bytes.is_power_of_two() || !(512..=65_536).contains(&self.block_bytes) {
+        if !self.block_bytes.is_power_of_two() || !(512..=BLOCK_BYTES_MAX).contains(&self.block_bytes) {
             return Err(OptionsError::BlockBytes);
         }
         if self.segment_bytes == 0

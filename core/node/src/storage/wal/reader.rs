@@ -4,16 +4,21 @@
 //! for the records. It buffers one window of the disk.
 
 use alloc::vec::Vec;
+use core::iter::successors;
 use core::ops::Range;
 
 use bytes::Bytes;
 
 use super::format::{self, HEADER_BYTES, Header, SECTOR_BYTES};
-use super::{Disk, DiskError, SegmentId};
+use super::{BLOCK_BYTES_MAX, Disk, DiskError, SegmentId};
+use crate::types::id::LogPosition;
 
 /// Bounds on the read-ahead size, which doubles with each sequential read. A short log is thus not read to the end of
 /// its segment, and a long one is read at disk speed.
 const WINDOW_BYTES: Range<u64> = 8 << 10..256 << 10;
+
+/// Maximum number of consecutive unreadable commit markers that recovery can pass without reporting a loss.
+const UNREADABLE_MARKERS_MAX: u64 = 64;
 
 /// A segment file found on the disk.
 #[derive(Clone, Copy)]
@@ -184,6 +189,51 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         offset + blanks as u64 * u64::from(SECTOR_BYTES)
     }
 
+    /// Returns whether `batch`, whose first record follows the last of `newest`, was written after `newest`.
+    ///
+    /// Only unreadable commit markers can lie between the two, and their headers follow from `newest` and the block size.
+    /// Without this check, a batch that an earlier recovery dropped would be accepted if its position happened to fit.
+    pub(super) fn is_linked(&self, newest: &Batch, batch: &Batch) -> bool {
+        let count = (batch.header.batch - newest.header.batch - 1).min(UNREADABLE_MARKERS_MAX) as usize;
+        let is_linked_by_markers = |block_bytes: u32| {
+            let next = |before: &Batch| {
+                let marker_at = |location| self.commit_marker(before, batch.header.first, location, block_bytes);
+                marker_at((before.segment, before.end())).or_else(|| marker_at((batch.segment, 0)))
+            };
+            successors(next(newest), next).take(count).any(|marker| marker.checksum == batch.header.previous)
+        };
+        // Format 1 has other checksums, and is only read once, to migrate it.
+        batch.header.previous == newest.checksum
+            || self.magic != format::MAGIC
+            || (SECTOR_BYTES.ilog2()..=BLOCK_BYTES_MAX.ilog2()).any(|power| is_linked_by_markers(1 << power))
+    }
+
+    /// Returns the commit marker that follows `before` at an offset of a segment, or `None` if it does not fit there.
+    pub(super) fn commit_marker(
+        &self,
+        before: &Batch,
+        first: LogPosition,
+        (segment, offset): (usize, u64),
+        block_bytes: u32,
+    ) -> Option<Batch> {
+        let file = self.segments[segment];
+        // Align the next batch to a block, even if the log was written with a smaller block size before.
+        let end = (offset + u64::from(SECTOR_BYTES)).next_multiple_of(u64::from(block_bytes));
+        if end > file.bytes {
+            return None;
+        }
+        let header = Header {
+            segment: file.id,
+            offset: offset as u32,
+            bytes: (end - offset) as u32,
+            batch: before.header.batch + 1,
+            first,
+            previous: before.checksum,
+            index: Vec::new(),
+        };
+        Some(Batch { segment, checksum: header.encode().1, header })
+    }
+
     /// Returns whether a batch header of this segment starts here, even if its checksum is invalid.
     pub(super) fn has_batch_header(&mut self, segment: usize, offset: u64) -> Result<bool, DiskError> {
         let file = self.segments[segment];
@@ -215,8 +265,9 @@ impl Batch {
 
 /// Returns whether `batch` can come after `newest`, directly or with a gap. If there is no `newest`, any batch can.
 ///
-/// A batch that an earlier recovery dropped as unreadable, but that is readable now, fails one of the three checks: its
-/// batch number or its positions have been reused, or its `previous` checksum does not match.
+/// A batch that an earlier recovery dropped as unreadable, but that is readable now, may fail one of the three checks: its
+/// batch number or its positions have been reused, or its `previous` checksum does not match. Recovery reports a loss
+/// before any that passes them.
 fn can_follow(newest: Option<&Batch>, batch: &Batch) -> bool {
     newest.is_none_or(|newest| {
         let is_next = batch.header.batch == newest.header.batch + 1;

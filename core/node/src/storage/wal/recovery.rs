@@ -273,6 +273,12 @@ impl<'disk, D: Disk + ?Sized> RecoveryScan<'disk, D> {
         if batch.header.first > expected {
             sometimes!(self.reached, "recovery: batches are missing before a valid one");
             self.record_loss(Lost { first: expected, last: Some(batch.header.durable_position()), label: None });
+        } else if batch.header.first == expected
+            && batch.header.first > self.applied
+            && self.newest.as_ref().is_some_and(|newest| !self.reader.is_linked(newest, batch))
+        {
+            // The batch may be one that an earlier recovery dropped, so nothing from here on can be trusted.
+            self.record_loss(Lost { first: expected, last: None, label: None });
         }
         // A batch was durable if another one follows it, or if the store has flushed part of it.
         let was_durable = corrupt.is_empty()
@@ -407,26 +413,13 @@ impl<'disk, D: Disk + ?Sized> RecoveryScan<'disk, D> {
     /// Writes a commit marker after `newest`, overwriting any torn batch. The write is one sector and therefore atomic.
     /// Returns `false` if the segment has no space left.
     fn write_commit_marker(&mut self, newest: &Batch, block_bytes: u32) -> Result<bool, DiskError> {
-        let file = self.reader.segments[newest.segment];
-        // Align the next batch to a block, even if the log was written with a smaller block size before.
-        let end = (newest.end() + u64::from(SECTOR_BYTES)).next_multiple_of(u64::from(block_bytes));
-        if end > file.bytes {
-            return Ok(false);
-        }
-        let header = Header {
-            segment: file.id,
-            offset: newest.end() as u32,
-            bytes: (end - newest.end()) as u32,
-            batch: newest.header.batch + 1,
-            first: self.recovered.last.max(self.applied).next(),
-            previous: newest.checksum,
-            index: Vec::new(),
-        };
-        let (encoded, checksum) = header.encode();
+        let (first, location) = (self.recovered.last.max(self.applied).next(), (newest.segment, newest.end()));
+        let Some(marker) = self.reader.commit_marker(newest, first, location, block_bytes) else { return Ok(false) };
+        let (file, (encoded, _)) = (self.reader.segments[newest.segment], marker.header.encode());
         let padding = Bytes::from_static(&[0; SECTOR_BYTES as usize]).slice(encoded.len()..);
         self.reader.disk.write(file.id, newest.end(), &[encoded, padding])?;
         self.reader.disk.sync(file.id)?;
-        self.newest = Some(Batch { segment: newest.segment, header, checksum });
+        self.newest = Some(marker);
         Ok(true)
     }
 
