@@ -107,9 +107,10 @@ impl Cluster {
         let mut cluster = Self::reserve()?;
         let port = cluster.client_port(0).to_string();
         let command = cluster.command.insert(Command::new("kvrocks"));
-        cluster
-            .processes
-            .spawn(command.args(["--bind", "127.0.0.1", "--port", &port, "--dir"]).arg(cluster.folder.path()))?;
+        // By default it keeps 16 GB of old WAL files for replicas, and this node has none.
+        command.args(["--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0"]);
+        command.args(["--bind", "127.0.0.1", "--port", &port, "--dir"]).arg(cluster.folder.path());
+        cluster.processes.spawn(command)?;
         Ok(cluster)
     }
 
