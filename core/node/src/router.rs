@@ -326,6 +326,7 @@ impl Protocols {
             Body::Stream(message) => self.streams.on_message(cx, from, message),
             Body::Disk(DiskMessage::Space { is_full }) => disk_space::on_report(cx, from, is_full),
             Body::Disk(DiskMessage::Discard { of, key }) => self.chain.on_discard(cx, of, key),
+            Body::Overlap(message) => self.chain.on_overlap_message(cx, from, message),
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}

@@ -14,11 +14,11 @@ use quorate_node::types::id::{ClusterId, NodeId};
 use quorate_node::types::keyspace::{Keyspace, Mode};
 use quorate_node::types::time::Duration;
 
-const KEY: &str = "k";
+pub(super) const KEY: &str = "k";
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Creates a cluster with one node for each letter of `regions`, and chains of `n` members.
-fn bootstrapped(regions: &str, n: u8, config: Config) -> TestCluster {
+pub(super) fn bootstrapped(regions: &str, n: u8, config: Config) -> TestCluster {
     let member = |(id, region): (u32, char)| Member { region: region.into(), ..Member::new(NodeId(id), "z", "r") };
     let members = (1..).zip(regions.chars()).map(member).collect();
     let chains = Keyspace::new(Bytes::new(), Mode::Chain, [n, n / 2 + 1, n / 2 + 1]);
@@ -35,14 +35,14 @@ fn finalize(cluster: &mut TestCluster) {
     assert_eq!(state(cluster, 1).version(), ClusterVersion(3));
 }
 
-fn finalized(regions: &str, n: u8, config: Config) -> TestCluster {
+pub(super) fn finalized(regions: &str, n: u8, config: Config) -> TestCluster {
     let mut cluster = bootstrapped(regions, n, config);
     finalize(&mut cluster);
     cluster
 }
 
 /// The server's defaults for one region, whose election timeout is shorter than an update takes across three.
-fn short_timeouts() -> Config {
+pub(super) fn short_timeouts() -> Config {
     server_defaults(false)
 }
 
@@ -55,7 +55,7 @@ fn state(cluster: &TestCluster, on: u32) -> &ClusterState {
     cluster.hosts[&on].node.cluster().unwrap()
 }
 
-fn serving(cluster: &TestCluster, on: u32) -> Vec<u32> {
+pub(super) fn serving(cluster: &TestCluster, on: u32) -> Vec<u32> {
     let place = state(cluster, on).locate(&key(KEY)).unwrap();
     state(cluster, on).replicas(place.group, place.partition).chain().serving.iter().map(|node| node.0).collect()
 }
@@ -72,7 +72,7 @@ fn delivered(cluster: &TestCluster, kind: ChainKind) -> usize {
     cluster.delivered.iter().filter(|delivered| **delivered == Kind::Chain(kind)).count()
 }
 
-fn complete(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> Outcome {
+pub(super) fn complete(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> Outcome {
     let call = cluster.submit(on, request);
     while !cluster.responses.contains_key(&call) {
         cluster.run_for(Duration::from_millis(10));
@@ -80,14 +80,14 @@ fn complete(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> Outcome 
     cluster.responses[&call].outcome.clone()
 }
 
-fn increment() -> KeyRequest {
+pub(super) fn increment() -> KeyRequest {
     KeyRequest {
         command: Command::Attempt(Attempt { when: Condition::Always, then: Edit::Add(1), tells: true }),
         ..get(KEY)
     }
 }
 
-fn exclude(cluster: &mut TestCluster, node: u32) {
+pub(super) fn exclude(cluster: &mut TestCluster, node: u32) {
     let place = state(cluster, 1).locate(&key(KEY)).unwrap();
     let step =
         PartitionChange { group: place.group, partition: place.partition, step: Step::Out { node: NodeId(node) } };

@@ -2,6 +2,7 @@
 
 mod anti_entropy;
 mod chain;
+mod chain_overlap;
 mod chain_regions;
 mod chain_ttl;
 mod clocks;

@@ -86,7 +86,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         (_, 2) if may_lose => lose_rows(plan, rng),
         (_, 3) if options.allows(FaultKind::SlowDisk) => stall_disk(plan, rng),
         (_, 5) if options.is_unrestricted() => interrupt_joins(plan, rng),
-
+        (_, 6) if options.is_unrestricted() => lose_early_updates(plan, rng),
         (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => {
             partition_two_nodes(plan, rng)
         }
@@ -155,6 +155,32 @@ fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
         plan.directives.push(WorkloadStep::Trigger(trigger).into());
     }
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until + 12 * election);
+}
+
+/// Repeatedly crashes a node, or all nodes, while that node's slow disk is writing. If it is the head, it loses updates
+/// that the other members have stored early.
+fn lose_early_updates(plan: &mut Plan, rng: &mut Stream) {
+    const ROUNDS: u64 = 6;
+    pack_one_partition(plan, rng);
+    let (election, begin) = (plan.shape.patience.election, plan.ops[0].at);
+    let (delay, start_of) = (election / 8, |round: u64| begin + 5 * election * (round + 1));
+    plan.faults.clear();
+    for at in (0..ROUNDS).map(start_of) {
+        let n = NodeId(rng.below(plan.shape.cluster.nodes.into()) as u32 + 1);
+        let (disk, down) = (DiskFate::LoseUnsynced, rng.log_uniform(100, 2 * election));
+        let crash = match rng.one_in(2) {
+            true => Fault::Crash { n, point: CrashPoint::Now, disk, down },
+            false => Fault::PowerLoss { disk, down: down / 4 },
+        };
+        plan.faults.push(FaultRecord { at, fault: Fault::SlowDisk { n, by: delay, until: at + delay } });
+        plan.faults.push(FaultRecord { at: at + delay, fault: crash });
+    }
+    for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
+        let within = rng.pick(&[delay, 2 * election]);
+        op.at = start_of(rng.below(ROUNDS)) + rng.below(within);
+    }
+    plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(start_of(ROUNDS));
+    sort_and_renumber_ops(plan);
 }
 
 /// Occasionally adds one write by each of more clients than a partition remembers. Must run after all other operations

@@ -38,8 +38,8 @@ pub(crate) struct ChainLogOracle {
     trusting: BTreeSet<usize>,
     requests: BTreeMap<u32, RequestState>,
     ops_by_request_id: BTreeMap<RequestId, u32>,
-    /// The updates that heads have written, committed or not.
-    sequenced: BTreeMap<(PartitionRef, Version), Sequenced>,
+    /// The updates that heads have written, committed or not. Any of those with one version may be the one that commits.
+    sequenced: BTreeMap<(PartitionRef, Version), Vec<Sequenced>>,
     /// The last committed position of each chain.
     committed: BTreeMap<PartitionRef, u64>,
     /// The position after which the chains of a group start, unless it is zero.
@@ -198,27 +198,30 @@ impl ChainLogOracle {
         // A failed write is repeated later. A head gives a version to a second update only after a restart, or after its
         // full disk has rejected the first.
         let is_repeated = |known: &Sequenced| known.generation == new.generation && known.update == new.update;
-        if self.sequenced.get(&id).is_some_and(|known| is_repeated(known) || !is_current) {
+        if self.sequenced.get(&id).is_some_and(|known| known.last().is_some_and(is_repeated) || !is_current) {
             return;
         }
         if !self.ops_by_request_id.contains_key(&new.update.request_id) {
             self.last_expiry_at = Some(at);
         }
         let claims_trust = self.trusting.contains(&new.head.node);
-        self.sequenced.insert(id, Sequenced { may_be_trusted, claims_trust, ..new });
+        self.sequenced.entry(id).or_default().push(Sequenced { may_be_trusted, claims_trust, ..new });
     }
 
-    /// Checks the next committed update of a chain, given the version that the tail holds at that position. Returns
+    /// Checks the next committed update of a chain, given the one that the tail holds at that position. Returns
     /// its key and operation too.
     pub(super) fn on_committed(
         &mut self,
         chain: PartitionRef,
-        version: Option<Version>,
+        held: Option<&Update>,
         at: u64,
     ) -> (CheckResult, Option<usize>, Option<u32>) {
         let position = self.committed(chain) + 1;
         self.committed.insert(chain, position);
-        let Some(sequenced) = version.and_then(|version| self.sequenced.get(&(chain, version))).cloned() else {
+        let find = |held: &Update| {
+            self.sequenced.get(&(chain, held.version))?.iter().rfind(|sequenced| sequenced.update == *held)
+        };
+        let Some(sequenced) = held.and_then(find).cloned() else {
             let message = format!("chain update {position} is committed, but the tail holds none that a head wrote");
             return (fail_check(Property::DurableAck, message), None, None);
         };

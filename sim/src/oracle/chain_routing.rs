@@ -8,8 +8,9 @@ use crate::keys::Keys;
 use bytes::Bytes;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_node::types::chain_update::Update;
 use quorate_node::types::id::{PartitionRef, RequestId};
-use quorate_node::types::version::{Hlc, Record, Version};
+use quorate_node::types::version::{Hlc, Record};
 
 /// A step in the life of a chain request or of its update.
 pub(crate) enum ChainEvent<'a> {
@@ -19,8 +20,8 @@ pub(crate) enum ChainEvent<'a> {
     Accepted { call: usize, request_id: RequestId, version: ClusterVersion },
     /// The node that an update's version names writes it. `is_current` says whether it is the head in that epoch.
     Sequenced { chain: PartitionRef, sequenced: Sequenced, is_current: bool, at: u64 },
-    /// A tail commits the chain's next position, where it holds an update with this version.
-    Committed { chain: PartitionRef, version: Option<Version>, at: u64 },
+    /// A tail commits the chain's next position, where it holds this update.
+    Committed { chain: PartitionRef, update: Option<&'a Update>, at: u64 },
     /// A coordinator, whose cluster has this version, answers a call.
     Answered { node: usize, call: usize, response: &'a ClientResponse, version: ClusterVersion },
     /// An operation ends. `before` is the key's earlier value, if the client was shown it.
@@ -60,8 +61,8 @@ impl Oracles {
                 let may_be_trusted = self.clocks.may_be_trusted(sequenced.head.node);
                 self.chain_log.on_sequenced(chain, sequenced, is_current, may_be_trusted, at);
             }
-            ChainEvent::Committed { chain, version, at } => {
-                let (result, key, op) = self.chain_log.on_committed(chain, version, at);
+            ChainEvent::Committed { chain, update, at } => {
+                let (result, key, op) = self.chain_log.on_committed(chain, update, at);
                 violations.record(key, op, result);
             }
             ChainEvent::Answered { node, call, response, version } => {

@@ -84,6 +84,11 @@ impl Update {
         Self { content: Some(content), expiry, is_met: true, ..self }
     }
 
+    /// Returns a hash of the whole update. Members compare it, so it never changes.
+    pub(crate) fn digest(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.encode())
+    }
+
     /// Converts the update into its stub.
     #[must_use]
     pub fn into_stub(self) -> Self {

@@ -84,7 +84,7 @@ mirror! {
         New::Scan(message) => Old::Chain(ChainMessage::of_scan(&message)),
         New::Gc(message) => Old::Chain(ChainMessage::of_gc(&message)),
         New::Stream(message) => Old::Chain(ChainMessage::of_stream(&message)),
-        New::Region(_) | New::Disk(_) => unreachable!("the carrier takes the messages of later versions"),
+        New::Region(_) | New::Disk(_) | New::Overlap(_) => unreachable!("the carrier takes the messages of later versions"),
     }
 }
 

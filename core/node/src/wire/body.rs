@@ -3,7 +3,7 @@
 use super::error::FrameError;
 use super::fields::{Outgoing, Payload};
 use super::frame::{Encoded, FrameKind};
-use super::{chain, config_log, configuration, disk, forward, hint, identity, membership, repair, replica};
+use super::{chain, config_log, configuration, disk, forward, hint, identity, membership, overlap, repair, replica};
 use crate::io::message::{Body, Kind, Message};
 use crate::types::id::ClusterId;
 use crate::v2::chain::ChainMessage;
@@ -23,6 +23,7 @@ pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message)
         Body::ConfigLog(message) => config_log::encode(&outgoing, message),
         Body::Membership(message) => membership::encode(&outgoing, message),
         Body::Disk(message) => disk::encode(&outgoing, message),
+        Body::Overlap(message) => overlap::encode(&outgoing, message),
         Body::Chain(message) => chain::encode_chain(&outgoing, message),
         Body::Scan(message) => chain::encode(&outgoing, &ChainMessage::of_scan(message)),
         Body::Gc(message) => chain::encode(&outgoing, &ChainMessage::of_gc(message)),
@@ -53,6 +54,7 @@ pub(super) fn decode_message(kind: FrameKind, payload: Payload) -> Result<Messag
         FrameKind::Message(Kind::ConfigLog(kind)) => config_log::decode(kind, payload),
         FrameKind::Message(Kind::Membership(kind)) => membership::decode(kind, payload),
         FrameKind::Message(Kind::Disk(kind)) => disk::decode(kind, payload),
+        FrameKind::Message(Kind::Overlap(kind)) => overlap::decode(kind, payload),
         FrameKind::Message(Kind::Chain(kind)) => chain::decode(kind, payload),
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, Frame
 }
 
 /// Validates an update from a peer. An invalid one would otherwise be stored on every node of the chain.
-fn validate_update(update: &Update) -> Result<(), FrameError> {
+pub(super) fn validate_update(update: &Update) -> Result<(), FrameError> {
     if Hlc::from_ticks(update.sequence()).is_none() || update.sequence() == 0 {
         return Err(malformed("update.version", Fault::OutOfRange));
     }

@@ -61,6 +61,7 @@ mod hello;
 mod hint;
 mod identity;
 mod membership;
+mod overlap;
 mod repair;
 mod replica;
 

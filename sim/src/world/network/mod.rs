@@ -20,7 +20,7 @@ pub(crate) use impairments::Impairments;
 use crate::layout::Layout;
 use crate::rng::{Purpose, SplitMix, Stream};
 use connections::SendQueue;
-use quorate_node::io::message::{Body, ChainMessage, ReplicaReply, ReplicaRequest};
+use quorate_node::io::message::{Body, ChainMessage, OverlapMessage, ReplicaReply, ReplicaRequest};
 use quorate_node::wire::Priority;
 use quorate_traces::internal::MessageDelays;
 use quorate_traces::{Act, Directive, FaultKind, MessageName, NetworkPlan, Scheduler};
@@ -110,7 +110,9 @@ impl Network {
     pub(crate) fn class_delay(&self, name: &MessageId, body: &Body) -> u64 {
         let Some(delays) = &*self.delays else { return 0 };
         let quantiles = match body {
-            Body::Replica(ReplicaRequest::Store { .. }) | Body::Chain(ChainMessage::Append { .. }) => &delays.write,
+            Body::Replica(ReplicaRequest::Store { .. })
+            | Body::Chain(ChainMessage::Append { .. })
+            | Body::Overlap(OverlapMessage::Prepare { .. }) => &delays.write,
             Body::ReplicaReply(ReplicaReply::Stored { .. }) | Body::Chain(ChainMessage::Committed { .. }) => {
                 &delays.ack
             }

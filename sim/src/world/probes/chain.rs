@@ -9,7 +9,6 @@ use quorate_node::io::message::ChainId;
 use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::RowValue;
-use quorate_node::types::version::Version;
 
 impl Hosts {
     /// Returns whether a node has lost its disk and does not serve, although a configuration may still list it.
@@ -25,14 +24,16 @@ impl Hosts {
         }
         let running = self.all[node].running().expect("the node has just sent a message");
         let Some(cluster) = running.node.cluster() else { return };
-        let tail_update = update_at(running.store.tree(), chain, up_to);
+        // A member may have applied the update already.
+        let stub_in = |tree: &SimTree| update_at(tree, chain, up_to).map(Update::into_stub);
+        let tail_update = stub_in(running.store.tree());
         let members = cluster.replicas(chain.group, chain.partition).chain();
         for member in members.all().map(|member| member.0 as usize - 1) {
             // Skip members that are down: their latest writes may be only in their WAL.
             let Some(running) = self.all[member].running().filter(|_| !self.awaits_readmission(member)) else {
                 continue;
             };
-            if update_at(running.store.tree(), chain, up_to) != tail_update
+            if stub_in(running.store.tree()) != tail_update
                 && !is_covered_by_transfer(running.store.tree(), chain, up_to)
             {
                 cx.observe(Observation::ChainUpdateMissing { node, member, place: up_to });
@@ -75,9 +76,9 @@ fn decode_update(value: &RowValue) -> Option<Update> {
     if let RowValue::Bytes(bytes) = value { Update::decode(bytes) } else { None }
 }
 
-/// Returns the version of the update at `position`, if the tree holds it.
-pub(super) fn update_at(tree: &SimTree, ChainId { group, partition, .. }: ChainId, position: u64) -> Option<Version> {
-    Some(decode_update(tree.value(&row_at(update_range(group, partition), position))?)?.version)
+/// Returns the update at `position`, if the tree holds it.
+pub(super) fn update_at(tree: &SimTree, ChainId { group, partition, .. }: ChainId, position: u64) -> Option<Update> {
+    decode_update(tree.value(&row_at(update_range(group, partition), position))?)
 }
 
 /// Returns whether a member received everything through `position` in the state transfer when it joined, rather than as

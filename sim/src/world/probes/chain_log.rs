@@ -63,8 +63,8 @@ impl Hosts {
         }
         let chain = PartitionRef::new(id.group, id.partition);
         for position in cx.oracles.chain_log.committed(chain) + 1..=up_to {
-            let version = update_at(self.all[tail].tree(), id, position);
-            cx.observe(Observation::Chain(ChainEvent::Committed { chain, version, at: cx.now }));
+            let update = update_at(self.all[tail].tree(), id, position);
+            cx.observe(Observation::Chain(ChainEvent::Committed { chain, update: update.as_ref(), at: cx.now }));
         }
     }
 }

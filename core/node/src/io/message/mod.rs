@@ -17,6 +17,7 @@ mod hint;
 mod identity;
 pub(crate) mod kind;
 mod membership;
+mod overlap;
 mod region;
 mod repair;
 mod replica;
@@ -33,6 +34,7 @@ pub use hint::{HintKind, HintMessage};
 pub use identity::{IdentityKind, IdentityMessage, IdentityRefusal};
 pub use kind::Class;
 pub use membership::{MembershipKind, MembershipMessage};
+pub use overlap::{LinkId, OverlapKind, OverlapMessage};
 pub use region::{RegionalReply, RegionalReplyKind};
 pub use repair::{PartitionAtEpoch, RepairKind, RepairMessage, Root};
 pub use replica::{
@@ -104,6 +106,8 @@ protocols! {
     Region(RegionalReply, RegionalReplyKind),
     /// Full disks: see [`DiskMessage`].
     Disk(DiskMessage, DiskKind),
+    /// Overlapped syncs in a chain: see [`OverlapMessage`].
+    Overlap(OverlapMessage, OverlapKind),
 }
 
 impl Body {
@@ -111,7 +115,7 @@ impl Body {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
-            Self::Region(_) | Self::Disk(_) => ClusterVersion(3),
+            Self::Region(_) | Self::Disk(_) | Self::Overlap(_) => ClusterVersion(3),
             Self::Chain(message) => message.min_version(),
             Self::ConfigLog(message) => message.min_version(),
             Self::Configuration(ConfigurationMessage::Newer { config })

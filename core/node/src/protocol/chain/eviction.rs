@@ -151,7 +151,8 @@ impl Chain {
             return Some(exclude(failed));
         }
         // The successor does not respond, although it may be connected.
-        let next = link.members.successor(me).filter(|_| link.stored > link.committed);
+        let is_waiting = link.stored > link.committed && link.stage != LinkState::Verifying;
+        let next = link.members.successor(me).filter(|_| is_waiting);
         if let Some(next) = next.filter(|_| is_silent(cx, link) || is_slow(cx, link)) {
             return Some(exclude(next));
         }

@@ -28,8 +28,8 @@ use crate::types::row::Row;
 use crate::types::transaction::{ChainWrite, Transaction, Written};
 use crate::types::version::{Content, Expiry, VersionedValue};
 
-/// Maximum requests that wait at the head for a reordering to end. The coordinators of further ones resend them.
-const REORDERING_QUEUE_MAX: usize = 64;
+/// Maximum requests that wait at a paused head. The coordinators of further ones resend them.
+const PAUSED_QUEUE_MAX: usize = 64;
 
 impl Chain {
     /// Handles a write request from a coordinator.
@@ -52,7 +52,7 @@ impl Chain {
         }
         let bytes = order.write.bytes() + key.bytes().len();
         let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
-        let is_queue_full = link.flow.is_reordering && queued() >= REORDERING_QUEUE_MAX;
+        let is_queue_full = link.is_paused() && queued() >= PAUSED_QUEUE_MAX;
         // Updates behind one that the disk has rejected would be withdrawn with it.
         let is_blocked = link.failing_since.is_some() && is_full(cx);
         if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max || is_queue_full || is_blocked {
@@ -153,8 +153,8 @@ impl Chain {
                 link.awaiting_read.remove(&key);
                 return;
             };
-            if link.flow.is_reordering {
-                // The queue is resumed in the next epoch.
+            if link.is_paused() {
+                // The queue is resumed in the next epoch, or once the early updates are deleted.
                 return;
             }
             let (born, transaction) = (link.instance, order.write.to_transaction());

@@ -64,6 +64,7 @@ impl Chain {
         match (self.links.get_mut(&partition), replica.filter(|_| is_member)) {
             (Some(link), Some(replica)) if link.generation == replica.life => {
                 link.clear_buffered();
+                link.flow.early.last = None;
                 (link.chain, link.members, link.successor_seen_at) = (chain, members, now);
                 (link.sent_up_to, link.successor_received, link.successor_stored, link.flow.successor_lag) =
                     (0, 0, 0, None);
@@ -72,7 +73,7 @@ impl Chain {
                     LinkState::Joining(_) if serves && link.is_join_durable() => link.stage = LinkState::Open,
                     // Catch-up progress from an earlier epoch is no longer valid.
                     LinkState::Joining(_) => self.reload(partition, now),
-                    LinkState::Opening | LinkState::Open | LinkState::Damaged => {}
+                    LinkState::Opening | LinkState::Verifying | LinkState::Open | LinkState::Damaged => {}
                 }
             }
             (_, Some(replica)) => {
@@ -111,6 +112,7 @@ impl Chain {
             // A second load could end after the link has opened, and would take its newest updates for durable.
             LinkState::Opening if self.in_flight.values().any(|(issuer, _)| issuer.instance == link.instance) => {}
             LinkState::Opening => self.open(cx, partition, None),
+            LinkState::Verifying => self.finish_opening(cx, partition),
             LinkState::Open => {
                 link.pending_reads.restart_confirmation();
                 Self::start_confirmation(cx, link);
@@ -120,13 +122,14 @@ impl Chain {
                     self.send_ready(cx, partition);
                 }
                 self.forward(cx, partition, committed);
+                self.delete_obsolete(cx, partition);
                 self.repeat_key_reads(cx, partition);
             }
             LinkState::Joining(_) | LinkState::Damaged => {}
         }
     }
 
-    fn open(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<bytes::Bytes>) {
+    pub(super) fn open(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<bytes::Bytes>) {
         if cx.shared.clearing == Some(partition) {
             // The partition moved away and back. Open it after cleanup has finished deleting the old copy.
             sometimes!(cx, "joining: a partition moves back before its old copy is deleted");
@@ -227,19 +230,14 @@ impl Chain {
     fn finish_opening(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let me = cx.shared.me;
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        link.failing_since = None;
         if link.members.serving.contains(&me) {
-            link.stage = LinkState::Open;
-            // These are not in the expiry index yet.
-            if let Some(expires_at) = link.newest_updates().filter_map(Update::expires_at).min() {
-                super::expiry::schedule_sweep(cx, partition, expires_at);
+            match Self::request_verification(cx, link) {
+                true => link.stage = LinkState::Verifying,
+                false => self.start_serving(cx, partition),
             }
-            // A partition that was never written has no updates in flight.
-            if link.last_sequence() > cx.shared.cluster.initial_sequence(partition.group) {
-                self.send_ready(cx, partition);
-            }
-            return self.resume(cx, partition);
+            return;
         }
+        link.failing_since = None;
         let above = link.checkpoint.lacks.unwrap_or(link.checkpoint.settled);
         link.flow.joined_at = Some(cx.instant());
         let is_based = link.checkpoint.joined == link.chain.epoch;
@@ -253,6 +251,23 @@ impl Chain {
         self.unapplied_bytes -= link.unapplied_bytes;
         link.drop_updates();
         self.clear(cx, partition, 0);
+    }
+
+    /// Opens a serving member's link, whose loaded updates all belong to the chain.
+    pub(super) fn start_serving(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        (link.stage, link.failing_since) = (LinkState::Open, None);
+        // These are not in the expiry index yet.
+        if let Some(expires_at) = link.newest_updates().filter_map(Update::expires_at).min() {
+            super::expiry::schedule_sweep(cx, partition, expires_at);
+        }
+        // The successor's time runs from here, however long the verification took.
+        link.successor_seen_at = cx.instant();
+        // A partition that was never written has no updates in flight.
+        if link.last_sequence() > cx.shared.cluster.initial_sequence(partition.group) {
+            self.send_ready(cx, partition);
+        }
+        self.resume(cx, partition);
     }
 
     fn send_ready(&self, cx: &mut Context<'_>, partition: PartitionRef) {
@@ -414,6 +429,7 @@ impl Chain {
             LinkState::Opening if !self.in_flight.values().any(|(instance, _)| instance.partition == partition) => {
                 self.open(cx, partition, None);
             }
+            LinkState::Verifying => return self.repeat_verification(cx, partition),
             LinkState::Joining(joining)
                 if joining.is_cleared
                     && !joining.has_all_rows
@@ -437,6 +453,7 @@ impl Chain {
             return;
         }
         link.take_failed().into_iter().for_each(|at| self.write(cx, partition, at));
+        self.delete_obsolete(cx, partition);
         self.repeat_key_reads(cx, partition);
         self.resend_overdue(cx, partition);
         self.links.get_mut(&partition).expect("the link exists").track_lag(now);

@@ -1,5 +1,6 @@
 //! A chain link: one member's replica of a partition, with the updates that it has accepted but not yet applied.
 
+use super::early::EarlyUpdates;
 use super::read_queue::PendingReads;
 use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
@@ -91,6 +92,8 @@ pub(super) enum LinkState {
     Open,
     /// Part of the replica is unreadable.
     Damaged,
+    /// The log is loaded, and the predecessor has yet to say which of the last updates belong to the chain.
+    Verifying,
 }
 
 /// The progress of a joining replica.
@@ -126,7 +129,7 @@ pub(super) struct CopiedKeys {
 }
 
 /// An update that has not been applied yet.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PendingUpdate {
     pub(super) update: Update,
     pub(super) disk: WriteState,
@@ -176,6 +179,15 @@ pub(super) struct Flow {
     pub(super) joined_at: Option<Instant>,
     /// Whether the chain is about to change its order. The head sequences no updates meanwhile.
     pub(super) is_reordering: bool,
+    /// Whether the last write was too fast to overlap it with those of the other members.
+    pub(super) is_disk_fast: bool,
+    pub(super) early: EarlyUpdates,
+}
+
+impl PendingUpdate {
+    pub(super) fn new(update: Update, requester: Option<(NodeId, Option<ObservedValue>)>) -> Self {
+        Self { update, disk: WriteState::Writing, sent_at: Instant::ZERO, requester, other_requesters: Vec::new() }
+    }
 }
 
 impl Link {
@@ -223,7 +235,7 @@ impl Link {
         match &self.stage {
             LinkState::Open => true,
             LinkState::Joining(joining) => joining.has_base,
-            LinkState::Opening | LinkState::Damaged => false,
+            LinkState::Opening | LinkState::Verifying | LinkState::Damaged => false,
         }
     }
 
@@ -243,16 +255,17 @@ impl Link {
             self.newest.insert(update.key.clone(), sequence);
         }
         self.unapplied_bytes += update.bytes();
-        self.updates.insert(
-            sequence,
-            PendingUpdate {
-                update,
-                disk: WriteState::Writing,
-                sent_at: Instant::ZERO,
-                requester,
-                other_requesters: Vec::new(),
-            },
-        );
+        self.updates.insert(sequence, PendingUpdate::new(update, requester));
+    }
+
+    /// Returns the accepted or early update with a sequence number.
+    pub(super) fn entry_mut(&mut self, at: u64) -> Option<&mut PendingUpdate> {
+        self.updates.get_mut(&at).or_else(|| self.flow.early.updates.get_mut(&at))
+    }
+
+    /// Returns whether a head must not sequence updates for now.
+    pub(super) fn is_paused(&self) -> bool {
+        self.flow.is_reordering || !self.flow.early.updates.is_empty()
     }
 
     /// Records a request's result for deduplication.
@@ -272,17 +285,22 @@ impl Link {
     /// Returns an incoming update if it is the next in sequence. Otherwise buffers it, space permitting, and returns
     /// `None`.
     pub(super) fn accept_or_buffer(&mut self, update: Update) -> Option<Update> {
-        let sequence = update.sequence();
-        if sequence == self.last_sequence() + 1 {
+        if update.sequence() == self.last_sequence() + 1 {
             return Some(update);
         }
+        self.buffer(update);
+        None
+    }
+
+    /// Keeps an update that cannot be accepted yet, space permitting.
+    pub(super) fn buffer(&mut self, update: Update) {
+        let sequence = update.sequence();
         if sequence > self.last_sequence() && self.out_of_order_bytes + update.bytes() <= OUT_OF_ORDER_BYTES_MAX {
             self.out_of_order_bytes += update.bytes();
             if let Some(before) = self.out_of_order.insert(sequence, update) {
                 self.out_of_order_bytes -= before.bytes();
             }
         }
-        None
     }
 
     /// Removes and returns the next update in sequence, if it is buffered.
@@ -384,7 +402,7 @@ impl Link {
             || !self.updates.is_empty()
             || self.pending_reads.has_pending()
             || !self.awaiting_read.is_empty()
-            || self.flow.is_reordering
+            || self.is_paused()
     }
 
     /// Discards all unapplied updates and the recorded results.
@@ -435,6 +453,11 @@ impl Link {
         );
         assert!(self.updates.first_key_value().is_none_or(|(first, _)| *first == self.checkpoint.settled + 1));
         assert!(self.updates.len() as u64 == self.last_sequence() - self.checkpoint.settled);
+        let early = self.flow.early.updates.keys();
+        assert!(
+            early.zip(self.last_sequence() + 1..).all(|(at, next)| *at == next),
+            "early updates follow without a gap"
+        );
         assert!(self.unapplied_bytes == self.updates.values().map(|entry| entry.update.bytes()).sum::<usize>());
     }
 }

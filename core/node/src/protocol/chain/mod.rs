@@ -13,6 +13,7 @@
 //! |---|---|
 //! | link | one member's replica: unapplied updates and the results of recent requests |
 //! | head | sequencing and evaluation of requests |
+//! | overlap, early | updates that members store while the head's own write is running |
 //! | retries | recognition of retries and of reused request ids |
 //! | expiry | TTLs: deletion of overdue values by the head |
 //! | watch | watches of a missing key across a purge |
@@ -43,6 +44,7 @@
 //! Sources: van Renesse and Schneider, *Chain Replication for Supporting High Throughput and Availability* (OSDI 2004);
 //! Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), for reads at every member.
 
+mod early;
 mod eviction;
 mod expiry;
 mod fetch;
@@ -50,6 +52,7 @@ mod full_disk;
 mod head;
 mod join;
 mod link;
+mod overlap;
 mod probes;
 mod read;
 mod read_errors;
@@ -81,6 +84,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use fetch::Page;
 use link::{Link, LinkState, PendingCheckpoint, PendingUpdate, WriteRequest, WriteState};
+use overlap::OVERLAPPED_WRITE_TIME_MIN;
 use probes::{Contact, PROBE_ROUND};
 use read_queue::ReadRequest;
 use rejoin::Backoff;
@@ -162,6 +166,8 @@ enum StorePurpose {
     DropRows,
     /// Deleting a row of an excluded replica. Nothing waits for it.
     Discard,
+    /// Deleting early updates that do not belong to the chain.
+    DeleteEarly,
 }
 
 impl StorePurpose {
@@ -173,6 +179,7 @@ impl StorePurpose {
             | Self::Checkpoint
             | Self::Rows { .. }
             | Self::DropRows
+            | Self::DeleteEarly
             | Self::Discard => false,
         }
     }
@@ -209,7 +216,8 @@ impl Chain {
 
     /// Returns whether any accepted update is, or may be, not yet applied to the data rows.
     pub(crate) fn has_unapplied_updates(&self) -> bool {
-        self.links.values().any(|link| link.stage == LinkState::Opening || !link.updates.is_empty())
+        let has_updates = |link: &Link| !link.updates.is_empty() || !link.flow.early.updates.is_empty();
+        self.links.values().any(|link| link.stage == LinkState::Opening || has_updates(link))
     }
 
     /// See [`crate::Node::unapplied_keys`].
@@ -226,7 +234,14 @@ impl Chain {
             let updated = link.updates.values().map(|entry| &entry.update.key);
             link.stage != LinkState::Open || updated.chain(link.awaiting_read.keys()).any(is_reserved)
         };
+        // A member that restarts as the head takes its early updates into the chain.
+        let may_hold_early = |link: &Link| {
+            Some(link.chain.group) == cluster.enclosing_group()
+                && (matches!(link.stage, LinkState::Opening | LinkState::Verifying)
+                    || link.flow.early.updates.values().any(|entry| is_reserved(&entry.update.key)))
+        };
         self.requests.values().any(|request| is_reserved(&request.key))
+            || self.links.values().any(may_hold_early)
             || self.links.values().filter(is_enclosing_head).any(may_hold_one)
     }
 
@@ -254,7 +269,7 @@ impl Chain {
             self.on_peer_answered(cx, from);
         }
         if let Some(chain) = message.of()
-            && !self.has_current_epoch(cx, from, chain, &message)
+            && !self.has_current_epoch(cx, from, chain, Some(&message))
         {
             return;
         }
@@ -312,7 +327,7 @@ impl Chain {
         cx: &mut Context<'_>,
         from: NodeId,
         chain: ChainId,
-        message: &ChainMessage,
+        message: Option<&ChainMessage>,
     ) -> bool {
         let cluster = &cx.shared.cluster;
         if !cluster.has_partition(chain.group, chain.partition) || !cluster.is_chain(chain.group) {
@@ -324,13 +339,13 @@ impl Chain {
             let config = cx.shared.cluster.config_of(chain.group, chain.partition);
             cx.send(from, Body::Configuration(ConfigurationMessage::Newer { config }));
             let partition = PartitionRef::new(chain.group, chain.partition);
-            if matches!(message, ChainMessage::Behind { .. }) {
+            if matches!(message, Some(ChainMessage::Behind { .. })) {
                 self.on_peer_behind(cx, partition, from);
-            } else if matches!(message, ChainMessage::Confirm { round: PROBE_ROUND, .. }) && has_version_3(cx) {
+            } else if matches!(message, Some(ChainMessage::Confirm { round: PROBE_ROUND, .. })) && has_version_3(cx) {
                 // The sender must not take this node for silent while it persists the configuration.
                 Self::send_keepalive(cx, partition, from);
             }
-        } else if chain.epoch > current.epoch && !matches!(message, ChainMessage::Behind { .. }) {
+        } else if chain.epoch > current.epoch && !matches!(message, Some(ChainMessage::Behind { .. })) {
             sometimes!(cx, "chain: a message has an epoch that is not known yet");
             cx.send(from, Body::Chain(ChainMessage::Behind { of: current }));
         }
@@ -365,8 +380,20 @@ impl Chain {
             return cx.send(from, Body::Chain(reply));
         }
         sometimes!(cx, at > link.last_sequence() + 1, "chain: an update arrives out of order");
-        let mut next = link.accept_or_buffer(update);
+        let next = link.accept_or_buffer(update);
+        self.accept_in_order(cx, partition, next);
+    }
+
+    /// Accepts the predecessor's next update, and the buffered ones that follow it.
+    fn accept_in_order(&mut self, cx: &mut Context<'_>, partition: PartitionRef, mut next: Option<Update>) {
         while let Some(update) = next {
+            let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+            if link.flow.early.conflicts_with(&update) {
+                sometimes!(cx, "chain: an update replaces an early one");
+                link.flow.early.mark_obsolete();
+                link.buffer(update);
+                return self.delete_obsolete(cx, partition);
+            }
             self.accept_update(cx, partition, update, None);
             next = self.links.get_mut(&partition).expect("the link was found above").pop_buffered();
         }
@@ -390,14 +417,27 @@ impl Chain {
             (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
         }
         link.append(update, requester);
-        self.write(cx, partition, at);
+        if link.members.head() == Some(cx.shared.me) {
+            Self::send_early(cx, link, at);
+        }
+        match link.flow.early.updates.remove(&at).filter(|early| early.disk != WriteState::Failed) {
+            None => self.write(cx, partition, at),
+            Some(PendingUpdate { disk, sent_at, .. }) => {
+                let entry = link.updates.get_mut(&at).expect("the update was just appended");
+                (entry.disk, entry.sent_at) = (disk, sent_at);
+                if disk == WriteState::Durable {
+                    sometimes!(cx, "chain: an update is already durable when it arrives");
+                    self.forward_durable(cx, partition);
+                }
+            }
+        }
         self.schedule_check_if_needed(cx);
     }
 
     fn write(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let row = row_at(update_range(partition.group, partition.id), at);
-        let entry = link.updates.get_mut(&at).expect("only an accepted update is written");
+        let entry = link.entry_mut(at).expect("only an accepted or early update is written");
         entry.sent_at = cx.instant();
         let value = entry.update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
@@ -439,6 +479,7 @@ impl Chain {
             }
             StorePurpose::Cursor => self.on_cursor_read(cx, partition, outcome),
             StorePurpose::DropRows => self.on_rows_dropped(cx, partition, outcome),
+            StorePurpose::DeleteEarly => self.on_early_deleted(cx, partition, failed),
             StorePurpose::Discard => unreachable!("an excluded replica has no link"),
             StorePurpose::Checkpoint => self.on_checkpoint_written(cx, partition, failed),
             StorePurpose::ReadForWrite(key) => self.on_key_read(cx, partition, key, outcome),
@@ -457,15 +498,27 @@ impl Chain {
     /// Handles completion of an update's write, successful or not.
     fn on_written(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64, is_durable: bool) {
         let Some(link) = self.links.get_mut(&partition).filter(|link| link.stage != LinkState::Damaged) else { return };
-        let entry = link.updates.get_mut(&at).expect("an update cannot commit before it is durable here");
+        let entry = link.entry_mut(at).expect("an update cannot commit before it is durable here");
+        entry.disk = if is_durable { WriteState::Durable } else { WriteState::Failed };
+        if is_durable {
+            link.flow.write_time = cx.instant().since(entry.sent_at);
+            link.flow.is_disk_fast = link.flow.write_time < OVERLAPPED_WRITE_TIME_MIN;
+        }
+        if at > link.last_sequence() {
+            // An early update is written again, if need be, when it is accepted.
+            return self.delete_obsolete(cx, partition);
+        }
         if !is_durable {
             sometimes!(cx, "chain: writing an update fails");
-            entry.disk = WriteState::Failed;
             link.failing_since.get_or_insert(cx.instant());
             return;
         }
-        entry.disk = WriteState::Durable;
-        link.flow.write_time = cx.instant().since(entry.sent_at);
+        self.forward_durable(cx, partition);
+    }
+
+    /// Advances the durable end of the log after an update has become durable, and forwards the updates that it passes.
+    fn forward_durable(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let from = link.stored;
         if from == link.committed {
             // The successor's time runs from here, however long the local write took.

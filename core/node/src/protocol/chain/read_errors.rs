@@ -31,6 +31,7 @@ impl Chain {
             | StorePurpose::Checkpoint
             | StorePurpose::Rows { .. }
             | StorePurpose::DropRows
+            | StorePurpose::DeleteEarly
             | StorePurpose::Discard => unreachable!("the caller has checked that the operation is a read"),
         }
     }

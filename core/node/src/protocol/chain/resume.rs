@@ -98,7 +98,7 @@ impl Chain {
         }
     }
 
-    fn submit(&mut self, cx: &mut Context<'_>, partition: PartitionRef, op: StoreOp, purpose: StorePurpose) {
+    pub(super) fn submit(&mut self, cx: &mut Context<'_>, partition: PartitionRef, op: StoreOp, purpose: StorePurpose) {
         let instance = ReplicaInstance { partition, instance: self.links[&partition].instance };
         self.in_flight.insert(cx.store(Owner::Chain, op), (instance, purpose));
     }

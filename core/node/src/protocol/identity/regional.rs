@@ -101,7 +101,8 @@ impl Identity {
                 | Body::Scan(_)
                 | Body::Gc(_)
                 | Body::Stream(_)
-                | Body::Disk(_) => false,
+                | Body::Disk(_)
+                | Body::Overlap(_) => false,
             }
     }
 

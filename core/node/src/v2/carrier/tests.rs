@@ -1,11 +1,15 @@
 //! Golden bytes of the messages and rows of cluster version 3. Each also passes through the released types unchanged.
 
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
-use crate::io::message::{Body, ChainId, ConfigLogMessage, DiskMessage, Found, RegionalReply, Round};
+use crate::io::message::{
+    Body, ChainId, ConfigLogMessage, DiskMessage, Found, LinkId, OverlapMessage, RegionalReply, Round,
+};
 use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
 use crate::tests::*;
+use crate::types::chain_update::Update;
 use crate::types::codec;
-use crate::types::id::{Epoch, Incarnation, Key, LogPosition, NodeId, Term};
+use crate::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, NodeId, Term};
+use crate::types::version::Content;
 use crate::v2::{cluster as old, storage};
 use crate::wire;
 use alloc::boxed::Box;
@@ -38,6 +42,20 @@ fn disk_messages_have_golden_bytes() {
         ("discard", DiskMessage::Discard { of, key: Key::new("k".into()).unwrap() }),
     ];
     assert_golden("disk", messages.map(|(name, message)| (name, frame(Body::Disk(message)))));
+}
+
+#[test]
+fn overlap_messages_have_golden_bytes() {
+    let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
+    let link = LinkId { boot: Boot(3), instance: 300 };
+    let (version, content) = (record().summary().newest(), Some(Content::Value("v".into())));
+    let update = Update { version, request_id: REQUEST, named: None, key: key(), content, expiry: None, is_met: true };
+    let messages = [
+        ("prepare", OverlapMessage::Prepare { of, head: link, follows_durable: true, update: update.clone() }),
+        ("verify", OverlapMessage::Verify { of, member: link, first: 301, digests: vec![update.digest()] }),
+        ("verified", OverlapMessage::Verified { of, member: link, up_to: 301 }),
+    ];
+    assert_golden("overlap", messages.map(|(name, message)| (name, frame(Body::Overlap(message)))));
 }
 
 #[test]
