@@ -35,6 +35,8 @@ pub(crate) struct ClockOracle {
     min_members: usize,
     /// The maximum age of a peer's wall-clock reading on arrival.
     age_max: i64,
+    /// Whether any node has distrusted its wall clock. Such a node checks TTLs against an estimate of its peers' time.
+    has_estimates: bool,
     nodes: Vec<NodeClocks>,
 }
 
@@ -77,6 +79,7 @@ impl ClockOracle {
             drift_max,
             min_members: bootstrap_nodes,
             age_max: age_max as i64,
+            has_estimates: false,
             nodes: vec![NodeClocks::default(); nodes],
         }
     }
@@ -96,6 +99,10 @@ impl ClockOracle {
         self.nodes[node].max_received = Hlc::ZERO;
         self.nodes[node].received_before.clear();
         self.nodes[node].region_peers.clear();
+    }
+
+    pub(crate) fn on_distrust(&mut self) {
+        self.has_estimates = true;
     }
 
     pub(crate) fn on_trusts_region(&mut self, node: usize, peers: Vec<usize>) {
@@ -159,7 +166,9 @@ impl ClockOracle {
         let (min, max) = offsets.fold((i64::MAX, 0), |(min, max), offset| (min.min(offset), max.max(offset + step)));
         let wall_clock =
             |offset: i64| Hlc::of_wall_clock(WallTime::from_micros(now.saturating_add(offset).max(0) as u64));
-        WallClockRange { min: wall_clock(min), max: wall_clock(max) }
+        // An estimate assumes that a reading has half of its maximum age, although it may have none.
+        let error = if self.has_estimates { self.age_max / 2 } else { 0 };
+        WallClockRange { min: wall_clock(min), max: wall_clock(max.saturating_add(error)) }
     }
 
     /// Returns the real time at which the node's clocks were last read.

@@ -151,6 +151,8 @@ pub(crate) enum Observation<'a> {
     Clock { node: usize, at: u64, read: Now, clock: Hlc },
     /// A peer reads a node's clocks, at real time `at`.
     ClockRead { node: usize, at: u64, read: Now },
+    /// A node announces that it does not trust its wall clock.
+    ClockDistrusted,
     /// A node has processed a message that carried the HLC value `clock`.
     ClockReceived { node: usize, read: Now, clock: Hlc },
     /// A node may now trust its clock on the word of its region, whose other members are `peers`.

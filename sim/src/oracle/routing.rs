@@ -102,6 +102,7 @@ impl Oracles {
             Observation::Clock { .. }
             | Observation::ClockReceived { .. }
             | Observation::ClockRead { .. }
+            | Observation::ClockDistrusted
             | Observation::TrustsRegion { .. }
             | Observation::ClockReset { .. } => self.dispatch_clock(seen, violations),
             Observation::Merging { .. }
@@ -287,6 +288,7 @@ impl Oracles {
             Observation::ClockReceived { node, read, clock } => self.clocks.on_clock_received(node, read, clock),
             Observation::TrustsRegion { node, peers } => self.clocks.on_trusts_region(node, peers),
             Observation::ClockRead { node, at, read } => self.clocks.record_reading(node, at, read),
+            Observation::ClockDistrusted => self.clocks.on_distrust(),
             Observation::ClockReset { node, read } => {
                 violations.record(None, None, self.clocks.check_reset(node, read))
             }

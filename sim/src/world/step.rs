@@ -629,6 +629,7 @@ fn on_clock_notice(cx: &mut Context, node: usize, notice: &ClockNotice) {
     let ClockNotice::Trust { is_trusted, .. } = *notice else { return };
     cx.observe(Observation::Chain(ChainEvent::TrustChanged { node, is_trusted }));
     if !is_trusted {
+        cx.observe(Observation::ClockDistrusted);
         [FaultKind::ClockSkew, FaultKind::ClockStep].into_iter().for_each(|kind| cx.fault_had_effect(kind));
     }
 }
