@@ -1,6 +1,6 @@
 //! A member's early updates: copies that it stores while the head's own write is still running. See `overlap.rs`.
 
-use super::link::PendingUpdate;
+use super::pending::PendingUpdate;
 use crate::io::message::LinkId;
 use crate::types::chain_update::Update;
 use alloc::collections::BTreeMap;

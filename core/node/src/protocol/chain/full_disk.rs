@@ -6,7 +6,8 @@
 //! Once every serving member is full, values are refused. The last member cannot leave, so it withdraws the updates that
 //! it has failed to store by loading its replica again, as after a crash. They were never forwarded or committed.
 
-use super::link::{LinkState, WriteState};
+use super::link::LinkState;
+use super::pending::WriteState;
 use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
 use crate::io::message::{Body, ChainId, DiskMessage};
 use crate::io::storage_op::{Step, StoreOp};

@@ -9,7 +9,8 @@
 
 use super::expiry::observe;
 use super::full_disk::{is_full, lacks_space};
-use super::link::{Link, LinkState, PendingUpdate, WriteRequest};
+use super::link::{Link, LinkState, WriteRequest};
+use super::pending::PendingUpdate;
 use super::read::stored_state;
 use super::retries::RequestStatus;
 use super::timing::has_version_3;

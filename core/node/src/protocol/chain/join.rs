@@ -10,11 +10,13 @@
 //!
 //! Source: the order of steps is that for adding a tail in van Renesse and Schneider, section 3.3.
 
+use super::checkpoint::checkpoint_steps;
 use super::full_disk::is_full;
-use super::link::{Joining, Link, LinkState, PendingCheckpoint, WriteState};
+use super::link::{Joining, Link, LinkState, PendingCheckpoint};
+use super::pending::WriteState;
 use super::resend::asks_first;
 use super::timing::{check_interval, transit};
-use super::{Chain, ReplicaInstance, StorePurpose, checkpoint_steps};
+use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{Body, ChainMessage, JoinBase};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};

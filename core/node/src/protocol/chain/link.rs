@@ -1,6 +1,7 @@
 //! A chain link: one member's replica of a partition, with the updates that it has accepted but not yet applied.
 
 use super::early::EarlyUpdates;
+use super::pending::{PendingUpdate, WriteState};
 use super::read_queue::PendingReads;
 use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
@@ -128,28 +129,6 @@ pub(super) struct CopiedKeys {
     pub(super) up_to: u64,
 }
 
-/// An update that has not been applied yet.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PendingUpdate {
-    pub(super) update: Update,
-    pub(super) disk: WriteState,
-    /// When the update was last sent on: first to the local disk, and then to the successor.
-    pub(super) sent_at: Instant,
-    /// On the head: the coordinator waiting for the result, and the key's previous state.
-    pub(super) requester: Option<(NodeId, Option<ObservedValue>)>,
-    /// Other coordinators that sent the same client-chosen id, with their request ids.
-    pub(super) other_requesters: Vec<(NodeId, RequestId)>,
-}
-
-/// The state of an update's write to the local disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum WriteState {
-    Writing,
-    Durable,
-    /// The write failed and must be retried.
-    Failed,
-}
-
 /// A checkpoint being written, with the accompanying changes to the deduplication table.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct PendingCheckpoint {
@@ -182,12 +161,6 @@ pub(super) struct Flow {
     /// Whether the last write was too fast to overlap it with those of the other members.
     pub(super) is_disk_fast: bool,
     pub(super) early: EarlyUpdates,
-}
-
-impl PendingUpdate {
-    pub(super) fn new(update: Update, requester: Option<(NodeId, Option<ObservedValue>)>) -> Self {
-        Self { update, disk: WriteState::Writing, sent_at: Instant::ZERO, requester, other_requesters: Vec::new() }
-    }
 }
 
 impl Link {

@@ -11,8 +11,10 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | link | one member's replica: unapplied updates and the results of recent requests |
+//! | link, pending | one member's replica: unapplied updates and the results of recent requests |
 //! | head | sequencing and evaluation of requests |
+//! | propagation | updates on their way to the tail, and their commit |
+//! | checkpoint | application of committed updates to the data rows |
 //! | overlap, early | updates that members store while the head's own write is running |
 //! | retries | recognition of retries and of reused request ids |
 //! | expiry | TTLs: deletion of overdue values by the head |
@@ -32,7 +34,7 @@
 //! | fetch | the pages of rows that a member sends to a joiner |
 //! | resume | a joiner's cursor, and the rows that it keeps |
 //! | full_disk | reads and deletions on members without space |
-//! | mod | propagation of updates, and shared state |
+//! | mod | shared state, and the dispatch of messages and storage completions |
 //!
 //! The cluster metadata defines the members, and they accept only messages of their current epoch. A successor's
 //! history is always a prefix of its predecessor's. When a member is removed, the rest can therefore continue with what
@@ -44,6 +46,7 @@
 //! Sources: van Renesse and Schneider, *Chain Replication for Supporting High Throughput and Availability* (OSDI 2004);
 //! Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), for reads at every member.
 
+mod checkpoint;
 mod early;
 mod eviction;
 mod expiry;
@@ -53,7 +56,9 @@ mod head;
 mod join;
 mod link;
 mod overlap;
+mod pending;
 mod probes;
+mod propagation;
 mod read;
 mod read_errors;
 mod read_queue;
@@ -69,22 +74,17 @@ mod watch;
 
 use crate::cluster::ClusterState;
 use crate::cluster::Metadata;
-use crate::io::effect::ChainNotice;
-use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ConfigurationMessage, ObservedValue};
-use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ConfigurationMessage};
+use crate::io::storage_op::{StoreError, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
-use crate::types::chain_update::{Update, row_at, update_range};
 use crate::types::coverage::sometimes;
-use crate::types::dedup::row_of;
-use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
-use crate::types::non_empty::NonEmpty;
+use crate::types::id::{Key, NodeId, PartitionRef, RequestId, StoreToken};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use fetch::Page;
-use link::{Link, LinkState, PendingCheckpoint, PendingUpdate, WriteRequest, WriteState};
-use overlap::OVERLAPPED_WRITE_TIME_MIN;
+use link::{Link, LinkState, WriteRequest};
 use probes::{Contact, PROBE_ROUND};
 use read_queue::ReadRequest;
 use rejoin::Backoff;
@@ -94,12 +94,6 @@ use timing::{check_interval, has_version_3};
 
 /// How long after the last read a member keeps renewing its read lease.
 const LEASE_RENEWAL_WINDOW: Duration = Duration::from_secs(1);
-
-/// Maximum number of idle partitions whose committed updates are applied per timer tick.
-const APPLY_PARTITIONS_MAX: usize = 16;
-
-/// Maximum bytes of updates sent to the successor in one burst.
-const BURST_BYTES_MAX: usize = 1 << 20;
 
 /// The chain replication state of this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -356,102 +350,6 @@ impl Chain {
         cx.send(to, Body::Chain(ChainMessage::Answer { request, answer }));
     }
 
-    /// Handles an update from the predecessor.
-    fn on_append(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, update: Update) {
-        let me = cx.shared.me;
-        let Some(link) = self.links.get_mut(&partition) else { return };
-        if !link.accepts_updates() || link.members.predecessor(me) != Some(from) {
-            return;
-        }
-        let at = update.sequence();
-        if at <= link.last_sequence() {
-            if let Some(entry) = link.updates.get(&at) {
-                assert!(
-                    entry.update.version == update.version,
-                    "all members must have the same update at a sequence number"
-                );
-            }
-            // A duplicate means that the predecessor is waiting for a response: report progress.
-            let chain = link.chain;
-            let reply = match at <= link.committed {
-                true => ChainMessage::Committed { of: chain, up_to: link.committed },
-                false => ChainMessage::Ready { of: chain, up_to: link.last_sequence(), stored: link.stored },
-            };
-            return cx.send(from, Body::Chain(reply));
-        }
-        sometimes!(cx, at > link.last_sequence() + 1, "chain: an update arrives out of order");
-        let next = link.accept_or_buffer(update);
-        self.accept_in_order(cx, partition, next);
-    }
-
-    /// Accepts the predecessor's next update, and the buffered ones that follow it.
-    fn accept_in_order(&mut self, cx: &mut Context<'_>, partition: PartitionRef, mut next: Option<Update>) {
-        while let Some(update) = next {
-            let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-            if link.flow.early.conflicts_with(&update) {
-                sometimes!(cx, "chain: an update replaces an early one");
-                link.flow.early.mark_obsolete();
-                link.buffer(update);
-                return self.delete_obsolete(cx, partition);
-            }
-            self.accept_update(cx, partition, update, None);
-            next = self.links.get_mut(&partition).expect("the link was found above").pop_buffered();
-        }
-    }
-
-    /// Accepts and persists the next update. The same write may apply committed updates to the data rows.
-    fn accept_update(
-        &mut self,
-        cx: &mut Context<'_>,
-        partition: PartitionRef,
-        update: Update,
-        requester: Option<(NodeId, Option<ObservedValue>)>,
-    ) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        self.unapplied_bytes += update.bytes();
-        if let Some(expires_at) = update.expires_at().filter(|_| link.members.head() == Some(cx.shared.me)) {
-            expiry::schedule_sweep(cx, partition, expires_at);
-        }
-        let at = update.sequence();
-        if link.committed == link.last_sequence() {
-            (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
-        }
-        link.append(update, requester);
-        if link.members.head() == Some(cx.shared.me) {
-            Self::send_early(cx, link, at);
-        }
-        match link.flow.early.updates.remove(&at).filter(|early| early.disk != WriteState::Failed) {
-            None => self.write(cx, partition, at),
-            Some(PendingUpdate { disk, sent_at, .. }) => {
-                let entry = link.updates.get_mut(&at).expect("the update was just appended");
-                (entry.disk, entry.sent_at) = (disk, sent_at);
-                if disk == WriteState::Durable {
-                    sometimes!(cx, "chain: an update is already durable when it arrives");
-                    self.forward_durable(cx, partition);
-                }
-            }
-        }
-        self.schedule_check_if_needed(cx);
-    }
-
-    fn write(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let row = row_at(update_range(partition.group, partition.id), at);
-        let entry = link.entry_mut(at).expect("only an accepted or early update is written");
-        entry.sent_at = cx.instant();
-        let value = entry.update.encode();
-        let mut steps = NonEmpty::one(Step::Put { row, value });
-        if link.should_apply() {
-            steps.more = apply_steps(link).unwrap_or_default();
-        }
-        let has_checkpoint = !steps.more.is_empty();
-        let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
-        self.in_flight.insert(
-            token,
-            (ReplicaInstance { partition, instance: link.instance }, StorePurpose::Update { at, has_checkpoint }),
-        );
-    }
-
     pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         let (ReplicaInstance { partition, instance }, purpose) =
             self.in_flight.remove(&token).expect("each storage operation completes exactly once");
@@ -493,140 +391,6 @@ impl Chain {
             }
         }
         self.schedule_check_if_needed(cx);
-    }
-
-    /// Handles completion of an update's write, successful or not.
-    fn on_written(&mut self, cx: &mut Context<'_>, partition: PartitionRef, at: u64, is_durable: bool) {
-        let Some(link) = self.links.get_mut(&partition).filter(|link| link.stage != LinkState::Damaged) else { return };
-        let entry = link.entry_mut(at).expect("an update cannot commit before it is durable here");
-        entry.disk = if is_durable { WriteState::Durable } else { WriteState::Failed };
-        if is_durable {
-            link.flow.write_time = cx.instant().since(entry.sent_at);
-            link.flow.is_disk_fast = link.flow.write_time < OVERLAPPED_WRITE_TIME_MIN;
-        }
-        if at > link.last_sequence() {
-            // An early update is written again, if need be, when it is accepted.
-            return self.delete_obsolete(cx, partition);
-        }
-        if !is_durable {
-            sometimes!(cx, "chain: writing an update fails");
-            link.failing_since.get_or_insert(cx.instant());
-            return;
-        }
-        self.forward_durable(cx, partition);
-    }
-
-    /// Advances the durable end of the log after an update has become durable, and forwards the updates that it passes.
-    fn forward_durable(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let from = link.stored;
-        if from == link.committed {
-            // The successor's time runs from here, however long the local write took.
-            (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
-        }
-        while link.updates.get(&(link.stored + 1)).is_some_and(|entry| entry.disk == WriteState::Durable) {
-            link.stored += 1;
-        }
-        if link.stored == link.last_sequence() {
-            link.failing_since = None;
-        }
-        self.forward(cx, partition, from);
-    }
-
-    /// Forwards the durable updates after sequence number `from` to the successor. On the tail, commits them instead.
-    fn forward(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let (chain, me, up_to) = (link.chain, cx.shared.me, link.stored);
-        let Some(next) = link.members.successor(me) else {
-            if link.members.all().next_back() == Some(me) && up_to > link.committed {
-                cx.trace_request(|| ChainNotice::Committed { of: chain, up_to });
-                let others = link.members.all().filter(|member| *member != me);
-                others.for_each(|member| cx.send(member, Body::Chain(ChainMessage::Committed { of: chain, up_to })));
-                self.commit(cx, partition, up_to);
-            }
-            return;
-        };
-        if from >= up_to {
-            return;
-        }
-        let mut bytes = 0;
-        for (at, PendingUpdate { update, sent_at, .. }) in link.updates.range_mut(from + 1..=up_to) {
-            // The successor reports its progress after these, which triggers the next burst.
-            if bytes > BURST_BYTES_MAX {
-                break;
-            }
-            bytes += update.bytes();
-            (link.sent_up_to, *sent_at) = (*at, cx.instant());
-            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: update.clone() }));
-        }
-    }
-
-    /// Handles the tail's notification that all updates up to `up_to` are committed.
-    fn on_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, up_to: u64) {
-        let Some(link) = self.links.get_mut(&partition) else { return };
-        if Some(from) == link.members.successor(cx.shared.me) {
-            link.successor_seen_at = cx.instant();
-        }
-        // Never commit beyond the local log, which may have lost updates undetected.
-        let up_to = up_to.min(link.stored);
-        if up_to > link.committed && matches!(link.stage, LinkState::Open | LinkState::Joining(_)) {
-            self.commit(cx, partition, up_to);
-        }
-    }
-
-    /// Marks all updates up to `up_to` as committed, and answers the requests waiting for them.
-    fn commit(&mut self, cx: &mut Context<'_>, partition: PartitionRef, up_to: u64) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let from = core::mem::replace(&mut link.committed, up_to);
-        (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
-        for (_, entry) in link.updates.range_mut(from + 1..=up_to) {
-            Self::reply_committed(cx, entry);
-        }
-        self.announce_deletions(cx, partition, from);
-        self.wake_readers(cx, partition);
-    }
-
-    /// Applies committed updates on partitions that have no new write to carry them. Handles few partitions at a time,
-    /// because clients wait meanwhile.
-    fn apply_idle_partitions(&mut self, cx: &mut Context<'_>) {
-        let (now, resend) = (cx.instant(), cx.shared.config.resend_interval);
-        let is_due = |link: &Link| link.committed > link.checkpoint.settled && now >= link.applied_at + resend;
-        let waiting = self.links.iter().filter(|(_, link)| is_due(link));
-        let mut waiting: Vec<(Instant, PartitionRef)> =
-            waiting.map(|(partition, link)| (link.applied_at, *partition)).collect();
-        waiting.sort_unstable();
-        waiting.into_iter().take(APPLY_PARTITIONS_MAX).for_each(|(_, partition)| self.apply_committed(cx, partition));
-    }
-
-    /// Applies one partition's committed updates to the data rows.
-    fn apply_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let Some(steps) = apply_steps(link).and_then(NonEmpty::of) else { return };
-        self.write_checkpoint(cx, partition, steps);
-    }
-
-    fn write_checkpoint(&mut self, cx: &mut Context<'_>, partition: PartitionRef, steps: NonEmpty<Step>) {
-        let link = &self.links[&partition];
-        assert!(link.pending_checkpoint.is_some(), "the next checkpoint must be set before it is written");
-        let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
-        self.in_flight
-            .insert(token, (ReplicaInstance { partition, instance: link.instance }, StorePurpose::Checkpoint));
-    }
-
-    /// Handles completion of an operation that may have written a checkpoint.
-    fn on_checkpoint_written(&mut self, cx: &mut Context<'_>, partition: PartitionRef, failed: Option<StoreError>) {
-        let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        if failed == Some(StoreError::Corrupt) {
-            return self.mark_damaged(cx, partition);
-        }
-        let Some(checkpoint) = link.pending_checkpoint.take() else { return };
-        link.applied_at = cx.instant();
-        if failed.is_none() {
-            let before = link.unapplied_bytes;
-            link.install_checkpoint(checkpoint);
-            self.unapplied_bytes -= before - link.unapplied_bytes;
-            self.continue_fetch(cx, partition);
-        }
     }
 
     /// Stops serving a partition after a read found corrupt data. Its updates and data rows may be lost.
@@ -681,36 +445,4 @@ impl Chain {
         self.links.values().for_each(Link::check_invariants);
         assert!(self.links.values().map(|link| link.unapplied_bytes).sum::<usize>() == self.unapplied_bytes);
     }
-}
-
-/// Returns the steps that apply all committed updates and advance the checkpoint. Returns `None` if there are none or a
-/// checkpoint is already being written.
-fn apply_steps(link: &mut Link) -> Option<Vec<Step>> {
-    let (from, up_to) = (link.checkpoint.settled, link.committed);
-    if up_to == from
-        || link.pending_checkpoint.is_some()
-        || !matches!(link.stage, LinkState::Open | LinkState::Joining(_))
-    {
-        return None;
-    }
-    let next = link.checkpoint_at(up_to);
-    let range = update_range(link.chain.group, link.chain.partition);
-    let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
-    steps.extend(checkpoint_steps(link.chain, &next));
-    link.pending_checkpoint = Some(next);
-    Some(steps)
-}
-
-/// Returns the steps that write a checkpoint and the client rows that change with it.
-fn checkpoint_steps(
-    chain: ChainId,
-    PendingCheckpoint { checkpoint, clients }: &PendingCheckpoint,
-) -> impl Iterator<Item = Step> {
-    let range = update_range(chain.group, chain.partition);
-    let checkpoint = Step::Put { row: row_at(range, 0), value: checkpoint.encode() };
-    let clients = clients.iter().map(move |(client, results)| match (row_of(range, client), results) {
-        (row, Some(results)) => Step::Put { row, value: results.encode() },
-        (row, None) => Step::Delete { row },
-    });
-    core::iter::once(checkpoint).chain(clients)
 }

@@ -24,7 +24,8 @@
 
 use super::early::{EARLY_BYTES_MAX, EARLY_UPDATES_MAX, EarlyStage, EarlyUpdates};
 use super::full_disk::is_full;
-use super::link::{Link, LinkState, PendingUpdate, WriteState};
+use super::link::{Link, LinkState};
+use super::pending::{PendingUpdate, WriteState};
 use super::timing::{has_version_3, is_remote};
 use super::{Chain, StorePurpose, chain_id};
 use crate::io::message::{Body, ChainId, LinkId, OverlapMessage};
