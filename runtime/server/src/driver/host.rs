@@ -383,6 +383,29 @@ impl Host {
         })
     }
 
+    /// Returns whether this node awaits admission, and does not reach a member that its invitation named.
+    pub(crate) fn lacks_invited_member(&self) -> bool {
+        let Driver { node, peers, cluster, .. } = &*self.driver.borrow();
+        let is_missing = |member: &MemberView| member.id != peers.me() && !peers.is_connected(member.id);
+        node.is_awaiting_admission() && cluster.view().members().iter().any(is_missing)
+    }
+
+    /// Takes a seed's addresses for the members that a node that awaits admission does not reach. Such a node follows no
+    /// Raft log, so it would not learn that a member has moved.
+    pub(crate) fn update_invited_members(&self, invited: &[MemberView]) {
+        let driver = &mut *self.driver.borrow_mut();
+        let known = driver.cluster.view().members().to_vec();
+        let newest = |member: &MemberView| {
+            let is_missing = member.id != driver.peers.me() && !driver.peers.is_connected(member.id);
+            invited.iter().find(|other| is_missing && other.id == member.id).unwrap_or(member).clone()
+        };
+        let members: Vec<MemberView> = known.iter().map(newest).collect();
+        if driver.node.is_awaiting_admission() && members != known {
+            driver.begin_iteration(&self.wakeup);
+            driver.set_members(members);
+        }
+    }
+
     /// Connects to those of a seed's members whose admission this node has missed.
     pub(crate) fn add_later_members(&self, mut later: Vec<MemberView>) {
         let driver = &mut *self.driver.borrow_mut();

@@ -92,18 +92,23 @@ pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Securi
     std::future::pending().await
 }
 
-/// Asks the seeds for the members whenever this node reaches no majority, because those that it knows may be gone.
+/// Asks the seeds for the members whenever this node reaches no majority, because those that it knows may be gone. A
+/// node that awaits admission asks whenever it misses one, which may have moved.
 pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, settings: Settings) {
     let names = own_names(&settings);
     let seeds = settings.sections.replicas_address().map_or_else(|| settings.seeds.clone(), |all| vec![all]);
     // Each seed gets a turn: the first may be this node, or another that is behind.
     for seed in seeds.iter().cycle() {
         tokio::time::sleep(RECHECK_INTERVAL).await;
-        if host.lacks_majority()
+        if (host.lacks_majority() || host.lacks_invited_member())
             && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), &names).await
             && invitation.founding == settings.founding
         {
-            host.add_later_members(members_of(&invitation));
+            let members = members_of(&invitation);
+            host.update_invited_members(&members);
+            if host.lacks_majority() {
+                host.add_later_members(members);
+            }
         }
     }
 }
