@@ -479,7 +479,7 @@ impl Running {
 }
 
 /// Returns the WAL's size settings.
-pub(crate) fn log_options(plan: &DiskPlan, salt: u64, counts_from: u64) -> wal::Options {
+pub(super) fn log_options(plan: &DiskPlan, salt: u64, counts_from: u64) -> wal::Options {
     wal::Options {
         segment_bytes: plan.segment_bytes,
         batch_bytes_max: plan.batch_bytes_max,

@@ -5,12 +5,12 @@
 
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
+use super::stale_batches::check_stale_batches;
 use super::tree::TreeChanges;
 use crate::node_settings;
 use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
-use crate::world::probes::stale_batches::check_stale_batches;
 use quorate_node::Input;
 use quorate_node::io::storage_op::{StepOutcome, StoreError, StoreOutcome};
 use quorate_node::storage::store::OpenError;

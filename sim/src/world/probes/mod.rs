@@ -8,4 +8,3 @@ mod gc;
 mod index;
 pub(crate) mod layout;
 pub(crate) mod merkle;
-pub(super) mod stale_batches;

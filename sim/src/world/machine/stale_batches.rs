@@ -4,11 +4,11 @@
 //! overwrite are readable again. The fault loses durable data unnoticed, after which no oracle could judge the cluster.
 //! It is therefore injected into a copy.
 
+use super::disk::{SECTOR_BYTES, SimDisk};
+use super::host::{Host, log_options};
 use crate::oracle::Observation;
 use crate::rng::{Purpose, Stream};
 use crate::world::context::Context;
-use crate::world::machine::disk::{SECTOR_BYTES, SimDisk};
-use crate::world::machine::host::{Host, log_options};
 use bytes::Bytes;
 use quorate_node::storage::wal::{Committed, Disk, Log, Lost, Options, Record, SegmentId};
 use quorate_node::types::id::LogPosition;
@@ -16,7 +16,7 @@ use quorate_node::types::id::LogPosition;
 const HIDDEN_SECTORS_MAX: u64 = 12;
 
 /// Runs the probe at a machine's first restart.
-pub(in crate::world) fn check_stale_batches(cx: &mut Context, node: usize, host: &Host) {
+pub(super) fn check_stale_batches(cx: &mut Context, node: usize, host: &Host) {
     let Some(config) = host.config.as_ref().filter(|_| host.generation == 1 && !host.is_disk_damaged) else { return };
     // The streams below this index belong to the machines.
     let rng = &mut Stream::new(cx.plan.shape.seed, Purpose::Disk, u64::from(u16::MAX) + node as u64);
