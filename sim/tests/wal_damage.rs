@@ -332,8 +332,9 @@ fn truncated_batch_that_fits_by_position_is_reported_as_a_loss() {
     let from = 4 * SECTOR_BYTES;
     disk.write(segment, from, &[intact.slice(from as usize..)]).expect("the range is within the segment");
     for _ in 0..2 {
-        let (_, recovered, _) = open(&mut disk, LogPosition::ZERO);
+        let (_, recovered, found) = open(&mut disk, LogPosition::ZERO);
         assert_eq!(recovered.lost, [Lost { first: LogPosition(4), last: None, label: None }]);
+        assert_eq!(texts(&found), ["first", "a", "b"]);
     }
 }
 

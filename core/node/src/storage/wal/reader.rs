@@ -208,7 +208,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
             || (SECTOR_BYTES.ilog2()..=BLOCK_BYTES_MAX.ilog2()).any(|power| is_linked_by_markers(1 << power))
     }
 
-    /// Returns the commit marker that follows `before` at an offset of a segment, or `None` if it does not fit there.
+    /// Returns the commit marker that follows `before` at an offset of a segment, or `None` if it ends beyond the segment.
     pub(super) fn commit_marker(
         &self,
         before: &Batch,
@@ -219,7 +219,8 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
         let file = self.segments[segment];
         // Align the next batch to a block, even if the log was written with a smaller block size before.
         let end = (offset + u64::from(SECTOR_BYTES)).next_multiple_of(u64::from(block_bytes));
-        if end > file.bytes {
+        // The full size, because a truncated file may have lost the marker.
+        if end > u64::from(file.id.bytes) {
             return None;
         }
         let header = Header {

@@ -265,7 +265,7 @@ impl<'disk, D: Disk + ?Sized> RecoveryScan<'disk, D> {
         Ok(0)
     }
 
-    /// Passes the records of a batch to `on_record`. Returns `false` if the batch is a torn tail.
+    /// Passes the records of a batch to `on_record`. Returns `false` if the log ends before the batch.
     fn process_batch(&mut self, batch: &Batch, on_record: &mut dyn FnMut(Record)) -> Result<bool, DiskError> {
         let has_unapplied_records = batch.header.last() > self.applied;
         let corrupt = if has_unapplied_records { self.corrupt_records(batch)? } else { Vec::new() };
@@ -277,8 +277,9 @@ impl<'disk, D: Disk + ?Sized> RecoveryScan<'disk, D> {
             && batch.header.first > self.applied
             && self.newest.as_ref().is_some_and(|newest| !self.reader.is_linked(newest, batch))
         {
-            // The batch may be one that an earlier recovery dropped, so nothing from here on can be trusted.
+            // The batch may be one that an earlier recovery dropped, so nothing from here on is replayed.
             self.record_loss(Lost { first: expected, last: None, label: None });
+            return Ok(false);
         }
         // A batch was durable if another one follows it, or if the store has flushed part of it.
         let was_durable = corrupt.is_empty()
@@ -414,8 +415,10 @@ impl<'disk, D: Disk + ?Sized> RecoveryScan<'disk, D> {
     /// Returns `false` if the segment has no space left.
     fn write_commit_marker(&mut self, newest: &Batch, block_bytes: u32) -> Result<bool, DiskError> {
         let (first, location) = (self.recovered.last.max(self.applied).next(), (newest.segment, newest.end()));
-        let Some(marker) = self.reader.commit_marker(newest, first, location, block_bytes) else { return Ok(false) };
-        let (file, (encoded, _)) = (self.reader.segments[newest.segment], marker.header.encode());
+        let file = self.reader.segments[newest.segment];
+        let marker = self.reader.commit_marker(newest, first, location, block_bytes);
+        let Some(marker) = marker.filter(|marker| marker.end() <= file.bytes) else { return Ok(false) };
+        let (encoded, _) = marker.header.encode();
         let padding = Bytes::from_static(&[0; SECTOR_BYTES as usize]).slice(encoded.len()..);
         self.reader.disk.write(file.id, newest.end(), &[encoded, padding])?;
         self.reader.disk.sync(file.id)?;
