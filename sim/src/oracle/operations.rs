@@ -113,7 +113,8 @@ impl Oracles {
                     );
                     let hash = record.value.as_ref().map(|value| value_hash(value));
                     violations.record(key, op, self.values.check_read(key, version, hash));
-                    let returned = if is_strict { MonotonicReadOracle::check_read(&floor, &seen) } else { Ok(()) };
+                    let is_bound = is_strict && !self.may_read_only_former_replicas(keys, key, needed);
+                    let returned = if is_bound { MonotonicReadOracle::check_read(&floor, &seen) } else { Ok(()) };
                     violations.record(key, op, self.attach_writer(key, &floor, returned));
                 }
                 if is_strict && is_regional {
@@ -376,6 +377,16 @@ impl Oracles {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether a read of `quorum` replicas can be answered by former ones alone. A move needs only a majority of
+    /// the old set, so the others may not know of it.
+    fn may_read_only_former_replicas(&self, keys: &Keys, key: usize, quorum: u8) -> bool {
+        let Some((moved, (old, new))) = self.moved.get(&key).and_then(|moved| Some((moved, moved.sets.last()?))) else {
+            return false;
+        };
+        let former = moved.replicas.iter().filter(|replica| !old.contains(replica) && !new.contains(replica));
+        quorum <= keys[key].replication_factor() / 2 && former.count() >= usize::from(quorum)
     }
 
     /// Records that as many replicas as `op` required hold `seen`.

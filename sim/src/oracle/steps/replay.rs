@@ -58,6 +58,8 @@ impl ReplayOracle {
                         partitions.len() == 1 && check.view.node.hints().get(&to).is_some_and(|count| *count > 1);
                     self.stuck.extend(partitions.first().filter(|_| has_choice).map(|only| (to, *only)));
                 }
+                // The replay has ended without getting stuck, so its comparisons were answered.
+                Body::Hint(HintMessage::Done) => self.unacknowledged.retain(|(target, _), _| *target != to),
                 Body::Hint(HintMessage::Weigh { of }) => {
                     let partition = PartitionRef::new(of.group, of.partition);
                     self.stuck.remove(&to);
