@@ -101,6 +101,54 @@ fn disabling_tracing_effects_changes_nothing_else() {
 }
 
 #[test]
+fn grouping_messages_and_completions_changes_nothing() {
+    use quorate_core::Input::{Message, Stored};
+    use quorate_node::Input;
+
+    let (mut grouped_messages, mut grouped_completions) = (0, 0);
+    for seed in 0..40 {
+        let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
+        let Some(trace) = trace else { continue };
+        let [mut single, mut grouped] = [(); 2].map(|()| quorate_core::internal::unwrap_node(trace.start.clone()));
+        let groups = trace.steps.chunk_by(|a, b| {
+            a.now == b.now
+                && match (&a.input, &b.input) {
+                    (Message { from, .. }, Message { from: other, .. }) => from == other,
+                    (Stored { synced, .. }, Stored { synced: other, .. }) => synced == other,
+                    _ => false,
+                }
+        });
+        for group in groups {
+            let (now, mut messages, mut completions) = (group[0].now, Vec::new(), Vec::new());
+            let [mut expected, mut effects] = [(); 2].map(|()| quorate_node::Effects::default());
+            for step in group {
+                let mut input = Input::from(step.input.clone());
+                if let (Input::Stored { token, .. }, Stored { token: released, .. }) = (&mut input, &step.input) {
+                    *token = single.token_of_released(*released);
+                }
+                single.handle(now, input.clone(), &mut expected);
+                match input {
+                    Input::Message { message, .. } => messages.push(message),
+                    Input::Stored { token, outcome, .. } => completions.push((token, outcome)),
+                    other => grouped.accept(now, other, &mut effects),
+                }
+            }
+            grouped_messages += messages.len().saturating_sub(1);
+            grouped_completions += completions.len().saturating_sub(1);
+            match group[0].input {
+                Message { from, .. } => grouped.accept_messages(now, from, messages.into_iter(), &mut effects),
+                Stored { synced, .. } => grouped.accept_completions(now, synced, completions.into_iter(), &mut effects),
+                _ => {}
+            }
+            grouped.end_batch();
+            assert_eq!(effects.as_slice(), expected.as_slice(), "seed {seed}");
+        }
+        assert_eq!(format!("{grouped:?}"), format!("{single:?}"), "seed {seed}");
+    }
+    assert!(grouped_messages.min(grouped_completions) > 100, "{grouped_messages} and {grouped_completions}");
+}
+
+#[test]
 fn recorded_node_replays_identically() {
     for seed in 0..20 {
         let plan = generate(seed, &GenerateOptions::default());

@@ -32,8 +32,8 @@
 //!
 //! [`coverage_points`] lists the rare branches that a simulator sweep should reach.
 //!
-//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node.rs`, `router.rs` and
-//! `protocol/coordinator/mod.rs`, in that order.
+//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node/inputs.rs`,
+//! `router.rs` and `protocol/coordinator/mod.rs`, in that order.
 #![no_std]
 extern crate alloc;
 

@@ -1,9 +1,10 @@
-//! The host's interface to a node: constructors, the input handler and read-only queries.
+//! The host's interface to a node: constructors, settings and read-only queries. `inputs` has the input handlers.
+
+mod inputs;
 
 use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
-use crate::io::effect::{Effects, FenceReason, IdentityNotice, Unavailable};
-use crate::io::input::Input;
+use crate::io::effect::FenceReason;
 use crate::io::message::Sender;
 use crate::io::storage_op::{DurableState, IdentityRecord, IdentityStage, Leases};
 use crate::io::timers::{
@@ -32,7 +33,7 @@ use crate::protocol::ttl::Expiry;
 use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
-use crate::state::context::{Context, NodeState};
+use crate::state::context::NodeState;
 use crate::state::full_disks::FullDisks;
 use crate::state::history::Recoveries;
 use crate::state::lease_guard::LeaseGuard;
@@ -53,7 +54,7 @@ use crate::types::id::{
     Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
 };
 use crate::types::row::RowValue;
-use crate::types::time::{Duration, Instant, Now};
+use crate::types::time::{Duration, Instant};
 use crate::types::version::Hlc;
 use crate::v2;
 use alloc::boxed::Box;
@@ -272,7 +273,7 @@ impl Node {
         }
     }
 
-    /// Sets the cluster version that the disk's format allows. Report a later raise with [`Input::DiskVersionRaised`].
+    /// Sets the cluster version that the disk's format allows. Report a later raise with [`crate::Input::DiskVersionRaised`].
     #[must_use]
     pub fn with_disk_version(mut self, version: ClusterVersion) -> Self {
         if let Role::Initialized(node) = &mut self.role {
@@ -297,42 +298,7 @@ impl Node {
         }
     }
 
-    /// Handles one input at time `now` and appends the resulting effects to `effects`.
-    ///
-    /// # Panics
-    /// If monotonic time goes backwards or an invariant of the node is violated, since continuing would be unsafe.
-    pub fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        self.accept(now, input, effects);
-        self.end_batch();
-    }
-
-    /// Like [`Self::handle`], for one input of a batch. The effects are the same however the inputs are batched.
-    ///
-    /// Inputs may share a reading of the clock that was taken after all of them had arrived. The host must call
-    /// [`Self::end_batch`] before it relies on [`Self::next_deadline`].
-    ///
-    /// # Panics
-    /// As for [`Self::handle`].
-    pub fn accept(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        assert!(now.monotonic >= self.now, "monotonic time must not go backwards");
-        self.now = now.monotonic;
-        match &mut self.role {
-            Role::Initialized(node) => node.accept(now, input, effects),
-            Role::Fenced { is_reported } => handle_fenced(is_reported, input, effects),
-        }
-    }
-
-    /// Sets the timers that follow from the node's state, and runs the cheap checks of its invariants.
-    ///
-    /// # Panics
-    /// If an invariant is violated.
-    pub fn end_batch(&mut self) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.end_batch();
-        }
-    }
-
-    /// Returns when the host should next deliver [`Input::Tick`]. Early or extra ticks are harmless.
+    /// Returns when the host should next deliver [`crate::Input::Tick`]. Early or extra ticks are harmless.
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {
             Role::Initialized(node) => node.shared.timers.next_deadline(),
@@ -457,7 +423,7 @@ impl Node {
         }
     }
 
-    /// Returns whether this node is the Raft leader and another voter could take over. See [`Input::HandOver`].
+    /// Returns whether this node is the Raft leader and another voter could take over. See [`crate::Input::HandOver`].
     pub fn can_transfer_leadership(&self) -> bool {
         match &self.role {
             Role::Initialized(node) => node.protocols.config_log.can_transfer_leadership(&node.shared),
@@ -674,79 +640,4 @@ fn rng_stream(seed: u64, incarnation: u64, boot: u64) -> ChaCha8Rng {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(incarnation ^ boot.rotate_left(32));
     rng
-}
-
-fn handle_fenced(is_reported: &mut bool, input: Input, effects: &mut Effects) {
-    if !core::mem::replace(is_reported, true) {
-        effects.push(crate::Effect::Notice(IdentityNotice::Blank(FenceReason::NoIdentity).into()));
-    }
-    if let Input::Client { call, .. } = input {
-        let outcome = crate::io::effect::Outcome::Unavailable(Unavailable::Blank);
-        let response = crate::io::effect::ClientResponse::of(outcome, Default::default());
-        effects.push(crate::Effect::Reply { call, response });
-    }
-}
-
-impl InitializedNode {
-    // A separate call would copy the input once more.
-    #[inline(always)]
-    fn accept(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let Self {
-            shared,
-            protocols,
-            lease_guard,
-            rebuilds,
-            recoveries,
-            lease_renewals,
-            round_trips,
-            restart,
-            down_after,
-            stream_windows,
-            full_disks,
-        } = self;
-        shared.timestamps.init_hold(now, &shared.config);
-        shared.clock_skew.mark_started(now);
-        shared.local_partitions.load(&shared.cluster, shared.me);
-        let concerns_identity = Identity::is_affected_by(&input);
-        let cx = &mut Context {
-            now,
-            shared,
-            lease_guard,
-            rebuilds,
-            recoveries,
-            lease_renewals,
-            round_trips,
-            restart,
-            down_after: *down_after,
-            stream_windows,
-            full_disks,
-            effects,
-        };
-        protocols.on_input(cx, input);
-        // Handle messages to this node itself within the same input.
-        while let Some(message) = cx.shared.to_self.pop_front() {
-            protocols.on_self_message(cx, message);
-        }
-        // The identity tables are the largest part of a node in a big cluster, and no other input affects their
-        // invariants.
-        if concerns_identity {
-            protocols.identity.invariants(shared);
-        }
-    }
-
-    fn end_batch(&mut self) {
-        let Self { shared, protocols, .. } = self;
-        protocols.update_timers(shared);
-        protocols.configuration.check_invariants(shared);
-        protocols.config_log.check_invariants();
-        protocols.membership.invariants(shared);
-        protocols.coordinator.check_invariants(shared);
-        protocols.replica.check_invariants(shared);
-        protocols.hints.check_invariants(shared);
-        protocols.rebuild.check_invariants(shared);
-        protocols.cleanup.check_invariants(shared);
-        protocols.data_loss.check_invariants(shared);
-        protocols.chain.check_invariants(shared);
-        shared.timestamps.check_invariants();
-    }
 }

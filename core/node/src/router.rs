@@ -35,7 +35,7 @@ use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
 use crate::state::context::{Context, NodeState, ToSelf};
 use crate::types::codec;
-use crate::types::id::{EntryId, Epoch, Key, NodeId, Owner, PartitionRef, StoreToken, Term};
+use crate::types::id::{EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionRef, StoreToken, Term};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -100,6 +100,7 @@ impl ChainSweep for ChainSweeper<'_> {
 
 impl Protocols {
     pub(crate) fn on_input(&mut self, cx: &mut Context<'_>, input: Input) {
+        let concerns_identity = matches!(input, Input::Tick);
         match input {
             Input::Client { call, request: Request::Scan(request) } => {
                 let allowed = self.identity.admits_clients(cx);
@@ -128,32 +129,8 @@ impl Protocols {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
             }
-            // The snapshot of a later history may take a while to store. Only failure detection goes on meanwhile.
-            Input::Message { message, .. }
-                if self.config_log.is_changing_history(cx.shared) && !matches!(message.body, Body::Membership(_)) => {}
-            Input::Message { from, message } if is_from_other_history(cx, &message) => {
-                self.on_other_history(cx, from, message)
-            }
-            Input::Message { from, message } => {
-                cx.shared.reachability.on_message(from, cx.now.monotonic);
-                if self.identity.admits(cx, from, &message) {
-                    if message.epoch > cx.shared.cluster.epoch() {
-                        self.config_log.on_peer_ahead(cx, from, message.epoch);
-                    }
-                    self.route(cx, from, (message.sender, message.epoch), message.body);
-                } else {
-                    self.on_unadmitted_message(cx, from, message);
-                }
-            }
-            Input::Stored { token, outcome, synced } => {
-                // Advertise the durable log position only while serving. Earlier writes acknowledge nothing and may
-                // be lost.
-                if self.identity.status() == IdentityStatus::Member || self.identity.serves_region(cx) {
-                    cx.set_durable_position(synced);
-                }
-                cx.shared.merkle.on_completed(token, &outcome);
-                self.on_stored(cx, token, outcome);
-            }
+            Input::Message { from, message } => return self.on_message(cx, from, message),
+            Input::Stored { token, outcome, synced } => return self.on_completion(cx, token, outcome, synced),
             // Reachability only affects which peers are contacted. Quorums are decided by responses and deadlines
             // alone.
             Input::PeerLost { peer } => {
@@ -185,12 +162,60 @@ impl Protocols {
                 }
             }
         }
+        self.end_input(cx, concerns_identity);
+    }
+
+    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
+        let concerns_identity = matches!(message.body, Body::Identity(_));
+        if self.config_log.is_changing_history(cx.shared) && !matches!(message.body, Body::Membership(_)) {
+            // The snapshot of a later history may take a while to store. Only failure detection goes on meanwhile.
+        } else if is_from_other_history(cx, &message) {
+            self.on_other_history(cx, from, message);
+        } else {
+            cx.shared.reachability.on_message(from, cx.now.monotonic);
+            if self.identity.admits(cx, from, &message) {
+                if message.epoch > cx.shared.cluster.epoch() {
+                    self.config_log.on_peer_ahead(cx, from, message.epoch);
+                }
+                self.route(cx, from, (message.sender, message.epoch), message.body);
+            } else {
+                self.on_unadmitted_message(cx, from, message);
+            }
+        }
+        self.end_input(cx, concerns_identity);
+    }
+
+    pub(crate) fn on_completion(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: StoreToken,
+        outcome: StoreOutcome,
+        synced: LogPosition,
+    ) {
+        // Advertise the durable log position only while serving. Earlier writes acknowledge nothing and may be lost.
+        if self.identity.status() == IdentityStatus::Member || self.identity.serves_region(cx) {
+            cx.set_durable_position(synced);
+        }
+        cx.shared.merkle.on_completed(token, &outcome);
+        self.on_stored(cx, token, outcome);
+        self.end_input(cx, matches!(token.owner, Owner::Identity | Owner::Configuration));
+    }
+
+    /// Does the work that any input can make due, and handles the messages that this node has sent to itself.
+    fn end_input(&mut self, cx: &mut Context<'_>, concerns_identity: bool) {
         // Messages, storage completions and timers can all commit chain updates.
         self.scan_replica.resume(cx, &self.chain);
         self.backfill.advance(cx, self.identity.status() == IdentityStatus::Member);
         // The chain's own timer is too coarse to renew in time across a slow link.
         if self.chain.wants_lease(cx) {
             self.config_log.request_lease(cx);
+        }
+        if !cx.shared.to_self.is_empty() {
+            self.on_self_messages(cx);
+        }
+        // The identity tables are the largest part of a node in a big cluster, and few inputs affect their invariants.
+        if concerns_identity {
+            self.identity.invariants(cx.shared);
         }
     }
 
@@ -276,6 +301,8 @@ impl Protocols {
         }
     }
 
+    // A separate call would copy the message once more.
+    #[inline(always)]
     fn route(&mut self, cx: &mut Context<'_>, from: NodeId, sender: (Sender, Epoch), body: Body) {
         match body {
             _ if !self.version_gate.admits_other(&body) => {}
@@ -292,11 +319,11 @@ impl Protocols {
                     self.scan_coordinator.on_replica_configured(cx, &configured);
                 }
             }
-            Body::Replica(request) => {
-                let Some(admitted) = self.replica.on_message(cx, from, request) else { return };
-                match self.hints.fallback_steps(cx, &admitted) {
-                    Some(more) => self.replica.execute(cx, admitted, more),
-                    None => Replica::reject_hint_quota(cx, &admitted),
+            Body::Replica(mut request) => {
+                let Some(admitted) = Replica::on_message(cx, from, &mut request) else { return };
+                match self.hints.fallback_steps(cx, admitted.partition, &request) {
+                    Some(more) => self.replica.execute(cx, admitted, request, more),
+                    None => Replica::reject_hint_quota(cx, admitted, &request),
                 }
             }
             Body::ReplicaReply(reply) => match self.coordinator.on_message(cx, from, reply) {
@@ -362,19 +389,25 @@ impl Protocols {
         }
     }
 
-    pub(crate) fn on_self_message(&mut self, cx: &mut Context<'_>, message: ToSelf) {
-        match message {
-            ToSelf::Message(body) => {
-                let (me, sender) = (cx.shared.me, (cx.shared.sender, cx.shared.cluster.epoch()));
-                self.route(cx, me, sender, body);
-            }
-            ToSelf::AssignDot { request, version, fallback } => {
-                let hint_steps = self.hints.accept_as_fallback(cx, &fallback);
-                self.coordinator.assign_dot_as_fallback(cx, request, version, hint_steps);
+    // Most inputs cause none, and should not pay for this function's stack frame.
+    #[inline(never)]
+    fn on_self_messages(&mut self, cx: &mut Context<'_>) {
+        while let Some(message) = cx.shared.to_self.pop_front() {
+            match message {
+                ToSelf::Message(body) => {
+                    let (me, sender) = (cx.shared.me, (cx.shared.sender, cx.shared.cluster.epoch()));
+                    self.route(cx, me, sender, body);
+                }
+                ToSelf::AssignDot { request, version, fallback } => {
+                    let hint_steps = self.hints.accept_as_fallback(cx, &fallback);
+                    self.coordinator.assign_dot_as_fallback(cx, request, version, hint_steps);
+                }
             }
         }
     }
 
+    // A separate call would copy the outcome once more.
+    #[inline(always)]
     fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         match token.owner {
             Owner::Stream => self.streams.on_stored(cx, token, outcome),

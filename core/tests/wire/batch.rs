@@ -91,3 +91,21 @@ fn reused_batch_allocates_nothing() {
     fill();
     assert_eq!(allocation_counter::measure(fill).count_total, 0);
 }
+
+#[test]
+fn decoding_all_at_once_keeps_the_messages_before_an_error() {
+    let valid = encode_all(&every_kind());
+    let payload = encode_all(&batchable()).split_off(HEADER_BYTES);
+    for length in 1..=payload.len() {
+        let mut input =
+            BytesMut::from(&[&valid[..], &Raw::of(BATCH_KIND, &[], &payload[..length]).bytes(), &valid].concat()[..]);
+        let (mut single, mut rest, mut expected) = (decoder(), input.clone(), Vec::new());
+        while let Ok(Some(message)) = single.next(&mut rest) {
+            expected.push(quorate_node::io::message::Message::from(message));
+        }
+        let (mut decoder, mut messages) = (quorate_node::wire::Decoder::new(CLUSTER, Limits::default()), Vec::new());
+        let result = decoder.decode_all(&mut input, &mut messages);
+        assert_eq!((result, messages), (single.next(&mut rest).map(drop), expected));
+        assert_eq!(decoder.next(&mut input).map(drop), result, "an error is permanent");
+    }
+}

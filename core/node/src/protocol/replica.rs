@@ -131,17 +131,12 @@ enum PendingKind {
 
 impl Replica {
     /// Checks whether this node may serve a request. If not, sends the reason to the coordinator and returns `None`.
-    pub(crate) fn on_message(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: NodeId,
-        mut request: ReplicaRequest,
-    ) -> Option<Admitted> {
-        let from = region_relay::forward(cx, from, &mut request)?;
-        match admit(cx, from, &request) {
+    pub(crate) fn on_message(cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaRequest) -> Option<Admitted> {
+        let from = region_relay::forward(cx, from, request)?;
+        match admit(cx, from, request) {
             // The coordinator resends the request.
             Ok(partition_ref) if !cx.is_screened(partition_ref) => None,
-            Ok(partition_ref) => Some(Admitted { from, partition: partition_ref, request }),
+            Ok(partition_ref) => Some(Admitted { from, partition: partition_ref }),
             Err(refusal) => {
                 refuse(cx, from, request.round(), refusal);
                 None
@@ -150,14 +145,20 @@ impl Replica {
     }
 
     /// Rejects a write that this node would hold as a fallback, because the hint quota is exhausted.
-    pub(crate) fn reject_hint_quota(cx: &mut Context<'_>, Admitted { from, request, .. }: &Admitted) {
-        refuse(cx, *from, request.round(), ReplicaRefusal::DiskFull);
+    pub(crate) fn reject_hint_quota(cx: &mut Context<'_>, admitted: Admitted, request: &ReplicaRequest) {
+        refuse(cx, admitted.from, request.round(), ReplicaRefusal::DiskFull);
     }
 
     /// Issues the storage operation for an admitted request. `more` holds the hint steps of a fallback write, which are
     /// applied atomically with it.
-    pub(crate) fn execute(&mut self, cx: &mut Context<'_>, admitted: Admitted, more: Vec<Step>) {
-        let Admitted { from, partition: partition_ref @ PartitionRef { group, id: partition }, request } = admitted;
+    pub(crate) fn execute(
+        &mut self,
+        cx: &mut Context<'_>,
+        admitted: Admitted,
+        request: ReplicaRequest,
+        more: Vec<Step>,
+    ) {
+        let Admitted { from, partition: partition_ref @ PartitionRef { group, id: partition } } = admitted;
         let (round, within) = (request.round(), request.within());
         let deadline = cx.instant() + within;
         let kind = if request.is_hint() { RowKind::Hint } else { RowKind::Data };
@@ -274,11 +275,11 @@ impl Replica {
     }
 }
 
-/// A coordinator's request that this node has agreed to serve.
+/// The coordinator and the partition of a request that this node has agreed to serve.
+#[derive(Clone, Copy)]
 pub(crate) struct Admitted {
     pub(crate) from: NodeId,
     pub(crate) partition: PartitionRef,
-    pub(crate) request: ReplicaRequest,
 }
 
 fn refuse(cx: &mut Context<'_>, from: NodeId, round: Round, refusal: ReplicaRefusal) {

@@ -172,6 +172,8 @@ impl BatchReader {
     }
 
     /// Decodes the next message. Its key and value are slices of the frame.
+    // A separate call would copy the message once more.
+    #[inline(always)]
     pub(super) fn next(&mut self) -> Result<Option<Message>, FrameError> {
         if self.rest.is_empty() {
             // Release the read buffer.
@@ -201,6 +203,7 @@ impl BatchReader {
         }))
     }
 
+    #[inline(always)]
     fn take_body(&mut self, tag: u8, round: Round) -> Result<Body, FrameError> {
         Ok(match tag {
             QUERY_RECORD | QUERY_SUMMARY => {

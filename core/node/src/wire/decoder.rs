@@ -83,11 +83,21 @@ impl Decoder {
         if let Some(error) = self.error {
             return Err(error);
         }
-        self.advance(input).inspect_err(|error| {
-            self.error = Some(*error);
-            self.partial_messages = Vec::new();
-            self.batch = BatchReader::default();
-        })
+        self.advance(input).map_err(|error| self.fail(error))
+    }
+
+    /// Appends the messages of all complete frames, as if [`Self::next`] were called until it returns `None`.
+    ///
+    /// # Errors
+    /// As for [`Self::next`]. The messages that were appended are valid.
+    pub fn decode_all(&mut self, input: &mut BytesMut, messages: &mut Vec<Message>) -> Result<(), FrameError> {
+        while let Some(message) = self.next(input)? {
+            messages.push(message);
+            while let Some(message) = self.batch.next().map_err(|error| self.fail(error))? {
+                messages.push(message);
+            }
+        }
+        Ok(())
     }
 
     /// Takes the newest heartbeat received between messages, if any.
@@ -98,6 +108,13 @@ impl Decoder {
     /// Returns the bytes that incomplete messages occupy, at most [`Limits::bytes_max`].
     pub fn held_bytes(&self) -> usize {
         self.partial_messages.iter().map(|partial| partial.buffer.capacity()).sum()
+    }
+
+    fn fail(&mut self, error: FrameError) -> FrameError {
+        self.error = Some(error);
+        self.partial_messages = Vec::new();
+        self.batch = BatchReader::default();
+        error
     }
 
     fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {

@@ -55,7 +55,6 @@ use crate::io::storage_op::{
     DurableState, Fact, HintBacklog, HintTarget, Step, StoreError, StoreOp, StoreOutcome, WrittenOff,
 };
 use crate::io::timers::HintTimer;
-use crate::protocol::replica::Admitted;
 use crate::state::context::{Context, FallbackRecord, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, Epoch, GroupId, Key, NodeId, Owner, PartitionId, PartitionRef, StoreToken};
@@ -310,18 +309,18 @@ impl Hints {
     }
 
     /// Returns the hint steps to apply atomically with a replica request, or `None` if there is no space for them.
-    pub(crate) fn fallback_steps(&mut self, cx: &mut Context<'_>, admitted: &Admitted) -> Option<Vec<Step>> {
-        match &admitted.request {
+    pub(crate) fn fallback_steps(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        request: &ReplicaRequest,
+    ) -> Option<Vec<Step>> {
+        match request {
             ReplicaRequest::Store { key, record, keep_for, .. } if !keep_for.is_empty() => {
                 let (key, replicas) = (key.clone(), keep_for.clone());
                 self.accept_as_fallback(
                     cx,
-                    &FallbackRecord {
-                        partition: admitted.partition,
-                        key,
-                        bytes: record.value_bytes(),
-                        targets: replicas,
-                    },
+                    &FallbackRecord { partition, key, bytes: record.value_bytes(), targets: replicas },
                 )
             }
             ReplicaRequest::Store { .. } | ReplicaRequest::Query { .. } => Some(Vec::new()),

@@ -39,7 +39,6 @@ mod regional;
 
 use crate::cluster::{ClusterRow, ClusterState, Voter};
 use crate::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Unavailable};
-use crate::io::input::Input;
 use crate::io::message::{Body, IdentityMessage, IdentityRefusal, Sender};
 use crate::io::storage_op::{DurableState, Fact, IdentityRecord, IdentityStage, KnownPeer, Lineage, StoreOutcome};
 use crate::io::timers::IdentityTimer;
@@ -137,23 +136,6 @@ impl Identity {
             rounds: 0,
             wait_for_all_until: Instant::ZERO,
             pending: BTreeMap::new(),
-        }
-    }
-
-    /// Returns whether an input can change this node's status, the peers it accepts, or the peers that accept it.
-    pub(crate) fn is_affected_by(input: &Input) -> bool {
-        match input {
-            Input::Message { message, .. } => matches!(message.body, Body::Identity(_)),
-            Input::Stored { token, .. } => matches!(token.owner, Owner::Identity | Owner::Configuration),
-            Input::Tick => true,
-            Input::Committed { .. }
-            | Input::Propose { .. }
-            | Input::DiskVersionRaised(_)
-            | Input::DiskFull(_)
-            | Input::Client { .. }
-            | Input::ClientGone { .. } => false,
-            Input::PeerLost { .. } | Input::PeerBack { .. } | Input::PeerWallClock { .. } => false,
-            Input::Compare | Input::HandOver => false,
         }
     }
 

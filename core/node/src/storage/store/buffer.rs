@@ -36,6 +36,15 @@ impl WriteBuffer {
         Self { seed, ..Self::default() }
     }
 
+    /// Makes room for this many rows in an empty buffer, so that it need not grow step by step.
+    pub(super) fn reserve(&mut self, rows: usize) {
+        assert!(self.rows.is_empty(), "the new index would lack the earlier rows");
+        self.rows.reserve(rows);
+        if rows > UNINDEXED_ROWS_MAX {
+            self.slots = alloc::vec![EMPTY_SLOT; (4 * rows).next_power_of_two()];
+        }
+    }
+
     pub(super) fn rows(&self) -> &[(Row, Value)] {
         &self.rows
     }
@@ -140,9 +149,11 @@ mod tests {
         #[test]
         fn holds_the_writes_that_were_not_rolled_back(
             seed: u64,
+            reserved in 0..40_usize,
             operations in vec((vec(any::<(u8, Option<u8>)>(), 0..40), any::<bool>()), 0..12),
         ) {
             let (mut buffer, mut model) = (WriteBuffer::with_seed(seed), BTreeMap::new());
+            buffer.reserve(reserved);
             for (writes, fails) in operations {
                 let value = |byte| RowValue::Bytes(alloc::vec![byte].into());
                 let writes = writes.into_iter().map(|(number, byte)| (row(number), byte.map(value)));

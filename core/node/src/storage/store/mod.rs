@@ -292,6 +292,8 @@ impl<T: Tree> Store<T> {
             return Ok(());
         }
         let (mut changes, mut before) = (Changes::with_seed(self.log.salt()), self.applied);
+        changes.reserve(count);
+        completed.reserve(count);
         for PendingOperation { token, steps, position } in self.waiting.drain(..count) {
             step::write_off(&mut self.tree, &mut changes, &steps, [before, position]).map_err(|_| Stopped)?;
             before = position;

@@ -59,6 +59,11 @@ impl Changes {
         Self { rows: WriteBuffer::with_seed(seed), ..Self::default() }
     }
 
+    /// Makes room for this many writes of a key, each of which changes its data row and two index rows.
+    pub(super) fn reserve(&mut self, writes: usize) {
+        self.rows.reserve(3 * writes);
+    }
+
     /// Returns the number of changed rows.
     pub(super) fn len(&self) -> usize {
         self.rows.rows().len()
