@@ -32,6 +32,7 @@ use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, St
 use quorate_node::storage::store::{Opened, Piece, Store};
 use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
 use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_node::types::row::Row;
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::backend::{CompactionJob, Progress};
@@ -276,6 +277,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let cursor = snapshot.open(range, after.as_ref());
         self.scanner.send(ScanJob { token, snapshot, cursor, bytes_max });
         None
+    }
+
+    pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
+        self.store.tree().warm_cpu_cache(rows);
     }
 
     pub(crate) fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>) {

@@ -91,6 +91,7 @@ mod released;
 mod reserve;
 #[cfg(feature = "rocksdb")]
 mod rocks;
+mod row_table;
 mod salvage;
 mod scrub;
 mod segments;

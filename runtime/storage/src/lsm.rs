@@ -280,6 +280,13 @@ impl LsmTree {
         self.cache.borrow().has_record(&pack_key(row))
     }
 
+    /// Reads the memory of those of these rows that the record cache has.
+    pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
+        let names: Vec<_> = rows.map(pack_key).collect();
+        let cache = self.cache.borrow();
+        names.iter().for_each(|name| cache.warm_cpu_cache(name));
+    }
+
     fn get_from_library(&self, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
         snapshot::get_newest(&*self.backend, kind, name).inspect(|value| self.cache_record(name, value.as_ref()))
     }

@@ -4,14 +4,14 @@
 //! Every operation completes immediately, and all data is lost when the process exits. A restarted node has lost its
 //! identity together with its data, so its peers refuse it like a node with a wiped disk.
 //!
-//! Rows are kept in a hash map, and are sorted only when a scan needs it. In a sorted map of 100,000 keys with a common
-//! prefix, key comparisons would be a fifth of the cost of a write.
+//! Rows are kept in a hash table (`row_table`), and are sorted only when a scan needs it. In a sorted map of 100,000
+//! keys with a common prefix, key comparisons would be a fifth of the cost of a write.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
-use foldhash::HashMap;
+
 use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
 use quorate_node::types::id::LogPosition;
@@ -19,6 +19,7 @@ use quorate_node::types::row::{Row, RowRange, RowValue};
 
 use crate::expiring::ExpiringKeys;
 use crate::packed::{PackedKey, PackedValue, encode_in, pack_key};
+use crate::row_table::RowTable;
 
 /// A longer value has its own read buffer and is stored without copying. A shorter one is copied out of the buffer that
 /// it shares with other requests.
@@ -35,7 +36,7 @@ pub struct MemoryStore {
 
 #[derive(Default)]
 struct Rows {
-    by_key: HashMap<PackedKey, PackedValue>,
+    by_key: RowTable,
     /// The sorted keys of all rows, except those in `unsorted`.
     order: BTreeSet<PackedKey>,
     /// Keys inserted since `order` was last updated. Some may have been deleted again.
@@ -63,6 +64,10 @@ impl MemoryStore {
         execute(&mut self.rows, op)
     }
 
+    pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
+        self.rows.by_key.warm_cpu_cache(rows);
+    }
+
     /// The number of keys that have a value.
     pub fn keys(&self) -> u64 {
         self.rows.keys
@@ -74,10 +79,11 @@ impl MemoryStore {
 }
 
 impl Rows {
-    fn set(&mut self, key: PackedKey, value: RowValue) {
-        let Some(stored) = self.by_key.get_mut(&key) else {
+    fn set(&mut self, row: &Row, value: RowValue) {
+        let Some(stored) = self.by_key.get_mut(row.into()) else {
+            let key = pack_key(row);
             self.unsorted.push(key.clone());
-            self.by_key.insert(key, PackedValue::new(value, detach));
+            self.by_key.insert_new(key, PackedValue::new(value, detach));
             return;
         };
         let scratch = &mut self.scratch;
@@ -89,13 +95,13 @@ impl Rows {
 
     fn sort(&mut self) {
         let stored = &self.by_key;
-        self.order.extend(self.unsorted.drain(..).filter(|row| stored.contains_key(row)));
+        self.order.extend(self.unsorted.drain(..).filter(|row| stored.get(row.into()).is_some()));
     }
 }
 
 impl Tree for Rows {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        Ok(self.by_key.get(&pack_key(row)).map(PackedValue::unpack))
+        Ok(self.by_key.get(row.into()).map(PackedValue::unpack))
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
@@ -107,7 +113,8 @@ impl Tree for Rows {
             None => Bound::Included(PackedKey::from_slice(&prefix)),
         };
         for key in self.order.range((from, Bound::Unbounded)).take_while(|key| key.starts_with(&prefix)) {
-            if piece.push(Bytes::copy_from_slice(&key[prefix.len()..]), self.by_key[key].unpack(), bytes_max) {
+            let value = self.by_key.get(key.into()).expect("only stored rows have a sorted key");
+            if piece.push(Bytes::copy_from_slice(&key[prefix.len()..]), value.unpack(), bytes_max) {
                 break;
             }
         }
@@ -116,13 +123,13 @@ impl Tree for Rows {
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         for (row, value) in batch.rows {
-            let key = pack_key(&row);
-            self.expiring.update(&row, value.is_some(), || self.by_key.contains_key(&key));
+            self.expiring.update(&row, value.is_some(), || self.by_key.get((&row).into()).is_some());
             match value {
-                Some(value) => self.set(key, value),
+                Some(value) => self.set(&row, value),
                 None => {
-                    self.by_key.remove(&key);
-                    self.order.remove(&key);
+                    if let Some(key) = self.by_key.remove((&row).into()) {
+                        self.order.remove(&key);
+                    }
                 }
             }
         }

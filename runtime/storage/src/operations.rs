@@ -4,14 +4,20 @@ use crate::alarms::Alarms;
 use crate::disk::DirectoryGuard;
 use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake, blobs};
 use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_node::io::effect::Effect;
+use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_node::storage::store::Opened;
 use quorate_node::storage::wal::Disk;
 use quorate_node::types::id::StoreToken;
+use quorate_node::types::non_empty::NonEmpty;
 use std::path::Path;
 
 /// Executes a node's storage operations.
 pub trait Operations {
+    /// Reads the memory that the storage operations among these effects will need at once, so that their cache misses
+    /// overlap. It changes no result.
+    fn warm_cpu_cache(&self, effects: &[Effect]);
+
     /// Submits an operation. Returns its outcome if it completed immediately.
     fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome>;
 
@@ -39,6 +45,26 @@ pub trait Operations {
 }
 
 impl<D: Disk + Send + 'static> Operations for Engine<D> {
+    fn warm_cpu_cache(&self, effects: &[Effect]) {
+        // On disk, a write touches its row only after the sync.
+        let includes_writes = matches!(self, Self::Memory(_));
+        let rows = effects.iter().filter_map(|effect| match effect {
+            Effect::Store { op: StoreOp::Read { row }, .. } => Some(row),
+            Effect::Store { op: StoreOp::Apply { steps: NonEmpty { first: Step::Merge { row, .. }, .. } }, .. } => {
+                includes_writes.then_some(row)
+            }
+            Effect::Store { .. } | Effect::Send { .. } | Effect::Reply { .. } | Effect::Notice(_) => None,
+        });
+        // A single lookup has nothing to overlap with.
+        if rows.clone().nth(1).is_none() {
+            return;
+        }
+        match self {
+            Self::Disk(store) => store.warm_cpu_cache(rows),
+            Self::Memory(store) => store.warm_cpu_cache(rows),
+        }
+    }
+
     fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         match self {
             Self::Disk(store) => store.issue(token, op),

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 /// A larger value is shared with its readers instead of being copied for each.
 const COPIED_BYTES_MAX: usize = 1024;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// The encoded key of a row.
 pub(crate) type PackedKey = SmallVec<[u8; 32]>;
@@ -68,6 +69,13 @@ impl PackedValue {
             }
             Self::Number(bytes) => RowValue::Bytes(Bytes::copy_from_slice(bytes)),
             Self::Shared(value) => RowValue::clone(value),
+        }
+    }
+
+    /// Reads the first cache lines of a record, and its last one.
+    pub(crate) fn warm_cpu_cache(&self) {
+        if let Self::Record(bytes) = self {
+            std::hint::black_box([bytes.first(), bytes.get(CACHE_LINE_BYTES), bytes.last()].map(|byte| byte.copied()));
         }
     }
 

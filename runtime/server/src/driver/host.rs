@@ -114,7 +114,7 @@ impl Host {
             effects: Effects::without_tracing(),
             recorder: None,
             completions: Vec::new(),
-            immediate_completions: VecDeque::new(),
+            immediate_completions: Vec::new(),
             follow_up_calls: VecDeque::new(),
             scratch: Vec::new(),
             last_commit: Instant::ZERO,
@@ -435,7 +435,7 @@ impl PeerHost for Host {
     fn heard_internal(&self, from: NodeId, messages: &mut Vec<Message>) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
-        driver.feed_all(messages.drain(..), |driver, message| driver.on_message(from, message));
+        driver.feed_messages(from, messages);
     }
 
     /// Reports a closed peer connection immediately. The kernel closes the connections of a dead process, so a chain

@@ -30,6 +30,7 @@ mod cluster_identity;
 mod epoch_changes;
 mod host;
 mod housekeeping;
+mod inputs;
 mod leadership;
 mod members;
 mod notices;
@@ -121,7 +122,7 @@ struct Driver {
     recorder: Option<Recorder>,
     /// Completed storage operations that have not been delivered to the node yet.
     completions: Vec<(StoreToken, StoreOutcome)>,
-    immediate_completions: VecDeque<(StoreToken, StoreOutcome)>,
+    immediate_completions: Vec<(StoreToken, StoreOutcome)>,
     /// Follow-up calls that a session made while the node was answering another call.
     follow_up_calls: VecDeque<(CallId, HostRequest)>,
     scratch: Vec<HostCall>,

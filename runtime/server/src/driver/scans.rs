@@ -262,7 +262,7 @@ impl Driver {
     /// Submits a storage read on behalf of a listing or hint search.
     fn submit_scan(&mut self, (token, op): (StoreToken, StoreOp)) {
         if let Some(outcome) = self.engine.issue(token, op) {
-            self.immediate_completions.push_back((token, outcome));
+            self.immediate_completions.push((token, outcome));
         }
     }
 

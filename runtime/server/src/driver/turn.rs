@@ -1,31 +1,23 @@
-//! One turn of the event loop: feeds inputs to the node, executes its effects, writes to sockets and commits the log.
+//! One turn of the event loop: delivers the queued work, writes to sockets and commits the log.
 
-use std::collections::VecDeque;
-
-use quorate_node::io::effect::{ClientResponse, Effect, Notice, Outcome, Unavailable};
+use quorate_node::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_node::io::input::{Command, Input, Request};
-use quorate_node::io::message::Message;
-use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{CallId, NodeId, Owner, StoreToken};
+use quorate_node::types::id::CallId;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Version;
 use quorate_storage::Failure;
 use quorate_storage::internal::Operations;
 use tokio::sync::Notify;
 
+use super::Driver;
 use super::admission::LONG_ITERATION;
 use super::callers::{CallOrigin, ConnectionId};
-use super::{Driver, traffic};
-use crate::observe::metrics::Direction;
 use crate::resp::{HostCall, HostRequest, ScriptEffect};
 use crate::service::memory;
 
 /// Idle time after which a commit marker is appended to the WAL, so that corruption of its newest records is detected
 /// as data loss.
 const COMMIT_MARKER_DELAY: Duration = Duration::from_millis(10);
-
-/// Effects are executed in groups of about this size, which still fit in the CPU's first cache.
-const PENDING_EFFECTS_MAX: usize = 48;
 
 impl Driver {
     /// Begins an iteration unless one is in progress: reads the wall clock, and schedules the iteration's end behind
@@ -52,84 +44,8 @@ impl Driver {
         self.clients.set_sender(self.node.sender());
     }
 
-    /// Delivers one input to the node, and executes its effects.
-    pub(super) fn feed(&mut self, input: Input) {
-        self.feed_all([input], Self::accept);
-    }
-
-    /// Passes each item to `deliver`, which calls [`Self::accept`], and executes the effects. The items must exist
-    /// already: the clock is read once, so that the node acts on a time after their arrival, even if the iteration began
-    /// long ago or the process was paused.
-    pub(super) fn feed_all<T>(&mut self, items: impl IntoIterator<Item = T>, mut deliver: impl FnMut(&mut Self, T)) {
-        self.now = self.clock.now();
-        for item in items {
-            deliver(self, item);
-            if self.effects.as_slice().len() >= PENDING_EFFECTS_MAX {
-                self.execute_effects();
-            }
-        }
-        self.execute_effects();
-    }
-
-    /// Passes one input to the node. All inputs go through this function.
-    // A separate call would copy the input once more.
-    #[inline(always)]
-    fn accept(&mut self, input: Input) {
-        if self.failed {
-            return;
-        }
-        self.inputs += 1;
-        match &mut self.recorder {
-            Some(recorder) if recorder.is_active() => {
-                let earlier_effects = self.effects.as_slice().len();
-                self.node.accept(self.now, input.clone(), &mut self.effects);
-                recorder.record(self.now, input, &self.effects.as_slice()[earlier_effects..]);
-            }
-            Some(_) | None => self.node.accept(self.now, input, &mut self.effects),
-        }
-    }
-
-    #[inline(always)]
-    pub(super) fn on_message(&mut self, from: NodeId, message: Message) {
-        self.replica_requests.on_message(from, &message.body, self.now.monotonic, &self.cluster);
-        traffic::count(&message.body, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics);
-        self.accept(Input::Message { from, message });
-    }
-
-    fn execute_effects(&mut self) {
-        let mut effects = std::mem::take(&mut self.effects);
-        for effect in effects.drain() {
-            match effect {
-                Effect::Send { to, message } => {
-                    self.replica_requests.on_send(to, &message.body, self.now.monotonic, &self.cluster);
-                    traffic::count(&message.body, Direction::Out, to, self.node.cluster(), &self.cluster.metrics);
-                    self.peers.enqueue(to, &message);
-                }
-                Effect::Reply { call, response } => self.deliver_response(call, response),
-                Effect::Store { token, mut op } => {
-                    if token.owner == Owner::Identity {
-                        self.known_admissions.on_store(&op);
-                    }
-                    self.clients.shared.restored_puts.raise_limits(&mut op);
-                    if let Some(outcome) = self.engine.issue(token, op) {
-                        self.immediate_completions.push_back((token, outcome));
-                    }
-                }
-                Effect::Notice(notice) => {
-                    match &notice {
-                        Notice::Configuration(notice) => self.on_configuration_notice(notice),
-                        Notice::Identity(notice) => self.on_identity_notice(*notice),
-                        _ => {}
-                    }
-                    self.notice_logger.on_notice(notice, self.now, &self.cluster);
-                }
-            }
-        }
-        self.effects = effects;
-    }
-
     /// Delivers a response to the client that made the call.
-    fn deliver_response(&mut self, call: CallId, response: ClientResponse) {
+    pub(super) fn deliver_response(&mut self, call: CallId, response: ClientResponse) {
         match CallOrigin::from_call_id(call) {
             CallOrigin::Resp(id) => {
                 let mut calls = Vec::new();
@@ -167,7 +83,7 @@ impl Driver {
                 self.advance_upgrade();
             }
             if self.now.monotonic < deadline && !self.immediate_completions.is_empty() {
-                let next = VecDeque::with_capacity(self.immediate_completions.len());
+                let next = Vec::with_capacity(self.immediate_completions.len());
                 let completions = std::mem::replace(&mut self.immediate_completions, next);
                 self.feed_completions(completions);
             } else if !self.follow_up_calls.is_empty() {
@@ -177,7 +93,7 @@ impl Driver {
                 self.feed_all([effect], Self::execute_script_effect);
             } else {
                 // Writes complete in order, so these must stay ahead of those that the next commit completes.
-                return self.completions.extend(self.immediate_completions.drain(..));
+                return self.completions.append(&mut self.immediate_completions);
             }
         }
     }
@@ -227,14 +143,6 @@ impl Driver {
                 .deliver_response(call, ClientResponse::of(Outcome::Unavailable(Unavailable::Blank), Version::ABSENT));
         }
         self.accept(Input::Client { call, request });
-    }
-
-    fn feed_completions(&mut self, completions: impl IntoIterator<Item = (StoreToken, StoreOutcome)>) {
-        let synced = self.engine.synced();
-        self.feed_all(completions, |driver, (token, outcome)| match token.owner {
-            Owner::Host => driver.on_scan_completed(token, outcome),
-            _ => driver.accept(Input::Stored { token, outcome, synced }),
-        });
     }
 
     /// Ends the iteration, so that all delivered inputs take effect. Returns the deadline for the end of the next

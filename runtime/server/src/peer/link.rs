@@ -685,13 +685,7 @@ fn decode_and_deliver<H: PeerHost>(
     buffer: &mut BytesMut,
     messages: &mut Vec<Message>,
 ) -> Result<(), CloseCause> {
-    let malformed = loop {
-        match decoder.next(buffer) {
-            Ok(Some(message)) => messages.push(message),
-            Ok(None) => break None,
-            Err(error) => break Some(CloseCause::Malformed(error)),
-        }
-    };
+    let decoded = decoder.decode_all(buffer, messages);
     if host.peers(|peers| peers.on_bytes_received(peer, number, messages)) {
         info!(ev = "peer.up", peer = %peer, "peer is responding again");
         host.connected(peer);
@@ -703,5 +697,5 @@ fn decode_and_deliver<H: PeerHost>(
     if !messages.is_empty() {
         host.heard_internal(peer, messages);
     }
-    malformed.map_or(Ok(()), Err)
+    decoded.map_err(CloseCause::Malformed)
 }

@@ -76,6 +76,10 @@ impl RowCache {
         self.prefetched.pages.iter().find(|(asked, _)| asked == request).map(|(_, page)| page.clone())
     }
 
+    pub(super) fn warm_cpu_cache(&self, name: &[u8]) {
+        self.records.peek(name).into_iter().for_each(PackedValue::warm_cpu_cache);
+    }
+
     pub(super) fn has_record(&self, name: &[u8]) -> bool {
         self.records.contains_key(name)
     }

@@ -1,0 +1,131 @@
+//! Passes batches of inputs to the node, and executes their effects.
+
+use quorate_node::io::effect::{Effect, Notice};
+use quorate_node::io::input::Input;
+use quorate_node::io::message::Message;
+use quorate_node::io::storage_op::StoreOutcome;
+use quorate_node::types::id::{NodeId, Owner, StoreToken};
+use quorate_storage::internal::Operations;
+
+use super::{Driver, traffic};
+use crate::observe::metrics::Direction;
+use crate::recorder::Recorder;
+
+/// Effects are executed in groups of about this size, which still fit in the CPU's first cache. A message or a
+/// completion usually has one effect.
+const PENDING_EFFECTS_MAX: usize = 48;
+
+impl Driver {
+    /// Delivers one input to the node, and executes its effects.
+    pub(super) fn feed(&mut self, input: Input) {
+        self.feed_all([input], Self::accept);
+    }
+
+    /// Passes each item to `deliver`, which calls [`Self::accept`], and executes the effects. The items must exist
+    /// already: the clock is read once, so that the node acts on a time after their arrival, even if the iteration began
+    /// long ago or the process was paused.
+    pub(super) fn feed_all<T>(&mut self, items: impl IntoIterator<Item = T>, mut deliver: impl FnMut(&mut Self, T)) {
+        self.now = self.clock.now();
+        for item in items {
+            deliver(self, item);
+            if self.effects.as_slice().len() >= PENDING_EFFECTS_MAX {
+                self.execute_effects();
+            }
+        }
+        self.execute_effects();
+    }
+
+    /// Delivers the messages of one peer, and executes their effects.
+    pub(super) fn feed_messages(&mut self, from: NodeId, messages: &mut Vec<Message>) {
+        self.now = self.clock.now();
+        for Message { body, .. } in &*messages {
+            self.replica_requests.on_message(from, body, self.now.monotonic, &self.cluster);
+            traffic::count(body, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics);
+        }
+        if !self.accepts_groups() {
+            return self
+                .feed_all(messages.drain(..), |driver, message| driver.accept(Input::Message { from, message }));
+        }
+        self.inputs += messages.len() as u64;
+        let mut messages = messages.drain(..);
+        while messages.len() > 0 {
+            self.node.accept_messages(self.now, from, messages.by_ref().take(PENDING_EFFECTS_MAX), &mut self.effects);
+            self.execute_effects();
+        }
+    }
+
+    /// Delivers storage completions, and executes their effects.
+    pub(super) fn feed_completions(&mut self, completions: Vec<(StoreToken, StoreOutcome)>) {
+        let synced = self.engine.synced();
+        if !self.accepts_groups() || completions.iter().any(|(token, _)| token.owner == Owner::Host) {
+            return self.feed_all(completions, |driver, (token, outcome)| match token.owner {
+                Owner::Host => driver.on_scan_completed(token, outcome),
+                _ => driver.accept(Input::Stored { token, outcome, synced }),
+            });
+        }
+        self.now = self.clock.now();
+        self.inputs += completions.len() as u64;
+        let mut completions = completions.into_iter();
+        while completions.len() > 0 {
+            let group = completions.by_ref().take(PENDING_EFFECTS_MAX);
+            self.node.accept_completions(self.now, synced, group, &mut self.effects);
+            self.execute_effects();
+        }
+    }
+
+    /// Returns whether inputs may bypass [`Self::accept`]. A recording needs the effects of each input.
+    fn accepts_groups(&self) -> bool {
+        !self.failed && !self.recorder.as_ref().is_some_and(Recorder::is_active)
+    }
+
+    /// Passes one input to the node.
+    // A separate call would copy the input once more.
+    #[inline(always)]
+    pub(super) fn accept(&mut self, input: Input) {
+        if self.failed {
+            return;
+        }
+        self.inputs += 1;
+        match &mut self.recorder {
+            Some(recorder) if recorder.is_active() => {
+                let earlier_effects = self.effects.as_slice().len();
+                self.node.accept(self.now, input.clone(), &mut self.effects);
+                recorder.record(self.now, input, &self.effects.as_slice()[earlier_effects..]);
+            }
+            Some(_) | None => self.node.accept(self.now, input, &mut self.effects),
+        }
+    }
+
+    fn execute_effects(&mut self) {
+        let mut effects = std::mem::take(&mut self.effects);
+        self.engine.warm_cpu_cache(effects.as_slice());
+        for effect in effects.drain() {
+            match effect {
+                Effect::Send { to, message } => {
+                    self.replica_requests.on_send(to, &message.body, self.now.monotonic, &self.cluster);
+                    traffic::count(&message.body, Direction::Out, to, self.node.cluster(), &self.cluster.metrics);
+                    self.peers.enqueue(to, &message);
+                }
+                Effect::Reply { call, response } => self.deliver_response(call, response),
+                Effect::Store { token, mut op } => {
+                    if token.owner == Owner::Identity {
+                        self.known_admissions.on_store(&op);
+                    }
+                    self.clients.shared.restored_puts.raise_limits(&mut op);
+                    if let Some(outcome) = self.engine.issue(token, op) {
+                        self.immediate_completions.push((token, outcome));
+                    }
+                }
+                Effect::Notice(notice) => {
+                    match &notice {
+                        Notice::Configuration(notice) => self.on_configuration_notice(notice),
+                        Notice::Identity(notice) => self.on_identity_notice(*notice),
+                        _ => {}
+                    }
+                    self.notice_logger.on_notice(notice, self.now, &self.cluster);
+                }
+            }
+        }
+        self.effects = effects;
+    }
+}
