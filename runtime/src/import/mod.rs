@@ -1,24 +1,25 @@
 //! `quorate import`: copies the string keys of a running Redis or Valkey, with their expiry times.
 //!
 //! Each master of the source is listed with `SCAN`, and each page is written with the client library. A state file
-//! records the cursors, so that another run resumes. Writing a key again is harmless.
+//! records the cursors, so that another run resumes.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `url` | the address and the login of the source |
 //! | `source` | its masters, and pages of their keys |
+//! | `target` | the write of one key, which is safe to repeat |
 //! | `state` | the progress and the skipped keys |
 
 mod source;
 mod state;
+mod target;
 mod url;
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::stream::{self, StreamExt};
-use quorate_client::{Cause, Client, Error};
 use quorate_server::client::{Connector, text_or_base64};
 use quorate_server::secret::Secret;
 use quorate_server::tls::ClientTls;
@@ -30,8 +31,9 @@ use crate::cli::error_reply::{client_failure, printable};
 use crate::cli::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::interrupt::interrupted;
 use crate::cli::units::{self, format_duration, grouped};
-use source::{Content, Source};
+use source::Source;
 use state::State;
+use target::{KeyResult, Target};
 use url::SourceUrl;
 
 /// The number of writes in flight.
@@ -83,7 +85,7 @@ impl Import {
         let (started, url) = (Instant::now(), SourceUrl::parse(&self.source).map_err(Failure::usage)?);
         let mut source = Source::open(&url, self.source_access(&url)?).await?;
         let target = self.access.load()?.client(&self.addr).timeout(self.retry_for).connect().await;
-        let target = target.map_err(|error| client_failure(&error))?;
+        let target = Target::new(target.map_err(|error| client_failure(&error))?);
         let job = format!("{}/{} to {}", url.address, url.database.unwrap_or(0), self.addr.join(","));
         let mut state = State::resume(console, &self.state, job, source.layout.clone())?;
         let copied = tokio::select! {
@@ -120,7 +122,7 @@ impl Import {
         &self,
         console: &Console,
         source: &mut Source,
-        target: &Client,
+        target: &Target,
         state: &mut State,
     ) -> Result<(), Failure> {
         let (mut progress, mut saved_at) = (console.progress(source.keys, "keys"), Instant::now());
@@ -130,7 +132,7 @@ impl Import {
                 let mut results = Vec::new();
                 for chunk in keys.chunks(CHUNK_KEYS) {
                     let writes =
-                        chunk.iter().zip(master.read(chunk).await?).map(|(key, content)| write(target, key, content));
+                        chunk.iter().zip(master.read(chunk).await?).map(|(key, content)| target.write(key, content));
                     for result in stream::iter(writes).buffered(WRITERS).collect::<Vec<_>>().await {
                         results.push(result?);
                     }
@@ -138,6 +140,10 @@ impl Import {
                 for (key, result) in keys.into_iter().zip(results) {
                     match result {
                         KeyResult::Copied => state.copied += 1,
+                        KeyResult::CopiedWithoutAllReplicas => {
+                            state.copied += 1;
+                            state.copied_without_all_replicas += 1;
+                        }
                         KeyResult::Gone => {}
                         KeyResult::Skipped(reason) => state.skip(key, reason),
                     }
@@ -157,6 +163,16 @@ impl Import {
     fn report(&self, console: &Console, state: &State, took: Duration) -> CommandResult {
         let skipped = state.skipped_count();
         let is_ok = skipped == 0 || self.skip_incompatible;
+        if state.copied_without_all_replicas > 0 {
+            let keys = grouped(state.copied_without_all_replicas);
+            console.print_diagnostic(
+                "warning",
+                format!(
+                    "{keys} keys of siblings keyspaces were copied without reading all replicas, so they may also keep \
+                     an earlier value or a duplicate; import again once every node is up"
+                ),
+            );
+        }
         let text = if console.format == Format::Text {
             let keys =
                 state.skipped_keys.iter().map(|(key, reason)| format!("skipped {}: {reason}", key.escape_ascii()));
@@ -173,47 +189,11 @@ impl Import {
             let object = json!({
                 "schema": "quorate.import/1", "copied_keys": state.copied, "skipped_by_reason": state.skipped,
                 "skipped_keys": keys.collect::<Vec<_>>(), "elapsed_ms": took.as_millis() as u64,
+                "keys_without_all_replicas": state.copied_without_all_replicas,
             });
             object.to_string()
         };
         console.print(&ResultFile::default(), &(text + "\n"))?;
         Ok(if is_ok { Exit::Ok } else { Exit::Violation })
     }
-}
-
-enum KeyResult {
-    Copied,
-    /// The key has expired or was deleted since it was listed.
-    Gone,
-    Skipped(String),
-}
-
-async fn write(target: &Client, key: &[u8], content: Content) -> Result<KeyResult, Failure> {
-    let (value, expires_at) = match content {
-        Content::String { value, expires_at } => (value, expires_at),
-        Content::Missing => return Ok(KeyResult::Gone),
-        Content::Unsupported(reason) => return Ok(KeyResult::Skipped(reason)),
-    };
-    let mut result = put(target, key, &value, expires_at).await;
-    if let Err(Error::Indeterminate { .. }) = result {
-        result = put(target, key, &value, expires_at).await;
-    }
-    match result {
-        Ok(()) => Ok(KeyResult::Copied),
-        // A new cluster raises its version within seconds.
-        Err(Error::NotApplied { cause: Cause::Invalid, message, .. }) if !message.contains("cluster version") => {
-            let is_size = message.contains("storage.max_value");
-            let reason = message.trim_start_matches("ERR ").split(';').next().unwrap_or_default();
-            Ok(KeyResult::Skipped(if is_size { source::TOO_LARGE } else { reason }.to_owned()))
-        }
-        Err(error) => Err(client_failure(&error)),
-    }
-}
-
-async fn put(target: &Client, key: &[u8], value: &[u8], expires_at: Option<SystemTime>) -> Result<(), Error> {
-    let mut write = target.put(key, value);
-    if target.keeps_siblings(key) {
-        write = write.replacing(&target.get(key).await?);
-    }
-    expires_at.into_iter().fold(write, quorate_client::Write::expires_at).await.map(drop)
 }

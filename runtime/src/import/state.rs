@@ -27,6 +27,9 @@ pub(super) struct State {
     /// The next cursor of each master; `None` once it is copied.
     pub(super) cursors: Vec<Option<u64>>,
     pub(super) copied: u64,
+    /// The number of copied keys that may have an extra sibling.
+    #[serde(default)]
+    pub(super) copied_without_all_replicas: u64,
     /// The number of skipped keys for each reason.
     pub(super) skipped: BTreeMap<String, u64>,
     pub(super) skipped_keys: Vec<(Vec<u8>, String)>,
