@@ -84,9 +84,11 @@ fn hello_has_the_fields_of_8616ce8() {
 
 /// The golden tests in core tie each line to a message or a row.
 #[test]
-fn golden_bytes_of_8616ce8_are_unchanged() {
-    let golden = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tests/golden/8616ce8.txt")).unwrap();
-    assert_eq!(xxh3_64(&golden), 0xa357_b3f0_9a44_cfb7, "released bytes must never be regenerated");
+fn golden_bytes_of_each_release_are_unchanged() {
+    for (commit, checksum) in [("8616ce8", 0xa357_b3f0_9a44_cfb7), ("753466d5", 0)] {
+        let golden = fs::read(format!("{}/../core/tests/golden/{commit}.txt", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        assert_eq!(xxh3_64(&golden), checksum, "the bytes of {commit} must never be regenerated");
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use quorate_storage::disk::FileDisk;
 use quorate_storage::{LsmOptions, LsmTree};
 
 use super::client::poll;
-use super::fixture::{Fixture, fixtures_dir};
+use super::fixture::{Fixture, entries, fixtures_dir};
 use super::node::Node;
 
 const NODE_NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
@@ -71,6 +71,11 @@ fn single_node_of_8616ce8_keeps_every_key() {
     verify_single("8616ce8", "single");
 }
 
+#[test]
+fn single_node_of_753466d5_keeps_every_key() {
+    verify_single("753466d5", "single");
+}
+
 /// Includes keyspaces with `n < rf`, which 303aaef placed on other nodes than a new cluster would.
 #[test]
 fn cluster_of_303aaef_keeps_every_key() {
@@ -87,6 +92,25 @@ fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
 #[test]
 fn cluster_of_8616ce8_keeps_every_key_its_hints_and_its_added_keyspace() {
     verify_cluster("8616ce8", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
+}
+
+#[test]
+fn cluster_of_753466d5_keeps_every_key_its_hints_and_its_added_keyspace() {
+    verify_cluster("753466d5", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
+}
+
+/// Without this, the tests above could pass on fixtures that have neither.
+#[test]
+fn directories_of_753466d5_have_blob_files_and_an_unflushed_wal() {
+    for scenario in ["single", "cluster"] {
+        let fixture = Fixture::unpack("753466d5", scenario);
+        assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
+        assert!(!entries(&fixture.path("n1.data/tree/large")).is_empty(), "{scenario}");
+
+        let mut node = fixture.start("n1");
+        node.wait_for_log("\"replayed\":");
+        assert!(!node.log().contains("\"replayed\":0"), "{scenario}: {}", node.log());
+    }
 }
 
 #[test]
@@ -124,7 +148,7 @@ fn verify_cluster(commit: &str, prefixes: &[&str]) {
 #[test]
 fn example_configuration_of_each_release_is_accepted() {
     // The example of 303aaef lists no members, so it needs `rf = 1`, as it did in that release.
-    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3), ("8616ce8", 3)] {
+    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3), ("8616ce8", 3), ("753466d5", 3)] {
         let fixture = Fixture::unpack(commit, "single");
         fs::copy(fixtures_dir(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
         let settings = format!("--set node.id=n1 --set cluster.rf={rf}");

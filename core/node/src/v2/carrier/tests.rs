@@ -2,13 +2,15 @@
 
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
 use crate::io::message::{
-    Body, ChainId, ConfigLogMessage, DiskMessage, Found, LinkId, OverlapMessage, RegionalReply, Round,
+    Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, DiskMessage, Found, JoinBase, LinkId, OverlapMessage,
+    RegionalReply, Round,
 };
 use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
 use crate::tests::*;
-use crate::types::chain_update::Update;
+use crate::types::chain_update::{Forgotten, Update};
 use crate::types::codec;
-use crate::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, NodeId, Term};
+use crate::types::dedup::Clients;
+use crate::types::id::{Boot, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
 use crate::types::version::Content;
 use crate::v2::{cluster as old, storage};
 use crate::wire;
@@ -56,6 +58,30 @@ fn overlap_messages_have_golden_bytes() {
         ("verified", OverlapMessage::Verified { of, member: link, up_to: 301 }),
     ];
     assert_golden("overlap", messages.map(|(name, message)| (name, frame(Body::Overlap(message)))));
+}
+
+#[test]
+fn fingerprints_and_a_reused_id_have_golden_bytes() {
+    let client = ClientId { incarnation: Incarnation(0x2222), boot: Boot(3), number: 9 };
+    let (named, content) = (Some(NamedRequest { client, sequence: 4 }), Some(Content::Value(VALUE)));
+    let update =
+        Update { version: version(), request_id: REQUEST, named, key: key(), content, expiry: None, is_met: true };
+    let mut changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new());
+    let mut results = changes.remove(&client).flatten().unwrap();
+    results.add_fingerprint(&update);
+    let row = results.encode();
+
+    let base = JoinBase { clients: vec![(client, results)], ..JoinBase::default() };
+    let rows = ChainMessage::Rows { of: CHAIN, after: None, rows: vec![], resume: None, base };
+    let reused = ChainMessage::Answer { request: REQUEST, answer: ChainAnswer::IdReused };
+    // The released types have neither a fingerprint in a frame nor this answer, so only the frames are compared.
+    let encode = |sent: ChainMessage| {
+        let sent = message(Body::Chain(sent));
+        let frame = wire::encode(CLUSTER, 0, &sent).into_bytes();
+        assert_eq!(wire::decode_whole(CLUSTER, frame.clone()), Ok(sent));
+        frame
+    };
+    assert_golden("dedup3", [("row", row), ("rows", encode(rows)), ("id_reused", encode(reused))]);
 }
 
 #[test]
