@@ -9,15 +9,16 @@
 //! {"now":[monotonic,wall],"input":{..},"effects":[..]}  one line per step
 //! ```
 //!
-//! Only builds whose node has the same fields as the writer's can read the snapshot. Other builds report an error, and
-//! can still read the steps as a [`NodeLog`](crate::NodeLog).
+//! A build can read its own snapshots, and those of the releases since c59d46f. For others it reports an error, and can
+//! still read the steps as a [`NodeLog`](crate::NodeLog).
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
-use quorate_core::internal::replay_input;
+use quorate_core::internal::{replay_input, wrap_node};
 use quorate_core::io::effect::Notice;
 use quorate_core::types::time::Now;
 use quorate_core::{Effect, Effects, Input, Node};
+use quorate_node::recorded_state;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -124,10 +125,9 @@ impl NodeTrace {
     /// # Errors
     /// Returns the first invalid line.
     pub fn read(text: &str) -> Result<Self, LineError> {
-        // Postcard does not name fields. Leftover bytes show that the state was written with other types.
-        let decode = |bytes: &[u8]| match postcard::take_from_bytes(bytes) {
-            Ok((node, [])) => Ok(node),
-            Ok(_) | Err(_) => Err("the node's state is corrupt, or was written by a build with different node types"),
+        let decode = |bytes: &[u8]| {
+            let node = recorded_state::decode(bytes).map(wrap_node);
+            node.ok_or("the node's state is corrupt, or was written by a build with different node types")
         };
         let (core, start, steps) = read_lines(text, decode)?;
         Ok(Self { core, start, steps })

@@ -298,6 +298,13 @@ impl Node {
         }
     }
 
+    /// Ends the hint handoffs that have begun to transfer a partition. The next periodic check starts them again.
+    pub(crate) fn abandon_hint_transfers(&mut self) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.hints.abandon_transfers();
+        }
+    }
+
     /// Returns when the host should next deliver [`crate::Input::Tick`]. Early or extra ticks are harmless.
     pub fn next_deadline(&self) -> Option<Instant> {
         match &self.role {

@@ -186,6 +186,11 @@ impl Hints {
         self.advance_handoff(cx, replica);
     }
 
+    /// Ends the handoffs that have begun to transfer a partition. Their hints remain.
+    pub(crate) fn abandon_transfers(&mut self) {
+        self.handoffs.retain(|_, handoff| handoff.transfers.is_empty());
+    }
+
     pub(super) fn on_grant(&mut self, cx: &mut Context<'_>, replica: NodeId, bytes: u32) {
         let is_served_by_fanout = self.is_covered_by_fanout(cx, replica);
         let Some(handoff) = self.handoffs.get_mut(&replica).filter(|handoff| handoff.granted_bytes == 0) else {

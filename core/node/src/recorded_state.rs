@@ -1,0 +1,243 @@
+//! Decodes the node state with which a node recording begins, as written by this build or by a release.
+//!
+//! The state is the postcard encoding of [`Node`], which names no fields. A node that has just started has empty
+//! collections, so its encoding hardly depends on the release. A recording can also begin in the middle of a run, and then
+//! holds structs that have changed since release 0.2.0. [`Reader`] reads today's types from those bytes, and
+//! [`Reader::field`] lists the differences.
+
+use crate::node::Node;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use postcard::Error;
+use serde::de::value::U32Deserializer;
+use serde::de::{DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+/// The field before which the state of release 0.2.0 ends.
+const END: (&str, &str) = ("InitializedNode", "recoveries");
+
+/// A postcard deserializer for the layout of release 0.2.0.
+struct Reader<'de> {
+    input: &'de [u8],
+    /// Whether the next value is an option that was recorded as its content alone.
+    is_some_implied: bool,
+}
+
+/// The elements of a sequence, a tuple or a map.
+struct Elements<'a, 'de> {
+    reader: &'a mut Reader<'de>,
+    remaining: usize,
+}
+
+/// The fields of a struct.
+struct Fields<'a, 'de> {
+    reader: &'a mut Reader<'de>,
+    container: &'static str,
+    names: core::slice::Iter<'static, &'static str>,
+    has_ended: bool,
+}
+
+/// Returns the node that `bytes` encode, or `None` if they are corrupt or have a layout that this build does not know.
+pub fn decode(bytes: &[u8]) -> Option<Node> {
+    // A later state is longer than that of 0.2.0, so it leaves bytes over here.
+    let mut reader = Reader { input: bytes, is_some_implied: false };
+    if let Ok(mut node) = Node::deserialize(&mut reader)
+        && reader.input.is_empty()
+    {
+        // That release did not record which transfer a record in flight belongs to. The hints remain, and are sent again.
+        node.abandon_hint_transfers();
+        return Some(node);
+    }
+
+    let (node, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(node)
+}
+
+impl<'de> Reader<'de> {
+    /// Reads a field of one of today's structs.
+    fn field<S: DeserializeSeed<'de>>(&mut self, container: &str, name: &str, seed: S) -> Result<S::Value, Error> {
+        match (container, name) {
+            ("Contact", "silence") | ("Flow", "successor_lag") => {
+                self.is_some_implied = true;
+                seed.deserialize(self)
+            }
+            ("InFlightRecord", "is_stale") => {
+                let _bytes: usize = self.take()?;
+                seed.deserialize(self)
+            }
+            ("MerkleDiff", "window") => {
+                // The comparison of the first differing partition starts again.
+                let _progress: (Option<Vec<u64>>, [u64; 4], Option<Bytes>) = self.take()?;
+                added(seed)
+            }
+            ("Backoff", "length")
+            | ("Contact" | "Flow", _)
+            | ("Handoff", "byte_window" | "record_window" | "bytes_in_flight")
+            | ("Handoff", "reader" | "completed_partitions" | "is_closing")
+            | ("InFlightRecord", "target" | "bytes" | "byte_departure" | "record_departure")
+            | ("MerkleDiff", "partitions")
+            | ("Page", "chain" | "rows" | "scans")
+            | ("PartitionTransfer", "compared_at" | "unacknowledged")
+            | ("PendingUpdate", "sent_at")
+            | ("Stream", "source" | "sent") => added(seed),
+            _ => seed.deserialize(self),
+        }
+    }
+
+    fn take<T: Deserialize<'de>>(&mut self) -> Result<T, Error> {
+        let (value, rest) = postcard::take_from_bytes(self.input)?;
+        self.input = rest;
+        Ok(value)
+    }
+}
+
+/// Returns the value of a field that was not recorded: zero, `false`, `None` or empty.
+fn added<'de, S: DeserializeSeed<'de>>(seed: S) -> Result<S::Value, Error> {
+    seed.deserialize(&mut postcard::Deserializer::from_bytes(&[0; 16]))
+}
+
+/// Leaves values without parts to postcard.
+macro_rules! delegate {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            let mut postcard = postcard::Deserializer::from_bytes(self.input);
+            let value = postcard.$method(visitor)?;
+            self.input = postcard.finalize()?;
+            Ok(value)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for &mut Reader<'de> {
+    type Error = Error;
+
+    delegate! {
+        deserialize_any deserialize_ignored_any deserialize_identifier deserialize_unit deserialize_bool
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_f32 deserialize_f64
+        deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let is_some = core::mem::take(&mut self.is_some_implied) || self.take()?;
+        if is_some { visitor.visit_some(self) } else { visitor.visit_none() }
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let remaining = self.take()?;
+        visitor.visit_seq(Elements { reader: self, remaining })
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let remaining = self.take()?;
+        visitor.visit_map(Elements { reader: self, remaining })
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Elements { reader: self, remaining: length })
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        container: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(Fields { reader: self, container, names: names.iter(), has_ended: false })
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_enum(self)
+    }
+}
+
+impl<'de> EnumAccess<'de> for &mut Reader<'de> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        let index = U32Deserializer::<Error>::new(self.take()?);
+        Ok((seed.deserialize(index)?, self))
+    }
+}
+
+impl<'de> VariantAccess<'de> for &mut Reader<'de> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_tuple(length, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, names: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_tuple(names.len(), visitor)
+    }
+}
+
+impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(remaining) = self.remaining.checked_sub(1) else { return Ok(None) };
+        self.remaining = remaining;
+        seed.deserialize(&mut *self.reader).map(Some)
+    }
+}
+
+impl<'de> MapAccess<'de> for Elements<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        self.next_element_seed(seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.reader)
+    }
+}
+
+impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(&name) = self.names.next() else { return Ok(None) };
+        self.has_ended |= (self.container, name) == END;
+        if self.has_ended {
+            return Ok(None);
+        }
+        self.reader.field(self.container, name, seed).map(Some)
+    }
+}
