@@ -2,7 +2,6 @@
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::Context;
 use clap::Args;
@@ -56,6 +55,7 @@ impl Serve {
         {
             console.print_diagnostic("warning", format!("cannot restart with {} set: {error}", PURGE_DELAY.0));
         }
+        restore_process_name();
         if let Some(parent) = self.ends_with {
             exit_with_parent(parent).or_exit(Exit::Io)?;
         }
@@ -133,11 +133,19 @@ impl Serve {
 fn restart_process() -> std::io::Result<Exit> {
     let mut arguments = std::env::args_os();
     let purge_delay = std::env::var_os(PURGE_DELAY.0).unwrap_or(PURGE_DELAY.1.into());
-    Err(Command::new(current_exe::path()?)
+    Err(current_exe::command()?
         .env(PURGE_DELAY.0, purge_delay)
         .arg0(arguments.next().unwrap_or_default())
         .args(arguments)
         .exec())
+}
+
+/// Names the process as it was started. A restart names it after the target of a symbolic link, or after the loader.
+fn restore_process_name() {
+    if let Some(name) = std::env::args_os().next().as_ref().and_then(|program| Path::new(program).file_name()) {
+        // The name matters only to tools such as `pgrep`, and only Linux has this file.
+        let _ = std::fs::write("/proc/self/comm", name.as_encoded_bytes());
+    }
 }
 
 /// Arranges for SIGKILL when the parent exits, which also terminates a stopped process. This works only on Linux;

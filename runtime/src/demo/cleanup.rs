@@ -6,7 +6,7 @@
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -25,8 +25,7 @@ pub(super) struct CleanupProcess(Child);
 
 impl CleanupProcess {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
-        let executable = current_exe::path().context("cannot find the path of this executable")?;
-        let mut command = Command::new(executable);
+        let mut command = current_exe::command().context("cannot find the path of this executable")?;
         command
             .args(["demo", "--cleanup-dir"])
             .arg(folder)

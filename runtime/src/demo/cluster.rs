@@ -211,9 +211,9 @@ impl Node {
     /// Starts the process, which recovers any existing data.
     pub(super) fn start(&mut self) -> anyhow::Result<()> {
         assert!(self.child.is_none(), "a node has at most one process");
-        let executable = current_exe::path().context("cannot find the path of this executable")?;
+        let executable = current_exe::command().context("cannot find the path of this executable")?;
         let (log, output) = NodeLog::start(&self.folder.join("log"))?;
-        let mut command = Command::new(executable);
+        let mut command = Command::from(executable);
         command.args(["serve", "--config"]).arg(self.folder.join("quorate.toml"));
         // Keep Ctrl-C from reaching the node: the demo checks the history first and stops the nodes afterwards. However
         // the demo exits, the nodes exit with it.

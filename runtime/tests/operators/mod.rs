@@ -14,6 +14,8 @@ mod deploy;
 mod harness;
 mod joining;
 mod keyspace_reports;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod launch;
 mod leadership;
 mod members;
 mod online_changes;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -58,7 +58,7 @@ struct Subprocess {
 
 impl Subprocess {
     fn start(arguments: &[&str], flags: &[String]) -> io::Result<Self> {
-        let mut command = Command::new(current_exe::path()?);
+        let mut command = current_exe::command()?;
         command.args(arguments).args(flags).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::null()).spawn()?;
         let input = child.stdin.take();
