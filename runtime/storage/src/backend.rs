@@ -39,7 +39,10 @@ pub(crate) enum Progress {
     Unchanged,
     /// The tree has changed, so more may be due.
     Changed,
+    /// There is enough garbage for a flush, and then `Reclaim`.
     GarbageFound,
+    /// `Reclaim` would free space, but a flush before it is not worthwhile.
+    FlushedGarbageFound,
     /// The step lacked space, failed or was interrupted.
     Postponed,
 }

@@ -182,6 +182,33 @@ fn space_of_dead_blobs_returns_after_a_flush_without_free_space() {
 }
 
 #[test]
+fn few_dead_blobs_beside_large_tables_cause_no_flush() {
+    let survey = CompactionJob::Survey { spare_bytes: u64::MAX };
+    let mut tree = ManualTree::open(tempfile::tempdir().unwrap());
+    tree.tree.backend().allow_blob_files();
+    tree.write((100..1_100).map(|key| (key, Some(record_of(1, noise(key, 4_000))))));
+    tree.write((0..10).map(|key| (key, Some(record(key, 1)))));
+    tree.flush();
+
+    // A tenth of the blobs, but a hundredth of the tables.
+    tree.write([(0, Some(record(0, 2)))].into_iter());
+    assert_eq!(tree.step(survey), Progress::Unchanged);
+    assert_eq!(tree.step(SURVEY), Progress::GarbageFound, "the disk is full");
+
+    // After a flush for another reason, they are freed without a second one.
+    tree.flush();
+    let before = tree.bytes();
+    tree.write([(1, None)].into_iter());
+    assert_eq!(tree.step(survey), Progress::FlushedGarbageFound);
+    tree.reclaim();
+    assert!(tree.bytes() < before);
+    assert_eq!(tree.step(survey), Progress::Unchanged);
+
+    tree.write((2..10).map(|key| (key, None)));
+    assert_eq!(tree.step(survey), Progress::GarbageFound);
+}
+
+#[test]
 fn open_scan_keeps_its_blobs() {
     let mut tree = ManualTree::filled();
     let snapshot = tree.tree.snapshot();

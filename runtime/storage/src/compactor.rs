@@ -174,14 +174,20 @@ impl Compactor {
     }
 
     fn survey(&self, spare_bytes: u64) -> lsm_tree::Result<Progress> {
-        if self.blob_reclaimer().has_garbage(|key| self.unflushed.get(key).is_some())? {
+        let blob_bytes = self.blob_reclaimer().worthwhile_pass_bytes(|key| self.unflushed.get(key).is_some())?;
+        // On a disk that is nearly full, any gain is worth a flush.
+        if blob_bytes.is_some_and(|bytes| bytes >= garbage::bytes_worth_a_flush(&self.tree).min(spare_bytes)) {
             return Ok(Progress::GarbageFound);
         }
+
         let visible = Visible { unflushed: &self.unflushed, below: SeqNo::MAX };
         Ok(match garbage::worthwhile_merge_bytes(&self.tree, visible)? {
             Some(bytes) if fits(bytes, spare_bytes) => Progress::GarbageFound,
             _ if !garbage::dead_tables(&self.tree, visible, 1)?.is_empty() => Progress::GarbageFound,
+            // The merge lacks space, which the blobs may provide.
+            Some(_) if blob_bytes.is_some() => Progress::GarbageFound,
             Some(_) => Progress::Postponed,
+            None if self.blob_reclaimer().is_pass_due()? => Progress::FlushedGarbageFound,
             None => Progress::Unchanged,
         })
     }

@@ -22,6 +22,10 @@ const SAMPLES: u64 = 128;
 const MERGED_BYTES_PER_FREED_BYTE: u64 = 8;
 /// Less garbage than this is not worth a flush.
 pub(crate) const GARBAGE_BYTES_MIN: u64 = 32 << 10;
+/// Leveled compaction merges level 0 into the next level after this many flushes, however small they are.
+const FLUSHES_PER_MERGE: u64 = 4;
+/// The size to which leveled compaction limits that next level.
+const BASE_LEVEL_BYTES: u64 = 256 << 20;
 
 /// The rows that count: those in `unflushed`, and the tree's with a sequence number below `below`.
 #[derive(Clone, Copy)]
@@ -39,6 +43,12 @@ impl Visible<'_> {
     fn has_rows(self, tree: &AnyTree, keys: [&[u8]; 2]) -> Result<bool> {
         Ok(self.unflushed.scan_over(tree, keys, LogPosition(self.below - 1)).next().transpose()?.is_some())
     }
+}
+
+/// Returns how much garbage an early flush must free to pay for its share of the merge that follows.
+pub(crate) fn bytes_worth_a_flush(tree: &AnyTree) -> u64 {
+    let merged_bytes = tree.disk_space().min(BASE_LEVEL_BYTES) / FLUSHES_PER_MERGE;
+    GARBAGE_BYTES_MIN.max(merged_bytes / MERGED_BYTES_PER_FREED_BYTE)
 }
 
 /// Returns the estimated output size of a merge of all tables, if that merge would free enough.

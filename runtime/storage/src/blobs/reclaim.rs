@@ -51,8 +51,14 @@ impl BlobReclaimer {
         Self { files, tables, pass: None, earlier_readers: Vec::new() }
     }
 
-    /// Returns whether a pass is unfinished, or would be worthwhile once the keys for which `is_unflushed` holds are flushed.
-    pub(crate) fn has_garbage(&self, is_unflushed: impl Fn(&[u8]) -> bool) -> lsm_tree::Result<bool> {
+    /// Returns whether a pass is unfinished, or would be worthwhile without a flush.
+    pub(crate) fn is_pass_due(&self) -> lsm_tree::Result<bool> {
+        Ok(self.pass.is_some() || self.worthwhile_pass_bytes(|_| false)?.is_some())
+    }
+
+    /// Returns the estimated bytes that a pass would free once the keys for which `is_unflushed` holds are flushed, if
+    /// that is a large enough share of the blobs.
+    pub(crate) fn worthwhile_pass_bytes(&self, is_unflushed: impl Fn(&[u8]) -> bool) -> lsm_tree::Result<Option<u64>> {
         let files = self.files.list();
         let stride = files.iter().map(|(_, bytes)| bytes).sum::<u64>() / SAMPLES + 1;
         let (mut offset, mut garbage_samples) = (stride / 2, 0);
@@ -71,14 +77,14 @@ impl BlobReclaimer {
             }
             offset -= bytes;
         }
-        Ok(self.pass.is_some() || garbage_samples >= GARBAGE_SAMPLES_MIN)
+        Ok((garbage_samples >= GARBAGE_SAMPLES_MIN).then(|| garbage_samples * stride))
     }
 
     /// Runs one step of a pass, which it starts if that is worthwhile.
     pub(crate) fn step(&mut self) -> lsm_tree::Result<Progress> {
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
-            None if self.has_garbage(|_| false)? => Pass {
+            None if self.is_pass_due()? => Pass {
                 files: self.files.list().into_iter().rev().map(|(number, _)| number).collect(),
                 has_freed: false,
             },

@@ -2,7 +2,8 @@
 //!
 //! Leveled steps follow every flush and have priority. Space is reclaimed in between: after a start, a flush or a
 //! deletion, a *survey* looks for garbage. If it finds enough, the store flushes the memtable, which may hold the
-//! deletions, and runs reclaim steps until one changes nothing. None of this needs further writes.
+//! deletions, unless that costs more than it frees. It then runs reclaim steps until one changes nothing. None of this
+//! needs further writes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -56,7 +57,9 @@ impl Compaction {
         let (job, began) = self.running.take().expect("only a step that was started can end");
         match (job, progress) {
             (CompactionJob::Level, _) => self.is_leveling_due |= progress == Progress::Changed,
-            (_, Progress::Changed | Progress::GarbageFound) => self.is_reclaim_due = true,
+            (_, Progress::Changed | Progress::GarbageFound | Progress::FlushedGarbageFound) => {
+                self.is_reclaim_due = true
+            }
             (_, Progress::Unchanged | Progress::Postponed) => {
                 self.next_survey = Instant::now() + SURVEY_INTERVAL.max(began.elapsed() * PAUSE_PER_WASTED_TIME);
                 self.surveyed_deletions.take_if(|_| progress == Progress::Postponed);
