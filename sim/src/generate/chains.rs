@@ -228,8 +228,9 @@ fn lose_rows(plan: &mut Plan, rng: &mut Stream) {
         let (first, more) = (rng.below(1_000_000) as u32, rng.log_uniform(1, 100) as u32 - 1);
         plan.faults.push(FaultRecord { at, fault: Fault::TreeRot { n, first, more } });
         at += rng.between(1, election);
-        let fault = Fault::Crash { n, point: CrashPoint::Now, disk: DiskFate::KeepUnsynced, down: 1_000 };
-        plan.faults.push(FaultRecord { at, fault });
+        // With the second fate, the restart replays records into the damage.
+        let disk = rng.pick(&[DiskFate::KeepUnsynced, DiskFate::LoseUnsynced]);
+        plan.faults.push(FaultRecord { at, fault: Fault::Crash { n, point: CrashPoint::Now, disk, down: 1_000 } });
         at += 30 * election;
     }
     // Move some operations into that period.

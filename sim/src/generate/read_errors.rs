@@ -1,4 +1,4 @@
-//! Makes some reads and scans of a run fail with transient errors.
+//! Makes some reads and scans of a run fail with transient errors, including those within writes.
 
 use super::{GenerateOptions, Scenario};
 use crate::oracle::has_timing_bounds;

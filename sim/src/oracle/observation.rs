@@ -12,18 +12,20 @@ use bytes::Bytes;
 use quorate_node::cluster::{ClusterState, PartitionConfig};
 use quorate_node::io::effect::{ClientResponse, FenceReason, Outcome, PhaseKind};
 use quorate_node::io::message::ConfigLogMessage;
+use quorate_node::io::storage_op::Step;
 use quorate_node::storage::store::MapTree;
 use quorate_node::storage::wal;
 use quorate_node::types::config::Config;
 use quorate_node::types::id::{Boot, EntryId, Epoch, Incarnation, LogPosition, NodeId, PartitionRef, RequestId, Term};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::member_state::Rumour;
-use quorate_node::types::row::Row;
+use quorate_node::types::row::{Row, RowRange};
 use quorate_node::types::time::{Instant, Now};
 use quorate_node::types::version::{Actor, Hlc, Record, Summary, Version};
 use quorate_node::{Effect, Input, Node};
 use quorate_traces::{Level, Ttl};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The effect of a storage step on a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -211,7 +213,17 @@ pub(crate) enum Observation<'a> {
         is_ambiguous: bool,
     },
     /// A node has replayed its WAL up to the position that its tree had `before` the crash.
-    Replayed { node: usize, before: &'a MapTree, after: &'a MapTree },
+    Replayed {
+        node: usize,
+        before: &'a MapTree,
+        after: &'a MapTree,
+        /// The rows that the tree reports as lost.
+        lost: &'a BTreeSet<Row>,
+        /// The ranges in which a read or a step may have failed.
+        damaged: &'a BTreeSet<RowRange>,
+        /// The replayed steps that had failed on unreadable rows.
+        failed: &'a [Step],
+    },
     /// The versions of a key that a node has recovered from its disk.
     Recovered { node: usize, key: usize, held: &'a Summary },
     /// A node cannot open its store.

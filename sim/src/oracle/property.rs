@@ -249,7 +249,7 @@ guarantees! {
     StreamContents "stream-contents" WholeCopies ["Y01", "Y02"],
     /// A merge results in exactly the versions and events of its two inputs.
     ExactMerge "exact-merge" NothingVanishes ["RU11"],
-    /// A replay of the WAL restores every row that the tree had before the crash, bookkeeping included.
+    /// A replay of the WAL restores every row that the tree had before the crash, or reports it as lost.
     ExactReplay "exact-replay" HonestLog ["RU12"],
     /// A replay deletes only the hints that it has read, reuses no number, and retries a stuck partition last.
     HintReplay "hint-replay" HintsArrive ["N08", "N17", "N26"],

@@ -366,8 +366,9 @@ impl Oracles {
                 let result = WalLossOracle::check_stale_batches(node, expected, found, has_new_loss, is_ambiguous);
                 violations.record(None, None, result);
             }
-            Observation::Replayed { node, before, after } => {
-                violations.record(None, None, whole_states::check_replay(node, before, after));
+            Observation::Replayed { node, before, after, lost, damaged, failed } => {
+                let faults = whole_states::ReplayFaults { lost, damaged, failed };
+                violations.record(None, None, whole_states::check_replay(node, before, after, &faults));
             }
             Observation::Recovered { node, key, held } => {
                 let held = &self.purges.restore_summary(key, held);

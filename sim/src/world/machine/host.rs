@@ -14,7 +14,7 @@ use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::io::storage_op::StoreOutcome;
+use quorate_node::io::storage_op::{Step, StoreOutcome};
 use quorate_node::storage::store::{MapTree, OpenError, Store};
 use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_node::types::config::{BootstrapConfig, Config};
@@ -61,6 +61,8 @@ pub(crate) struct Host {
     pub(crate) synced: LogPosition,
     /// The rows that the last process had, unless the disk has been replaced since.
     pub(crate) rows_at_crash: Option<MapTree>,
+    /// The logged steps that failed on unreadable rows, with their positions. A replay may apply them.
+    pub(crate) failed_steps: Vec<(LogPosition, Step)>,
     /// The incarnation that the node's peers know.
     pub(crate) incarnation: Incarnation,
     /// The number of consecutive failures to open the store.
@@ -213,6 +215,7 @@ impl Host {
             may_hide_rot: false,
             synced: LogPosition::ZERO,
             rows_at_crash: None,
+            failed_steps: Vec::new(),
             incarnation: Incarnation(0),
             open_failures: 0,
             was_member: false,

@@ -5,6 +5,7 @@ pub mod disk;
 pub(crate) mod host;
 pub(crate) mod hosts;
 pub(crate) mod reads;
+mod replay;
 mod stale_batches;
 pub(crate) mod storage;
 pub(crate) mod tree;

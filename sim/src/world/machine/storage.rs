@@ -5,8 +5,9 @@
 
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
+use super::replay::{check_exact_replay, check_replay_with_read_faults};
 use super::stale_batches::check_stale_batches;
-use super::tree::TreeChanges;
+use super::tree::{ReadFault, SimTree, TreeChanges};
 use crate::node_settings;
 use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
@@ -16,7 +17,7 @@ use quorate_node::io::storage_op::{StepOutcome, StoreError, StoreOutcome};
 use quorate_node::storage::store::OpenError;
 use quorate_node::storage::wal::{self, DiskError};
 use quorate_node::types::config::Config;
-use quorate_node::types::id::{NodeId, StoreToken};
+use quorate_node::types::id::{LogPosition, NodeId, StoreToken};
 use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::version::{Record, Summary};
 use quorate_traces::{CrashPoint, DiskFate, FaultKind};
@@ -121,12 +122,31 @@ impl Hosts {
         if crashes_before_report {
             return self.crash_as_planned(cx, node);
         }
+        self.apply_batch(cx, node, batch.id(), result);
+    }
+
+    /// Applies the durable operations, whose reads may fail, and reports the results to the node.
+    fn apply_batch(&mut self, cx: &mut Context, node: usize, batch: wal::BatchId, result: Result<(), DiskError>) {
+        let host = &mut self.all[node];
+        let Process::Up(running) = &mut host.process else { return };
+        let fails = self.read_errors > 0 && host.rng.below(2_000_000) < u64::from(self.read_errors);
+        let (first, tree) = (running.store.applied().next(), running.store.tree_mut());
+        tree.read_fault = fails.then(|| ReadFault::Transient(host.rng.next_u64()));
+        tree.changes = Some(TreeChanges::default());
+        let operations: Vec<_> = running.store.waiting().take_while(|_| host.is_disk_damaged).cloned().collect();
+
         let mut completed = Vec::new();
-        running.store.tree_mut().changes = Some(TreeChanges::default());
-        let committed = running.store.committed(batch.id(), result, &mut completed);
+        let committed = running.store.committed(batch, result, &mut completed);
+        running.store.tree_mut().read_fault = None;
         let TreeChanges { records, has_raft_rows } = running.store.tree_mut().changes.take().unwrap_or_default();
         if committed.is_err() {
             return self.fail_stop(cx, node);
+        }
+
+        for ((at, steps), (_, outcome)) in (first.0..).zip(operations).zip(&completed) {
+            if *outcome == (StoreOutcome::Failed { error: StoreError::Corrupt }) {
+                host.failed_steps.extend(steps.iter().map(|step| (LogPosition(at), step.clone())));
+            }
         }
         if result == Err(DiskError::Full) {
             // Space may have been freed since the batch was written, and that would not be signalled again.
@@ -283,25 +303,24 @@ impl Hosts {
             true => EmptyDisk::Bootstrap,
             false => EmptyDisk::StayBlank,
         };
+        let flushed = host.tree().clone();
+        host.failed_steps.retain(|(at, _)| *at > flushed.applied());
         match host.start(bootstrap, &config, &shape.disk, shape.seed, empty) {
-            Ok((start, lost)) => self.on_started(cx, node, start, &lost),
+            Ok((start, lost)) => self.on_started(cx, node, start, &lost, &flushed),
             Err(error) => self.on_start_failed(cx, node, error),
         }
     }
 
-    fn on_started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost]) {
+    /// Handles a process that has replayed its WAL on top of `flushed`.
+    fn on_started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost], flushed: &SimTree) {
         let rows_at_crash = self.all[node].rows_at_crash.take();
         if self.all[node].disk.has_undetected_loss() {
             cx.on_undetected_disk_loss(node);
         } else if start == Start::Recovered {
             self.check_recovered_wal(cx, node);
             check_stale_batches(cx, node, &self.all[node]);
-            let after = self.all[node].tree().all();
-            if let Some(before) = &rows_at_crash
-                .filter(|before| before.applied() == after.applied() && !self.all[node].tree().has_lost_rows())
-            {
-                cx.observe(Observation::Replayed { node, before, after });
-            }
+            rows_at_crash.iter().for_each(|before| check_exact_replay(cx, node, &self.all[node], before));
+            check_replay_with_read_faults(cx, node, &self.all[node], flushed);
         }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(detection) = &mut self.rollback_detection {

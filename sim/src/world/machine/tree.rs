@@ -7,6 +7,8 @@
 //! Damage makes a range of rows unreadable. Every read of such a row fails, regardless of later writes and restarts,
 //! until the whole tree is replaced or the node writes off the loss, which deletes the rows.
 //!
+//! A [`ReadFault`] fails other reads, for as long as the host leaves it set. The tree does not report those rows as lost.
+//!
 //! Worlds are cloned for snapshots and branches, so clones share unchanged data. The first write to a partition after a
 //! clone copies only that partition's rows.
 
@@ -20,6 +22,7 @@ use quorate_node::types::shared::Shared;
 use quorate_node::types::version::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// An ordered map that remembers which changes a crash may undo.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +37,30 @@ pub(crate) struct SimTree {
     /// Set only while the store applies a synced batch.
     #[serde(skip)]
     pub(crate) changes: Option<TreeChanges>,
+    /// Set only while the store applies or replays records.
+    #[serde(skip)]
+    pub(crate) read_fault: Option<ReadFault>,
+}
+
+/// Reads that fail although their rows are not lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ReadFault {
+    /// A quarter of the rows and ranges, chosen by this seed, fail with a transient error.
+    Transient(u64),
+    /// The stored version of one row fails, until a batch replaces it.
+    Version(Row, StoreError),
+}
+
+impl ReadFault {
+    /// Returns the error of a read that starts at `start`, and covers the rows that `is_read` accepts.
+    fn error(&self, start: &Row, is_read: impl Fn(&Row) -> bool) -> Option<StoreError> {
+        match self {
+            Self::Transient(seed) => {
+                xxh3_64_with_seed(&start.encode(), *seed).is_multiple_of(4).then_some(StoreError::Io)
+            }
+            Self::Version(row, error) => is_read(row).then_some(*error),
+        }
+    }
 }
 
 /// The changes of a tree that the step oracles check.
@@ -110,6 +137,11 @@ impl SimTree {
         self.active_damage(range).any(|lost| lost.first.range <= range && range <= lost.last.range)
     }
 
+    /// Returns whether any part of `range` has ever been unreadable.
+    pub(crate) fn was_damaged_in(&self, range: RowRange) -> bool {
+        self.damaged.iter().any(|lost| lost.first.range <= range && range <= lost.last.range)
+    }
+
     /// Returns whether any row is unreadable.
     pub(crate) fn is_damaged_anywhere(&self) -> bool {
         !self.lost().is_empty()
@@ -138,12 +170,7 @@ impl SimTree {
     }
 
     /// Simulates a crash that keeps only the first `kept` batches since the last flush.
-    pub(crate) fn roll_back(&mut self, mut kept: usize) {
-        // A real tree advances its position only with the batch after a write-off, so a crash cannot separate the two.
-        let is_write_off = |batch: &Shared<TreeBatch>| self.written_off.iter().any(|(at, _)| *at == batch.applied);
-        while kept > 0 && self.unflushed_batches.get(kept - 1).is_some_and(is_write_off) {
-            kept += 1;
-        }
+    pub(crate) fn roll_back(&mut self, kept: usize) {
         self.flush(kept.min(self.unflushed_batches.len()));
         self.unflushed_batches.clear();
         self.live = self.flushed.clone();
@@ -160,6 +187,9 @@ impl SimTree {
 
 impl Tree for SimTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        if let Some(error) = self.read_fault.as_ref().and_then(|fault| fault.error(row, |other| other == row)) {
+            return Err(error);
+        }
         if self.is_damaged(row) { Err(StoreError::Corrupt) } else { self.live.get(row) }
     }
 
@@ -169,6 +199,12 @@ impl Tree for SimTree {
         let is_before_end = |row: &Row| {
             row.range < range || (row.range == range && piece.resume.as_ref().is_none_or(|end| row.key <= *end))
         };
+        let error_of = |fault: &ReadFault| {
+            fault.error(&range.row(after.cloned().unwrap_or_default()), |row| is_after_start(row) && is_before_end(row))
+        };
+        if let Some(error) = self.read_fault.as_ref().and_then(error_of) {
+            return Err(error);
+        }
         match !self.damaged.is_empty()
             && self.active_damage(range).any(|lost| is_after_start(&lost.last) && is_before_end(&lost.first))
         {
@@ -188,6 +224,8 @@ impl Tree for SimTree {
                 }
             }
         }
+        let is_written = |row: &Row| batch.rows.iter().any(|(written, _)| written == row);
+        self.read_fault.take_if(|fault| matches!(fault, ReadFault::Version(row, _) if is_written(row)));
         self.live.change(batch.clone());
         self.unflushed_batches.push(Shared::new(batch));
         Ok(())
@@ -224,7 +262,8 @@ impl Tree for SimTree {
         self.written_off.push((at, off.clone()));
         self.apply(TreeBatch {
             rows: lost.into_iter().map(|row| (row, None)).collect(),
-            applied: at,
+            // A real tree advances its position only with the batch after a write-off.
+            applied: self.live.applied(),
             keys_more: key_count_delta,
         })
     }
