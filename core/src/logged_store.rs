@@ -39,11 +39,20 @@ pub fn released_opened(store::Opened { facts, recovered, replayed, lost, cut }: 
 ///
 /// [`Self::submit`] appends an operation to the log. Once its batch is durable, [`Self::committed`] applies it to the tree
 /// and reports its completion. Reads see only applied rows.
+///
+/// If a read of the tree fails with [`StoreError::Io`], the operation and all later ones wait. A commit marker then stays
+/// due, each attempt to seal a batch repeats the read, and the next batch reports the completions.
+///
+/// After an operation has failed with [`StoreError::Corrupt`], those that depend on it fail until [`Self::flushed`] has
+/// passed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Store<T> {
     inner: store::Store<Adapter<Box<T>>>,
     /// The steps that [`Self::waiting`] lends.
     waiting: VecDeque<NonEmpty<Step>>,
+    /// The operations that a retry has finished, and (`has_retry_failed`) whether it stopped the store.
+    retried: Vec<(id::StoreToken, StoreOutcome)>,
+    has_retry_failed: bool,
 }
 
 impl<T: Tree> Store<T> {
@@ -53,7 +62,10 @@ impl<T: Tree> Store<T> {
     /// Returns [`OpenError`] if recovery fails. Retry, or treat the disk as lost.
     pub fn open<D: Disk + ?Sized>(disk: &mut D, tree: T, options: wal::Options) -> Result<(Self, Opened), OpenError> {
         let (inner, opened) = store::Store::open(disk, Adapter(Box::new(tree)), options)?;
-        Ok((Self { inner, waiting: VecDeque::new() }, released_opened(opened)))
+        Ok((
+            Self { inner, waiting: VecDeque::new(), retried: Vec::new(), has_retry_failed: false },
+            released_opened(opened),
+        ))
     }
 
     /// Submits an operation. Reads, scans and writes that are not logged return their outcome immediately. All other
@@ -78,7 +90,7 @@ impl<T: Tree> Store<T> {
     /// Returns the steps of each operation that is not applied yet, in log order. Those of a sealed batch come first,
     /// one operation per record.
     pub fn waiting(&self) -> impl Iterator<Item = &NonEmpty<Step>> {
-        self.waiting.iter()
+        self.waiting.iter().skip(self.retried.len())
     }
 
     /// Handles completion of the batch in flight and applies the operations it made durable. Appends each finished
@@ -93,7 +105,10 @@ impl<T: Tree> Store<T> {
         result: Result<(), DiskError>,
         completed: &mut Vec<(StoreToken, StoreOutcome)>,
     ) -> Result<(), Stopped> {
-        let mut finished = Vec::new();
+        if self.has_retry_failed {
+            return Err(Stopped);
+        }
+        let mut finished = core::mem::take(&mut self.retried);
         let result = self.inner.committed(batch, result, &mut finished);
         self.report(finished, completed);
         result
@@ -102,7 +117,7 @@ impl<T: Tree> Store<T> {
     /// Fails every waiting operation with an indeterminate outcome, because nothing more will be written. For a host
     /// that keeps serving reads after [`Stopped`].
     pub fn abort_pending(&mut self, completed: &mut Vec<(StoreToken, StoreOutcome)>) {
-        let mut finished = Vec::new();
+        let mut finished = core::mem::take(&mut self.retried);
         self.inner.abort_pending(&mut finished);
         self.report(finished, completed);
     }
@@ -142,17 +157,26 @@ impl<T: Tree> Store<T> {
 
     /// Seals all waiting operations into one batch. See [`wal::Log::seal`].
     pub fn seal(&mut self) -> Option<Batch> {
+        self.retry();
         self.inner.seal()
     }
 
     /// Seals a commit marker, which proves the last batch durable when the log is idle. See [`wal::Log::seal_commit_marker`].
     pub fn seal_commit_marker(&mut self) -> Option<Batch> {
-        self.inner.seal_commit_marker()
+        self.retry();
+        // The batch that reports the retried operations is no marker if others have been submitted since.
+        self.inner.seal_commit_marker().or_else(|| if self.retried.is_empty() { None } else { self.inner.seal() })
+    }
+
+    fn retry(&mut self) {
+        if self.inner.is_stalled() {
+            self.has_retry_failed |= self.inner.retry(&mut self.retried).is_err();
+        }
     }
 
     /// Returns whether a commit marker is due. See [`Self::seal_commit_marker`].
     pub fn is_commit_marker_due(&self) -> bool {
-        self.inner.is_commit_marker_due()
+        self.inner.is_commit_marker_due() || self.inner.is_stalled()
     }
 
     /// Returns a segment to preallocate, if one is needed. See [`wal::Log::prepare`].

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::ops::DerefMut;
+use core::ops::{DerefMut, RangeInclusive};
 use quorate_node::io::storage_op::{LostRows, StoreError, StoreOutcome, WrittenOff};
 use quorate_node::storage::store::{self, Piece};
 use quorate_node::types::id::LogPosition;
@@ -47,6 +47,22 @@ pub trait Tree {
     /// Returns the rows that are permanently lost. Access to them is rejected: see [`LostRows`].
     fn lost(&self) -> Vec<LostRows> {
         Vec::new()
+    }
+
+    /// Adds rows to the lost ones, because replay could not read what it needs to restore them. Each span is within one
+    /// range, and may be lost already. The change must be durable no later than the next batch, whose position is `at`.
+    ///
+    /// The default records nothing. It accepts only partitions that have a loss already, since they will be rebuilt.
+    ///
+    /// # Errors
+    /// Fails if the loss cannot be recorded. The store then does not open, because it would serve stale rows.
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], at: LogPosition) -> Result<(), StoreError> {
+        let (known, _) = (self.lost(), at);
+        let has_loss = |span: &RangeInclusive<Row>| {
+            let row::RowRange { group, partition, .. } = span.start().range.into();
+            known.iter().any(|lost| lost.overlaps((group, partition)))
+        };
+        if spans.iter().all(has_loss) { Ok(()) } else { Err(StoreError::Corrupt) }
     }
 
     /// Stops rejecting access to the given lost rows from position `at` on. A tree that is rolled back to before `at`
@@ -106,6 +122,11 @@ impl<P: DerefMut<Target: Tree>> store::Tree for Adapter<P> {
 
     fn lost(&self) -> Vec<LostRows> {
         self.0.lost()
+    }
+
+    fn mark_lost(&mut self, spans: &[RangeInclusive<row::Row>], at: LogPosition) -> Result<(), StoreError> {
+        let released = |span: &RangeInclusive<row::Row>| span.start().clone().into()..=span.end().clone().into();
+        self.0.mark_lost(&spans.iter().map(released).collect::<Vec<_>>(), at)
     }
 
     fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {

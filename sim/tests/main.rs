@@ -10,6 +10,7 @@ mod leaks;
 mod mutants;
 mod released_api;
 mod replacement;
+mod replay;
 mod scenarios;
 mod snapshots;
 mod wal_crash;

@@ -14,6 +14,7 @@
 //! - After an I/O error during a write, reads continue, but nothing is written until a restart. A failed sync is never
 //!   retried, because the kernel may have discarded the dirty pages.
 //! - Unreadable data fails row by row.
+//! - If a write cannot read a row for lack of file descriptors or memory, all writes wait until it can.
 //!
 //! State: the store; the disk handle (here, or at the sync thread together with the batch in flight); the memtable
 //! being flushed; and whether the disk is full or has failed. Nothing is acknowledged until
@@ -28,6 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_console::warn;
 use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{Opened, Piece, Store};
 use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
@@ -133,6 +135,8 @@ pub struct DiskStore<D> {
     is_stopped: bool,
     /// Whether the last flush failed for lack of space and must be retried.
     must_retry_flush: bool,
+    /// The earliest time for the next flush that a failed write asks for.
+    next_requested_flush: Instant,
     /// When the periodic check of space, tables and directories is next due.
     next_check: Instant,
     /// Whether that check is in progress.
@@ -221,6 +225,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             alarms: alarms.clone(),
             is_stopped: false,
             must_retry_flush: false,
+            next_requested_flush: Instant::now(),
             next_check: Instant::now(),
             is_checking: false,
             is_check_stale: false,
@@ -309,6 +314,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         inline: bool,
         completions: &mut Vec<(StoreToken, StoreOutcome)>,
     ) -> Result<(), Failure> {
+        if self.store.is_stalled() && self.last_batch.elapsed() >= READ_RETRY_DELAY {
+            self.retry_stalled_writes(completions);
+        }
         if self.is_stopped || self.must_wait() || !self.commit_delay().is_zero() {
             return Ok(());
         }
@@ -332,9 +340,21 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok(())
     }
 
-    /// Returns how much longer [`Self::commit`] delays the pending writes because a flush or compaction lags. Returns
-    /// zero if there is no delay, and also if only the end of the flush can help, since that wakes the driver.
+    fn retry_stalled_writes(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        self.last_batch = Instant::now();
+        match self.store.retry(completions) {
+            Ok(()) => self.applied = self.store.applied(),
+            Err(_) => self.stop_writing("cannot apply WAL records to the LSM tree", completions),
+        }
+    }
+
+    /// Returns how much longer [`Self::commit`] delays the pending writes because a flush or compaction lags, or a read
+    /// must be repeated. Returns zero if there is no delay, and also if only the end of the flush can help, since that
+    /// wakes the driver.
     pub fn commit_delay(&self) -> Duration {
+        if self.store.is_stalled() {
+            return READ_RETRY_DELAY;
+        }
         let delay = self.backlog().map_or(Duration::ZERO, |backlog| backlog.batch_delay()).max(self.compaction_delay);
         if delay.is_zero() || self.store.bytes_waiting() == 0 {
             return Duration::ZERO;
@@ -500,6 +520,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.store.tree_mut().forget_prefetched();
             self.on_disk_full("no space for the WAL");
         }
+        if self.store.is_stalled() {
+            warn!(ev = "disk.slow", "writes wait until a row can be read; check the limits on open files and memory");
+        }
         self.applied = self.store.applied();
         if let Some(prepare) = self.store.prepare() {
             self.preparer.send(AllocatorJob::Prepare(prepare));
@@ -511,6 +534,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 }
 
+/// The time between attempts to apply a write whose read has failed with a transient error.
+const READ_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Larger batches indicate a bulk load, which pacing would only slow down.
 const PACED_RECORDS_MAX: u32 = 64;
 /// Maximum records in an inline commit. With so few, their clients are waiting and there is no other work to overlap

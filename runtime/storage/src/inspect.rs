@@ -207,4 +207,9 @@ impl Tree for MetadataTree {
     fn cut(&self) -> Result<LogPosition, StoreError> {
         self.rows.cut()
     }
+
+    /// This tree has no partition rows, so it never finds the updates that a record applies.
+    fn mark_lost(&mut self, _: &[std::ops::RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
+        Ok(())
+    }
 }

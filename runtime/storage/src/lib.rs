@@ -243,6 +243,8 @@ mod disk_full_tests;
 mod read_pool_tests;
 #[cfg(test)]
 mod reclaim_tests;
+#[cfg(test)]
+mod replay_tests;
 #[cfg(all(test, feature = "rocksdb"))]
 mod rocks_tests;
 #[cfg(test)]

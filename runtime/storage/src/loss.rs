@@ -65,6 +65,11 @@ impl LostRange {
         self.overlaps(first, last) && !self.written_off.contains(&(range.group, range.partition))
     }
 
+    /// Returns whether the loss includes all rows of `range` between `first` and `last`.
+    pub(super) fn includes(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
+        self.affects(range, first, first) && self.affects(range, last, last)
+    }
+
     fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
         self.first[..] <= *last && *first <= self.last[..]
     }

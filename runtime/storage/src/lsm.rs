@@ -31,7 +31,7 @@ mod tests;
 use quorate_node::types::id::{LogPosition, StoreToken};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ use crate::backend::{Backend, RowSink, Rows};
 use crate::builtin::{Builtin, MemtableKind};
 use crate::descriptors::open_tables_max;
 use crate::expiring::ExpiringKeys;
-use crate::fault::{Fault, catch_faults};
+use crate::fault::{Fault, FaultKind, catch_faults};
 use crate::loss::LostRange;
 use crate::metadata_backup::{MetadataBackup, POSITION_MAX};
 use crate::packed::{encode_in, pack_key};
@@ -119,6 +119,8 @@ pub struct LsmTree {
     applied: LogPosition,
     /// The number of rows and values that were deleted since the tree was opened.
     deletions: u64,
+    /// Whether replay has added to the lost ranges.
+    has_replay_losses: bool,
 }
 
 impl LsmTree {
@@ -161,6 +163,7 @@ impl LsmTree {
             blocking_reads: Cell::new(0),
             applied,
             deletions: 0,
+            has_replay_losses: false,
         };
         tree.metadata_rows = tree.read_metadata_rows()?;
         tree.lost = Arc::new(tree.read_lost()?);
@@ -351,6 +354,17 @@ impl LsmTree {
     pub(crate) fn flush(&self, position: LogPosition) -> Result<(), Fault> {
         self.backend.rotate_memtable();
         self.backend.flush(MetadataBackup { cut: position, own: self.metadata_rows() })
+    }
+
+    pub(crate) fn has_replay_losses(&self) -> bool {
+        self.has_replay_losses
+    }
+
+    /// Returns whether reading these rows fails for a reason that leaves them intact, such as a file's permissions.
+    fn is_inaccessible(&self, first: &[u8], last: &[u8]) -> bool {
+        let rows = self.backend.scan(first, &[last, &[0]].concat(), LogPosition(u64::MAX));
+        let read = rows.and_then(|mut rows| rows.try_for_each(|row| row.map(drop)));
+        read.is_err_and(|fault| fault.kind != FaultKind::Damaged)
     }
 
     pub(crate) fn deletions(&self) -> u64 {
@@ -548,6 +562,29 @@ impl Tree for LsmTree {
             last: loss.last.clone(),
         };
         self.lost.iter().map(lost).collect()
+    }
+
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], at: LogPosition) -> Result<(), StoreError> {
+        for span in spans {
+            let (first, last) = (span.start().encode(), span.end().encode());
+            if self.lost.values().any(|loss| loss.includes(span.start().range, &first, &last)) {
+                continue;
+            }
+            if self.is_inaccessible(&first, &last) {
+                return Err(StoreError::Io);
+            }
+
+            let number = self.lost.last_key_value().map_or(Some(0), |(number, _)| number.checked_add(1));
+            let number = number.ok_or(StoreError::Corrupt)?;
+            let reason = "a WAL record cannot be replayed, because a row that it reads is damaged";
+            let loss = LostRange::new([first, last], "tree".into(), reason.to_owned());
+            let (name, value) = lost_row((&number, &loss));
+            self.backend.write(&mut std::iter::once((name, Some(value))), at).map_err(|_| StoreError::Io)?;
+            self.alarms.raise(AlarmKind::Damaged, &loss.file, None, loss.to_string());
+            Arc::make_mut(&mut self.lost).insert(number, loss);
+            self.has_replay_losses = true;
+        }
+        Ok(())
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {

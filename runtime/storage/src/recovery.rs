@@ -14,6 +14,9 @@
 //!    local replicas count as lost.
 //! 5. None of these apply: the node must not start, and reports which file is at fault.
 //!
+//! Replay can find damage too, and then marks the rows that it cannot restore as lost. The tree is flushed and opened a
+//! second time, which repairs it as above.
+//!
 //! The old tree is set aside as `tree.damaged`, and is deleted only when the next damaged tree takes its place. A new
 //! tree is complete on disk before it is renamed into place, so a crash at any point leaves one of the two.
 
@@ -29,7 +32,7 @@ use quorate_node::storage::store::{OpenError, Opened, Store, Tree};
 use quorate_node::storage::wal::{self, Disk, DiskError};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::alarms::Alarms;
+use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 use crate::blobs::{self, damaged_blobs};
 use crate::builtin::MemtableKind;
@@ -115,6 +118,26 @@ pub(super) const TABLES: &str = "tables";
 
 /// Opens the store from the tree in `folder` and the WAL on `disk`, repairing the tree if necessary and possible.
 pub(super) fn open<D: Disk>(
+    engine: DiskEngine,
+    disk: &mut D,
+    folder: &Path,
+    options: &DiskOptions,
+    alarms: &Alarms,
+) -> Result<(Store<LsmTree>, Opened), StartError> {
+    let (store, opened) = open_with_repair(engine, disk, folder, options, alarms)?;
+    if !store.tree().has_replay_losses() || !opened.lost.is_empty() {
+        return Ok((store, opened));
+    }
+    // The node acts on these losses, so a later replay must not find others in their place.
+    store.tree().flush(store.applied()).map_err(|fault| start_error(folder, fault))?;
+    drop(store);
+    // The damage that remains raises its alarms again.
+    alarms.clear(AlarmKind::Damaged);
+    let (store, reopened) = open_with_repair(engine, disk, folder, options, alarms)?;
+    Ok((store, Opened { replayed: opened.replayed, cut: opened.cut, ..reopened }))
+}
+
+fn open_with_repair<D: Disk>(
     engine: DiskEngine,
     disk: &mut D,
     folder: &Path,

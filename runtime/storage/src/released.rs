@@ -13,6 +13,7 @@ use quorate_core::types::id::{LogPosition, StoreToken};
 use quorate_core::types::row::{Row, RowRange, RowValue};
 use quorate_node::storage::store;
 use quorate_node::types::id;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
@@ -142,6 +143,11 @@ impl Tree for LsmTree {
 
     fn lost(&self) -> Vec<LostRows> {
         store::Tree::lost(self)
+    }
+
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], at: LogPosition) -> Result<(), StoreError> {
+        let internal = |span: &RangeInclusive<Row>| span.start().clone().into()..=span.end().clone().into();
+        store::Tree::mark_lost(self, &spans.iter().map(internal).collect::<Vec<_>>(), at)
     }
 
     fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -53,6 +53,8 @@ struct Overlay<T> {
     base: Option<T>,
     changes: BTreeMap<Row, Option<RowValue>>,
     applied: Option<LogPosition>,
+    /// The rows that replay could not restore. Reads return them, so the caller must leave them out.
+    stale: Vec<RangeInclusive<Row>>,
 }
 
 impl StoredReplicas {
@@ -78,7 +80,7 @@ impl StoredReplicas {
             DiskEngine::RocksDb => crate::inspect::open_rocksdb(&tree, &OPTIONS),
         };
         let base = base.map_err(|error| StartError::Tree { folder: tree.display().to_string(), error })?;
-        let (overlay, mut disk) = (Overlay { base, changes: BTreeMap::new(), applied: None }, LogView::new(&log));
+        let (overlay, mut disk) = (Overlay::on(base), LogView::new(&log));
         let (store, opened) =
             Store::open(&mut disk, overlay, wal::Options::default()).map_err(|error| disk.explain(error))?;
         let Some(identity) = opened.facts.identity.filter(|identity| identity.stage == IdentityStage::Member) else {
@@ -124,10 +126,13 @@ impl StoredReplicas {
             if location == Some(group) { visit(&key, &record) } else { Ok(()) }
         };
         let unapplied = self.unapplied_updates(group, partition);
-        let mut is_complete = unapplied.is_some();
+        let (tree, range) = (self.store.tree(), RowRange::data(group, partition));
+        let stale: Vec<_> = tree.stale_in(range).collect();
+        let mut is_complete = unapplied.is_some() && stale.is_empty();
         let mut unapplied = unapplied.unwrap_or_default();
-        for row in rows(self.store.tree(), RowRange::data(group, partition), None) {
+        for row in rows(tree, range, None) {
             match row.ok().and_then(|(key, value)| Some((key, value.into_record()?))) {
+                Some((key, _)) if stale.iter().any(|span| span.contains(&range.row(key.clone()))) => {}
                 Some((key, record)) => visit(key.clone(), Record::joined(unapplied.remove(&key), record))?,
                 None => is_complete = false,
             }
@@ -143,6 +148,9 @@ impl StoredReplicas {
         if !self.cluster.is_chain(group) {
             return Some(records);
         }
+        if tree.stale_in(range).next().is_some() {
+            return None;
+        }
         let settled = match tree.get(&row_at(range, 0)).ok()? {
             Some(RowValue::Bytes(bytes)) => ChainCheckpoint::decode(&bytes)?.settled,
             Some(RowValue::Record(_)) => return None,
@@ -157,6 +165,16 @@ impl StoredReplicas {
             }
         }
         Some(records)
+    }
+}
+
+impl<T> Overlay<T> {
+    fn on(base: Option<T>) -> Self {
+        Self { base, changes: BTreeMap::new(), applied: None, stale: Vec::new() }
+    }
+
+    fn stale_in(&self, range: RowRange) -> impl Iterator<Item = &RangeInclusive<Row>> {
+        self.stale.iter().filter(move |span| span.start().range == range)
     }
 }
 
@@ -198,6 +216,11 @@ impl<T: Tree> Tree for Overlay<T> {
 
     fn lost(&self) -> Vec<LostRows> {
         self.base.as_ref().map(Tree::lost).unwrap_or_default()
+    }
+
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
+        self.stale.extend_from_slice(spans);
+        Ok(())
     }
 }
 
@@ -266,7 +289,7 @@ mod tests {
         ) {
             let mut model = MapTree::default();
             model.change(flushed);
-            let mut overlay = Overlay { base: Some(model.clone()), changes: BTreeMap::new(), applied: None };
+            let mut overlay = Overlay::on(Some(model.clone()));
             model.change(replayed.clone());
             overlay.apply(replayed).unwrap();
             let after = after.map(|key| Bytes::from(vec![key]));

@@ -284,6 +284,9 @@ impl Hosts {
             Some(StoreOutcome::Found { .. } | StoreOutcome::Scanned { .. }) => unreachable!("a write returns no rows"),
             Some(StoreOutcome::Failed { error }) => on_store_error(cx, *error),
         }
+        if running.store.needs_flush() {
+            self.start_flush(cx, node);
+        }
         completed.extend(outcome.map(|outcome| (token, outcome)));
     }
 

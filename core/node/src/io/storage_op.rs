@@ -150,6 +150,11 @@ pub struct LostRows {
 }
 
 impl LostRows {
+    /// Returns whether the lost range includes a row from `first` to `last`.
+    pub(crate) fn intersects(&self, first: &Row, last: &Row) -> bool {
+        self.first <= last.encode() && first.encode() <= self.last
+    }
+
     /// Returns whether the lost range may include rows of the partition, of any kind.
     pub fn overlaps(&self, (group, partition): (GroupId, PartitionId)) -> bool {
         RowKind::ALL.into_iter().filter(|kind| !kind.is_own()).any(|kind| {

@@ -234,9 +234,12 @@ impl Driver {
         let (started_at, completed_before) = (self.clock.now().monotonic, self.completions.len());
         // Ask first: a delay that ended just after the attempt would leave the writes without a timer.
         let pause = self.engine.commit_delay();
+        self.engine.commit_writes(self.stalls.are_syncs_fast(), &mut self.completions)?;
+        // An inline commit that completes nothing may have to repeat a read.
+        let is_waiting = pause.is_zero() && self.completions.len() == completed_before;
+        let pause = if is_waiting { self.engine.commit_delay() } else { pause };
         self.delayed_commit =
             (!pause.is_zero()).then(|| started_at + Duration::from_micros(pause.as_micros() as u64 + 1));
-        self.engine.commit_writes(self.stalls.are_syncs_fast(), &mut self.completions)?;
         self.now = self.clock.now();
         self.stalls.on_commit(self.now.monotonic.since(started_at));
         if self.completions.len() > completed_before {

@@ -13,10 +13,12 @@ use crate::reserve::Space;
 use crate::segments::{AllocatorJob, ReserveState};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Limits the small tables that writes to damaged data cause. The damage may keep compaction from merging them.
+const REQUESTED_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Runs once per second: checks free space and the directories, continues the scrub, and retries writes that found
-    /// the disk full.
+    /// Runs once per second: checks free space and the directories, continues the scrub, retries writes that found the
+    /// disk full, and flushes if refused writes wait for that.
     pub(super) fn run_periodic_checks(&mut self) {
         self.next_check = Instant::now() + INTERVAL;
         if !self.is_checking {
@@ -41,6 +43,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         {
             self.must_retry_flush = false;
             self.send_flush(position);
+        }
+        let can_flush = self.flushing.is_none() && !self.is_stopped && Instant::now() >= self.next_requested_flush;
+        if self.store.needs_flush() && can_flush && self.store.tree_mut().rotate_memtable() {
+            self.next_requested_flush = Instant::now() + REQUESTED_FLUSH_INTERVAL;
+            self.send_flush(self.applied);
         }
     }
 

@@ -40,7 +40,7 @@ pub(super) fn check_replay_with_read_faults(cx: &mut Context, node: usize, host:
         let (mut disk, mut tree) = (host.disk.clone(), flushed.clone());
         disk.disarm();
         disk.set_capacity(u64::MAX);
-        tree.read_fault = Some(ReadFault::Version(row.clone(), error));
+        tree.read_fault = Some(Box::new(ReadFault::Version(row.clone(), error)));
         match Store::open(&mut disk, tree, options.clone()) {
             Ok((mut store, _)) => {
                 let points = store.take_reached().names();

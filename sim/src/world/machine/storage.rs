@@ -117,32 +117,49 @@ impl Hosts {
         let result = written.and_then(|()| batch.sync(&mut host.disk));
         if result == Ok(()) {
             running.ends_with_marker = batch.records() == 0;
-            cx.observe(Observation::Synced { node });
         }
         if crashes_before_report {
+            if result == Ok(()) {
+                cx.observe(Observation::Synced { node });
+            }
             return self.crash_as_planned(cx, node);
         }
-        self.apply_batch(cx, node, batch.id(), result);
+        self.apply_batch(cx, node, Some(batch.id()), result);
     }
 
-    /// Applies the durable operations, whose reads may fail, and reports the results to the node.
-    fn apply_batch(&mut self, cx: &mut Context, node: usize, batch: wal::BatchId, result: Result<(), DiskError>) {
+    /// Applies the durable operations, whose reads may fail, and reports the results to the node. Without a
+    /// `batch`, this is the retry of a stalled store.
+    fn apply_batch(
+        &mut self,
+        cx: &mut Context,
+        node: usize,
+        batch: Option<wal::BatchId>,
+        result: Result<(), DiskError>,
+    ) {
         let host = &mut self.all[node];
         let Process::Up(running) = &mut host.process else { return };
         let fails = self.read_errors > 0 && host.rng.below(2_000_000) < u64::from(self.read_errors);
         let (first, tree) = (running.store.applied().next(), running.store.tree_mut());
-        tree.read_fault = fails.then(|| ReadFault::Transient(host.rng.next_u64()));
+        tree.read_fault = fails.then(|| Box::new(ReadFault::Transient(host.rng.next_u64())));
         tree.changes = Some(TreeChanges::default());
         let operations: Vec<_> = running.store.waiting().take_while(|_| host.is_disk_damaged).cloned().collect();
 
         let mut completed = Vec::new();
-        let committed = running.store.committed(batch, result, &mut completed);
+        let committed = match batch {
+            Some(batch) => running.store.committed(batch, result, &mut completed),
+            None => running.store.retry(&mut completed),
+        };
         running.store.tree_mut().read_fault = None;
         let TreeChanges { records, has_raft_rows } = running.store.tree_mut().changes.take().unwrap_or_default();
         if committed.is_err() {
             return self.fail_stop(cx, node);
         }
 
+        if result == Ok(()) {
+            // Reads do not see the stalled operations, so to the oracles the others are a batch of their own.
+            cx.observe(Observation::Sealed { node, records: completed.len() as u32 });
+            cx.observe(Observation::Synced { node });
+        }
         for ((at, steps), (_, outcome)) in (first.0..).zip(operations).zip(&completed) {
             if *outcome == (StoreOutcome::Failed { error: StoreError::Corrupt }) {
                 host.failed_steps.extend(steps.iter().map(|step| (LogPosition(at), step.clone())));
@@ -191,14 +208,19 @@ impl Hosts {
 
     /// Flushes the tree periodically, so that the WAL can release segments.
     fn maybe_flush(&mut self, cx: &mut Context, node: usize) {
+        let Some(running) = self.all[node].running_mut() else { return };
+        running.batches_unflushed += 1;
+        if running.batches_unflushed >= cx.plan.shape.disk.flush_after_batches || running.store.needs_flush() {
+            self.start_flush(cx, node);
+        }
+    }
+
+    /// Starts a flush of the tree, unless one is running.
+    pub(in crate::world) fn start_flush(&mut self, cx: &mut Context, node: usize) {
         let plan = &cx.plan.shape.disk;
         let host = &mut self.all[node];
         let (generation, slow_by) = (host.generation, host.extra_disk_latency);
-        let Process::Up(running) = &mut host.process else { return };
-        running.batches_unflushed += 1;
-        if running.flushing || running.batches_unflushed < plan.flush_after_batches {
-            return;
-        }
+        let Some(running) = host.running_mut().filter(|running| !running.flushing) else { return };
         running.batches_unflushed = 0;
         running.flushing = true;
         let position = running.store.tree().applied();
@@ -232,10 +254,11 @@ impl Hosts {
         }
     }
 
+    /// Schedules the next commit marker, or the retry of a stalled store.
     fn schedule_commit_marker(&mut self, cx: &mut Context, node: usize) {
         let generation = self.all[node].generation;
         let Some(running) = self.all[node].running_mut() else { return };
-        if running.is_marker_scheduled || !running.store.is_commit_marker_due() {
+        if running.is_marker_scheduled || !(running.store.is_commit_marker_due() || running.store.is_stalled()) {
             return;
         }
         running.is_marker_scheduled = true;
@@ -245,6 +268,9 @@ impl Hosts {
     pub(crate) fn write_commit_marker(&mut self, cx: &mut Context, node: usize) {
         let Some(running) = self.all[node].running_mut() else { return };
         running.is_marker_scheduled = false;
+        if running.store.is_stalled() {
+            return self.apply_batch(cx, node, None, Ok(()));
+        }
         if running.batch.is_some() {
             return;
         }
@@ -314,6 +340,9 @@ impl Hosts {
     /// Handles a process that has replayed its WAL on top of `flushed`.
     fn on_started(&mut self, cx: &mut Context, node: usize, start: Start, lost: &[wal::Lost], flushed: &SimTree) {
         let rows_at_crash = self.all[node].rows_at_crash.take();
+        if self.all[node].tree().losses() > flushed.losses() && lost.is_empty() {
+            self.on_replay_losses(cx, node, flushed);
+        }
         if self.all[node].disk.has_undetected_loss() {
             cx.on_undetected_disk_loss(node);
         } else if start == Start::Recovered {
@@ -340,6 +369,21 @@ impl Hosts {
         cx.outputs.push(NodeOutput::Started { node: node as u32 });
         // The first tick starts the boot sequence.
         self.feed_input(cx, node, Input::Tick);
+    }
+
+    /// Flushes a tree in which replay has marked rows as lost, as a server does.
+    fn on_replay_losses(&mut self, cx: &mut Context, node: usize, before: &SimTree) {
+        let Host { process: Process::Up(running), disk, is_disk_damaged, .. } = &mut self.all[node] else { return };
+        if !*is_disk_damaged {
+            cx.observe(Observation::OpenFailed { node, reason: "replay reports rows as lost".to_owned() });
+        }
+        running.flushed(running.store.applied(), disk);
+        for key in 0..cx.keys.len() {
+            let row = cx.keys[key].row();
+            if running.store.tree().is_damaged(&row) && !before.is_damaged(&row) {
+                cx.observe(Observation::RecordDamaged { node, key });
+            }
+        }
     }
 
     /// Checks that a WAL that reports no loss reaches its last durable position. Bit rot excuses a shorter WAL only if

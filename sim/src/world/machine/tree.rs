@@ -22,6 +22,7 @@ use quorate_node::types::shared::Shared;
 use quorate_node::types::version::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// An ordered map that remembers which changes a crash may undo.
@@ -39,7 +40,7 @@ pub(crate) struct SimTree {
     pub(crate) changes: Option<TreeChanges>,
     /// Set only while the store applies or replays records.
     #[serde(skip)]
-    pub(crate) read_fault: Option<ReadFault>,
+    pub(crate) read_fault: Option<Box<ReadFault>>,
 }
 
 /// Reads that fail although their rows are not lost.
@@ -87,6 +88,11 @@ impl SimTree {
     /// Returns whether any row has ever been unreadable.
     pub(crate) fn has_lost_rows(&self) -> bool {
         !self.damaged.is_empty()
+    }
+
+    /// Returns the number of ranges that have ever been unreadable.
+    pub(crate) fn losses(&self) -> usize {
+        self.damaged.len()
     }
 
     /// Returns the value of a row.
@@ -187,7 +193,7 @@ impl SimTree {
 
 impl Tree for SimTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        if let Some(error) = self.read_fault.as_ref().and_then(|fault| fault.error(row, |other| other == row)) {
+        if let Some(error) = self.read_fault.as_deref().and_then(|fault| fault.error(row, |other| other == row)) {
             return Err(error);
         }
         if self.is_damaged(row) { Err(StoreError::Corrupt) } else { self.live.get(row) }
@@ -202,7 +208,7 @@ impl Tree for SimTree {
         let error_of = |fault: &ReadFault| {
             fault.error(&range.row(after.cloned().unwrap_or_default()), |row| is_after_start(row) && is_before_end(row))
         };
-        if let Some(error) = self.read_fault.as_ref().and_then(error_of) {
+        if let Some(error) = self.read_fault.as_deref().and_then(error_of) {
             return Err(error);
         }
         match !self.damaged.is_empty()
@@ -225,7 +231,7 @@ impl Tree for SimTree {
             }
         }
         let is_written = |row: &Row| batch.rows.iter().any(|(written, _)| written == row);
-        self.read_fault.take_if(|fault| matches!(fault, ReadFault::Version(row, _) if is_written(row)));
+        self.read_fault.take_if(|fault| matches!(&**fault, ReadFault::Version(row, _) if is_written(row)));
         self.live.change(batch.clone());
         self.unflushed_batches.push(Shared::new(batch));
         Ok(())
@@ -244,6 +250,15 @@ impl Tree for SimTree {
             last: last.encode(),
         };
         self.damaged.iter().filter(is_active).map(lost).collect()
+    }
+
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
+        for (first, last) in spans.iter().cloned().map(RangeInclusive::into_inner) {
+            if !self.active_damage(first.range).any(|lost| lost.first <= first && last <= lost.last) {
+                self.damage(first, last);
+            }
+        }
+        Ok(())
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {

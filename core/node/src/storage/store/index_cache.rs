@@ -14,6 +14,7 @@ use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 /// A tree with the cache in front of it.
@@ -43,18 +44,19 @@ impl CachedIndex {
 impl<T: Tree> CachedTree<T> {
     /// Loads every index. A node indexes a partition only after it has stored a cluster state of version 2 with that
     /// partition, so `facts` names them all.
-    pub(super) fn open(inner: T, facts: &DurableState) -> Self {
+    pub(super) fn open(inner: T, facts: &DurableState) -> Result<Self, StoreError> {
         let mut tree = Self { inner, indexes: BTreeMap::new(), unreadable: BTreeSet::new() };
         if let Some(identity) = &facts.identity
             && facts.cluster.all().any(|row| row.version() > ClusterVersion::INITIAL)
         {
             for partition in ClusterState::recover(identity.founding.clone(), facts.cluster.clone()).each_partition() {
-                if tree.load(partition).is_err() {
-                    tree.unreadable.insert(index_range(partition));
+                match tree.load(partition) {
+                    Err(StoreError::Corrupt) => drop(tree.unreadable.insert(index_range(partition))),
+                    loaded => loaded?,
                 }
             }
         }
-        tree
+        Ok(tree)
     }
 
     pub(super) fn load(&mut self, partition: PartitionRef) -> Result<(), StoreError> {
@@ -127,6 +129,10 @@ impl<T: Tree> Tree for CachedTree<T> {
 
     fn lost(&self) -> Vec<LostRows> {
         self.inner.lost()
+    }
+
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], at: LogPosition) -> Result<(), StoreError> {
+        self.inner.mark_lost(spans, at)
     }
 
     fn write_off(&mut self, written_off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {

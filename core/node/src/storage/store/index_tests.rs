@@ -81,7 +81,7 @@ fn status(tree: &MapTree) -> IndexStatus {
 }
 
 fn open<T: Tree>(tree: T) -> CachedTree<T> {
-    let mut tree = CachedTree::open(tree, &DurableState::default());
+    let mut tree = CachedTree::open(tree, &DurableState::default()).unwrap();
     tree.load(PARTITION).unwrap();
     tree
 }

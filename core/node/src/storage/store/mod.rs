@@ -12,16 +12,21 @@
 //! | `index` | the rows of a partition's index: Merkle leaves, entry hashes and tombstones |
 //! | `index_update`, `index_cache`, `index_check` | their maintenance, caching and verification |
 //! | `operand` | the encoding of an operation as a log record |
-//! | `replay` | recovery |
+//! | `replay`, `replay_losses` | recovery, and the rows that it cannot restore |
+//! | `failed_writes` | the writes that must wait because a replay could still apply a failed one |
 //! | `map` | an in-memory tree, also usable as a store without a log |
 //!
 //! State: the log, the tree, and the operations waiting for their batch. Recovery reads the tree's flushed position and
 //! replays the log from there.
 //!
+//! Replay must give the result of the first execution. A transient read error is therefore no outcome of a logged
+//! operation: the store stalls until [`Store::retry`] has applied it.
+//!
 //! If the log has lost acknowledged state, [`Opened::lost`] reports it and the caller decides what to do. The node must
 //! not serve from that disk.
 
 mod buffer;
+mod failed_writes;
 mod index;
 mod index_cache;
 mod index_check;
@@ -31,6 +36,7 @@ mod index_update;
 mod map;
 mod operand;
 mod replay;
+mod replay_losses;
 mod step;
 mod tree;
 
@@ -55,6 +61,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
+use failed_writes::FailedWrites;
 use index_cache::CachedTree;
 use replay::Replay;
 use serde::{Deserialize, Serialize};
@@ -126,6 +133,7 @@ pub struct Store<T> {
     /// The disk is full, so writes that need space are rejected.
     is_full: bool,
     reached: Reached,
+    failed: FailedWrites,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -143,7 +151,7 @@ impl<T: Tree> Store<T> {
     pub fn open<D: Disk + ?Sized>(disk: &mut D, tree: T, options: wal::Options) -> Result<(Self, Opened), OpenError> {
         let applied = tree.cut().map_err(OpenError::Tree)?.max(LogPosition(options.counts_from));
         let flushed_facts = facts(&tree).map_err(OpenError::Tree)?;
-        let tree = CachedTree::open(tree, &flushed_facts);
+        let tree = CachedTree::open(tree, &flushed_facts).map_err(OpenError::Tree)?;
         let mut replay = Replay::new(tree, applied, Changes::with_seed(options.salt));
         let (log, recovered) =
             Log::open(disk, options, applied, &mut |record| replay.apply_record(record)).map_err(OpenError::Log)?;
@@ -153,7 +161,8 @@ impl<T: Tree> Store<T> {
         sometimes!(reached, records == 0 && last > LogPosition::ZERO, "store: nothing to replay");
         let facts = facts(&tree).map_err(OpenError::Tree)?;
         let opened = Opened { facts, recovered: last, replayed: records, lost, cut };
-        Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached }, opened))
+        let failed = FailedWrites::default();
+        Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached, failed }, opened))
     }
 
     /// Submits an operation. Reads, scans and writes that are not logged return their outcome immediately. All other
@@ -173,6 +182,11 @@ impl<T: Tree> Store<T> {
             }
             StoreOp::Apply { steps } => steps,
         };
+        if self.failed.conflicts_with(&steps) {
+            sometimes!(self.reached, "store: a write waits for a flush after a failed one");
+            self.failed.request_flush(self.applied);
+            return Some(StoreOutcome::Failed { error: StoreError::Io });
+        }
         if self.is_full {
             let grows = steps.iter().any(needs_space);
             sometimes!(self.reached, !grows, "store: a full disk accepts a deletion or a node-local row");
@@ -212,9 +226,9 @@ impl<T: Tree> Store<T> {
         self.is_full
     }
 
-    /// Seals all waiting operations into one batch. See [`Log::seal`].
+    /// Seals all waiting operations into one batch, unless the store is stalled. See [`Log::seal`].
     pub fn seal(&mut self) -> Option<Batch> {
-        self.log.seal()
+        if self.is_stalled() { None } else { self.log.seal() }
     }
 
     /// Returns the steps of each operation that is not applied yet, in log order. Those of a sealed batch come first,
@@ -225,12 +239,12 @@ impl<T: Tree> Store<T> {
 
     /// Seals a commit marker, which proves the last batch durable when the log is idle. See [`Log::seal_commit_marker`].
     pub fn seal_commit_marker(&mut self) -> Option<Batch> {
-        self.log.seal_commit_marker()
+        if self.is_stalled() { None } else { self.log.seal_commit_marker() }
     }
 
     /// Returns whether a commit marker is due. See [`Self::seal_commit_marker`].
     pub fn is_commit_marker_due(&self) -> bool {
-        self.log.is_commit_marker_due()
+        self.log.is_commit_marker_due() && !self.is_stalled()
     }
 
     /// Returns a segment to preallocate, if one is needed. See [`Log::prepare`].
@@ -244,7 +258,7 @@ impl<T: Tree> Store<T> {
     }
 
     /// Handles completion of the batch in flight and applies the operations it made durable. Appends each finished
-    /// operation, successful or not, to `completed` in log order.
+    /// operation, successful or not, to `completed` in log order. A transient read error leaves the store stalled.
     ///
     /// # Errors
     /// Returns [`Stopped`] if the disk or the tree failed. The caller must acknowledge nothing and recover from the
@@ -271,6 +285,20 @@ impl<T: Tree> Store<T> {
         }
     }
 
+    /// Returns whether a durable operation could not be applied because of a transient read error. No write completes
+    /// until [`Self::retry`] succeeds.
+    pub fn is_stalled(&self) -> bool {
+        self.waiting.front().is_some_and(|waiting| waiting.position <= self.log.synced())
+    }
+
+    /// Continues to apply the durable operations of a stalled store.
+    ///
+    /// # Errors
+    /// As for [`Self::committed`].
+    pub fn retry(&mut self, completed: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Stopped> {
+        self.apply(self.log.synced(), completed)
+    }
+
     /// Fails every waiting operation with an indeterminate outcome, because nothing more will be written. For a host
     /// that keeps serving reads after [`Stopped`].
     pub fn abort_pending(&mut self, completed: &mut Vec<(StoreToken, StoreOutcome)>) {
@@ -294,23 +322,46 @@ impl<T: Tree> Store<T> {
         let (mut changes, mut before) = (Changes::with_seed(self.log.salt()), self.applied);
         changes.reserve(count);
         completed.reserve(count);
-        for PendingOperation { token, steps, position } in self.waiting.drain(..count) {
-            step::write_off(&mut self.tree, &mut changes, &steps, [before, position]).map_err(|_| Stopped)?;
-            before = position;
-            let outcome = step::outcome(&self.tree, &mut changes, steps, position);
+        for _ in 0..count {
+            let &PendingOperation { token, ref steps, position } = &self.waiting[0];
+            step::write_off(&mut self.tree, &mut changes, steps, [before, position]).map_err(|_| Stopped)?;
+            let result = match self.failed.conflicts_with(steps) {
+                true => Err(StoreError::Corrupt),
+                false => step::apply(&self.tree, &mut changes, steps),
+            };
+            let outcome = match result {
+                Ok(done) => StoreOutcome::Applied { done, at: position },
+                Err(error @ StoreError::Corrupt) => {
+                    self.failed.insert(steps, position);
+                    StoreOutcome::Failed { error }
+                }
+                Err(StoreError::Io | StoreError::Full) => break,
+            };
             completed.push((token, outcome));
+            self.waiting.pop_front();
+            before = position;
         }
+        sometimes!(self.reached, before < synced, "store: a transient read error stalls a durable write");
         sometimes!(self.reached, !self.waiting.is_empty(), "store: more operations wait behind the committed batch");
         self.reached.join(changes.take_reached());
-        self.tree.apply(changes.take(synced)).map_err(|_| Stopped)?;
-        self.applied = synced;
+        if before > self.applied {
+            self.tree.apply(changes.take(before)).map_err(|_| Stopped)?;
+            self.applied = before;
+        }
         Ok(())
     }
 
     /// Releases the log up to `applied`, which the tree has flushed durably. Returns the segments for the host to
     /// delete.
     pub fn flushed(&mut self, applied: LogPosition) -> Vec<SegmentId> {
+        self.failed.on_flushed(applied);
         self.log.release(applied)
+    }
+
+    /// Returns whether the host should flush the tree soon. After a write has failed on corrupt data, those that depend
+    /// on it are refused until a flush.
+    pub fn needs_flush(&self) -> bool {
+        self.failed.needs_flush()
     }
 
     /// Returns the coverage points that the store and the log reached since the last call.
@@ -442,7 +493,10 @@ pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
     if let Err(error) = step::write_off(tree, &mut changes, &steps, [applied, at]) {
         return StoreOutcome::Failed { error };
     }
-    let outcome = step::outcome(tree, &mut changes, steps, at);
+    let outcome = match step::apply(tree, &mut changes, &steps) {
+        Ok(done) => StoreOutcome::Applied { done, at },
+        Err(error) => StoreOutcome::Failed { error },
+    };
     match tree.apply(changes.take(at)) {
         Ok(()) => outcome,
         Err(error) => StoreOutcome::Failed { error },

@@ -4,14 +4,15 @@
 //! Normal execution, WAL replay, the in-memory store, the simulator and the exhaustive search all use this code, so
 //! they cannot disagree about a merge.
 //!
-//! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back.
+//! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back. Only replay, which must
+//! assume that an operation succeeded, works around unreadable rows: see [`apply_readable`].
 
 use super::buffer::WriteBuffer;
 use super::index::header_row;
 use super::index_update::{self, DataChange, IndexedState, RowAccess};
 use super::tree::{Piece, Tree, TreeBatch};
-use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOutcome};
-use crate::types::chain_update::{STUB_BYTES_MAX, STUBS, Update, row_at};
+use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError};
+use crate::types::chain_update::{ChainCheckpoint, STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::PartitionRef;
 use crate::types::id::{Key, LogPosition};
@@ -30,6 +31,8 @@ pub(super) struct Changes {
     key_count_delta: i64,
     /// The changes of data rows that their index does not have yet. Empty between operations.
     unindexed: Vec<DataChange>,
+    /// The records that could not be read. Set only within [`apply_readable`].
+    unreadable: Option<Vec<Row>>,
     reached: Reached,
 }
 
@@ -102,6 +105,11 @@ impl Changes {
         self.insert(row, record.map(RowValue::Record));
     }
 
+    /// Discards the index of a range's partition. A backfill builds it again.
+    fn discard_index(&mut self, range: RowRange) {
+        self.insert(header_row(PartitionRef::new(range.group, range.partition)), None);
+    }
+
     /// Brings the indexes up to date with the data rows.
     fn update_indexes<T: Tree + ?Sized>(&mut self, tree: &T) {
         if self.unindexed.is_empty() {
@@ -170,7 +178,7 @@ impl Changes {
 pub(super) fn apply<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
-    steps: NonEmpty<Step>,
+    steps: &NonEmpty<Step>,
 ) -> Result<NonEmpty<StepOutcome>, StoreError> {
     let NonEmpty { first, more } = steps;
     if more.is_empty() && !matches!(first, Step::Settle { .. } | Step::Backfill(_)) {
@@ -181,7 +189,7 @@ pub(super) fn apply<T: Tree + ?Sized>(
     }
     changes.rows.set_savepoint();
     let key_count_delta = changes.key_count_delta;
-    let done = apply_steps(tree, changes, NonEmpty { first, more });
+    let done = apply_steps(tree, changes, steps);
     if done.is_ok() {
         changes.rows.release_savepoint();
     } else {
@@ -195,7 +203,7 @@ pub(super) fn apply<T: Tree + ?Sized>(
 fn apply_steps<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
-    NonEmpty { first, more }: NonEmpty<Step>,
+    NonEmpty { first, more }: &NonEmpty<Step>,
 ) -> Result<NonEmpty<StepOutcome>, StoreError> {
     let mut done = NonEmpty { first: apply_step(tree, changes, first)?, more: Vec::with_capacity(more.len()) };
     for step in more {
@@ -209,46 +217,50 @@ fn apply_steps<T: Tree + ?Sized>(
     Ok(done)
 }
 
-/// Calls [`apply`] and converts the result to a [`StoreOutcome`].
-pub(super) fn outcome<T: Tree + ?Sized>(
+/// Applies as much of one step as can be computed. Also returns the unreadable records that it has left unchanged.
+///
+/// # Errors
+/// Fails if the step has had no effect at all.
+pub(super) fn apply_readable<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
-    steps: NonEmpty<Step>,
-    at: LogPosition,
-) -> StoreOutcome {
-    match apply(tree, changes, steps) {
-        Ok(done) => StoreOutcome::Applied { done, at },
-        Err(error) => StoreOutcome::Failed { error },
-    }
+    step: &Step,
+) -> (Result<(), StoreError>, Vec<Row>) {
+    changes.unreadable = Some(Vec::new());
+    let result = apply(tree, changes, &NonEmpty::one(step.clone())).map(drop);
+    (result, changes.unreadable.take().unwrap_or_default())
 }
 
-fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> Result<StepOutcome, StoreError> {
+fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: &Step) -> Result<StepOutcome, StoreError> {
     match step {
         Step::Backfill(backfill) => {
-            let backfill = Backfill { seed: backfill.seed.filter(|_| tree.indexes_hashes()), ..backfill };
+            let backfill = Backfill { seed: backfill.seed.filter(|_| tree.indexes_hashes()), ..*backfill };
             Ok(StepOutcome::Cleared { resume: index_update::backfill(&mut Overlay { tree, changes }, backfill)? })
         }
-        Step::Merge { row, record } => merge(tree, changes, row, record),
-        Step::AssignDot { row, put } => assign_dot(tree, changes, row, &put),
-        Step::Purge { row, expected } => purge(tree, changes, row, expected),
+        Step::Merge { row, record } => merge(tree, changes, row.clone(), record.clone()),
+        Step::AssignDot { row, put } => assign_dot(tree, changes, row.clone(), put),
+        Step::Purge { row, expected } => purge(tree, changes, row.clone(), expected.clone()),
         // Only a corrupt log has such a step.
         Step::Put { row, .. } if row.range.kind == RowKind::Data => Err(StoreError::Corrupt),
         Step::Put { row, value } => {
-            changes.insert(row, Some(RowValue::Bytes(value)));
+            changes.insert(row.clone(), Some(RowValue::Bytes(value.clone())));
             Ok(StepOutcome::Written)
         }
         Step::Delete { row } => {
-            let stored = if row.range.kind == RowKind::Data { changes.get(tree, &row) } else { Ok(None) };
+            let stored = if row.range.kind == RowKind::Data { changes.get(tree, row) } else { Ok(None) };
             // An unreadable row can still be deleted. It was not included in the key count, but its index rows are
             // unknown, so the index is discarded.
-            let stored = stored.unwrap_or_else(|_| {
-                changes.insert(header_row(PartitionRef::new(row.range.group, row.range.partition)), None);
-                None
-            });
-            changes.replace(tree, row, IndexedState::of(stored.as_ref().and_then(RowValue::record)), None);
+            let stored = match stored {
+                Err(StoreError::Corrupt) => {
+                    changes.discard_index(row.range);
+                    None
+                }
+                stored => stored?,
+            };
+            changes.replace(tree, row.clone(), IndexedState::of(stored.as_ref().and_then(RowValue::record)), None);
             Ok(StepOutcome::Written)
         }
-        Step::DeleteRange { range, after, bytes_max } => {
+        &Step::DeleteRange { range, ref after, bytes_max } => {
             let is_unlimited = range.kind == RowKind::Hint && bytes_max == u32::MAX;
             let bytes_max = if is_unlimited { bytes_max } else { bytes_max.min(SCAN_BYTES_MAX) };
             let piece = match changes.scan(tree, range, after.as_ref(), bytes_max) {
@@ -261,8 +273,8 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> 
             }
             Ok(StepOutcome::Cleared { resume: piece.resume })
         }
-        Step::Expire { range, by, bytes_max } => expire(tree, changes, range, by, bytes_max),
-        Step::Settle { range, after, up_to } => apply_chain_updates(tree, changes, range, after, up_to),
+        &Step::Expire { range, by, bytes_max } => expire(tree, changes, range, by, bytes_max),
+        &Step::Settle { range, after, up_to } => apply_chain_updates(tree, changes, range, after, up_to),
         Step::Fact(fact) => {
             let row = fact.row();
             let stored = match changes.get(tree, &row)? {
@@ -270,7 +282,7 @@ fn apply_step<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, step: Step) -> 
                 Some(RowValue::Record(_)) => return Err(StoreError::Corrupt),
                 None => None,
             };
-            if stored.is_none_or(|stored| !stored.takes_precedence_over(&fact)) {
+            if stored.is_none_or(|stored| !stored.takes_precedence_over(fact)) {
                 changes.insert(row, Some(RowValue::Bytes(fact.encode())));
             }
             Ok(StepOutcome::Written)
@@ -340,7 +352,10 @@ fn expire<T: Tree + ?Sized>(
             break;
         }
         let row = range.row(index_key.slice(EXPIRY_PREFIX_BYTES..));
-        let stored = stored_record(tree, changes, &row)?;
+        let stored = match stored_record(tree, changes, &row) {
+            Err(StoreError::Corrupt) if changes.unreadable.is_some() => continue,
+            stored => stored?,
+        };
         let before = IndexedState::of(stored.as_ref());
         let remaining = stored.map(|stored| stored.without_expired(by));
         bytes_left = bytes_left.saturating_sub(remaining.as_ref().map_or(0, Record::value_bytes));
@@ -369,14 +384,25 @@ fn apply_chain_updates<T: Tree + ?Sized>(
     after: u64,
     up_to: u64,
 ) -> Result<StepOutcome, StoreError> {
-    let data = RowRange { kind: RowKind::Data, ..range };
+    let (data, mut settled) = (RowRange { kind: RowKind::Data, ..range }, None);
     // `after` may come from a disk, so `after + 1` could overflow.
     for position in (after..up_to).map(|before| before + 1) {
         let row = row_at(range, position);
-        let Some(RowValue::Bytes(bytes)) = changes.get(tree, &row)? else { return Err(StoreError::Corrupt) };
+        let Some(RowValue::Bytes(bytes)) = changes.get(tree, &row)? else {
+            // A WAL of release 0.3.0 can hold a step that failed, and its retry. Replay applies both, and the first has
+            // deleted the oldest stubs.
+            let settled = *settled.insert(settled.map_or_else(|| settled_position(tree, changes, range), Ok)?);
+            if position <= settled {
+                continue;
+            }
+            return Err(StoreError::Corrupt);
+        };
         let update = Update::decode(&bytes).ok_or(StoreError::Corrupt)?;
         if let Some(record) = update.record() {
-            merge(tree, changes, data.row(update.key.bytes().clone()), record)?;
+            match merge(tree, changes, data.row(update.key.bytes().clone()), record) {
+                Err(StoreError::Corrupt) if changes.unreadable.is_some() => overwrite(tree, changes, range, &update)?,
+                merged => drop(merged?),
+            }
         }
         if let Some(dropped_stub) = update.sequence().checked_sub(STUBS).filter(|position| *position > 0) {
             changes.insert(row_at(range, dropped_stub), None);
@@ -388,13 +414,61 @@ fn apply_chain_updates<T: Tree + ?Sized>(
     Ok(StepOutcome::Written)
 }
 
+/// Returns the sequence number up to which a chain's stored checkpoint has applied its updates.
+fn settled_position<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, range: RowRange) -> Result<u64, StoreError> {
+    match changes.get(tree, &row_at(range, 0))? {
+        Some(RowValue::Bytes(bytes)) => Ok(ChainCheckpoint::decode(&bytes).ok_or(StoreError::Corrupt)?.settled),
+        Some(RowValue::Record(_)) => Err(StoreError::Corrupt),
+        None => Ok(0),
+    }
+}
+
+/// Restores a data row that has just proved unreadable from a chain update. The update is newer than the row, or else
+/// the row is ahead of the checkpoint, and a later update restores it.
+fn overwrite<T: Tree + ?Sized>(
+    tree: &T,
+    changes: &mut Changes,
+    range: RowRange,
+    update: &Update,
+) -> Result<(), StoreError> {
+    let row = RowRange { kind: RowKind::Data, ..range }.row(update.key.bytes().clone());
+    let is_lost = tree.lost().iter().any(|lost| lost.intersects(&row, &row));
+    if is_lost || update.sequence() <= settled_position(tree, changes, range)? {
+        return Ok(());
+    }
+
+    // The row's expiry time is unknown, and nothing else removes an outdated entry from a chain's expiry index.
+    let (expiry_index, mut next) = (RowRange { kind: RowKind::Expiry, ..range }, Some(None));
+    while let Some(after) = next {
+        let piece = match changes.scan(tree, expiry_index, after.as_ref(), SCAN_BYTES_MAX) {
+            // No sweep gets past the unreadable entries either.
+            Err(StoreError::Corrupt) => break,
+            scanned => scanned?,
+        };
+        let entries = piece.rows.into_iter().filter(|(key, _)| key.get(EXPIRY_PREFIX_BYTES..) == Some(&row.key));
+        entries.for_each(|(key, _)| changes.insert(expiry_index.row(key), None));
+        next = piece.resume.map(Some);
+    }
+
+    sometimes!(changes.reached, "store: replay overwrites an unreadable row with a chain update");
+    changes.unreadable.iter_mut().for_each(|unreadable| unreadable.retain(|other| *other != row));
+    changes.discard_index(range);
+    // Most rows hold a value. If this one did not, the key count is one too low.
+    changes.replace(tree, row, IndexedState { has_value: true, ..IndexedState::default() }, update.record());
+    Ok(())
+}
+
 /// Reads the record in a row of a kind that holds records.
 fn stored_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
-    match changes.get(tree, row)? {
-        Some(RowValue::Record(record)) => Ok(Some(record)),
+    match changes.get(tree, row) {
+        Ok(Some(RowValue::Record(record))) => Ok(Some(record)),
+        Ok(None) => Ok(None),
         // Quorate never writes anything but a record to a row of this kind.
-        Some(RowValue::Bytes(_)) => Err(StoreError::Corrupt),
-        None => Ok(None),
+        Ok(Some(RowValue::Bytes(_))) | Err(StoreError::Corrupt) => {
+            changes.unreadable.iter_mut().for_each(|unreadable| unreadable.push(row.clone()));
+            Err(StoreError::Corrupt)
+        }
+        Err(error @ (StoreError::Io | StoreError::Full)) => Err(error),
     }
 }
 
@@ -490,7 +564,7 @@ mod tests {
     fn settling_after_the_maximum_position_changes_nothing() {
         let step = Step::Settle { range: RowRange::own(RowKind::Chain), after: u64::MAX, up_to: u64::MAX };
         let mut changes = Changes::default();
-        assert!(apply(&MapTree::default(), &mut changes, NonEmpty::one(step)).is_ok());
+        assert!(apply(&MapTree::default(), &mut changes, &NonEmpty::one(step)).is_ok());
         assert_eq!(changes.len(), 0);
     }
 }

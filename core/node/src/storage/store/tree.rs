@@ -5,6 +5,7 @@ use crate::types::id::LogPosition;
 use crate::types::row::{Row, RowRange, RowValue};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 /// A sorted table of rows, to which the log is applied.
@@ -43,6 +44,16 @@ pub trait Tree {
     /// Returns the rows that are permanently lost. Access to them is rejected: see [`LostRows`].
     fn lost(&self) -> Vec<LostRows> {
         Vec::new()
+    }
+
+    /// Adds rows that replay could not restore to the lost ones. Each span is within one range, and may be lost already.
+    /// The change must be durable no later than the next batch, whose position is `at`.
+    ///
+    /// # Errors
+    /// Fails if the tree cannot record a loss. The store then does not open.
+    fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], at: LogPosition) -> Result<(), StoreError> {
+        let _ = (spans, at);
+        Err(StoreError::Corrupt)
     }
 
     /// Stops rejecting access to the given lost rows from position `at` on. A tree that is rolled back to before `at`
