@@ -88,9 +88,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     let subjects = Subjects::choose(theme, &cluster, &layout, rng);
     let Subjects { one, target, ref neighbours, .. } = subjects;
     let mut incidents = choose_incidents(theme, rng);
-    // Only a minority of each replica set may be lost. A replica that `down_after` gives up counts as lost.
-    let losses = if settings.down_after > 0 { 2 } else { 1 };
-    let survives_lost_disk = |keyspace: &KeyspacePlan| survives(keyspace, losses);
+    // Only a minority of each replica set may lose its disk.
     let loses_disk = |incident: &Incident| {
         matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
     };
@@ -134,9 +132,9 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     }
 }
 
-/// Returns whether this many losses are a minority of the replicas. The long fault may have shrunk a chain to one member.
-fn survives(keyspace: &KeyspacePlan, losses: u8) -> bool {
-    keyspace.n > 2 * losses && keyspace.mode != Mode::Chain
+/// Returns whether a lost disk is a minority of the replicas. The long fault may have shrunk a chain to that one member.
+fn survives_lost_disk(keyspace: &KeyspacePlan) -> bool {
+    keyspace.n >= 3 && keyspace.mode != Mode::Chain
 }
 
 /// Returns the shortest duration of the long fault.
