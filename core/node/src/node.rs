@@ -40,6 +40,7 @@ use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
+use crate::state::outages::Outages;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
@@ -103,6 +104,8 @@ struct InitializedNode {
     stream_windows: StreamWindows,
     #[serde(default, deserialize_with = "codec::if_present")]
     full_disks: FullDisks,
+    #[serde(default, deserialize_with = "codec::if_present")]
+    outages: Outages,
 }
 
 impl Node {
@@ -269,6 +272,7 @@ impl Node {
                 down_after: Duration::ZERO,
                 stream_windows: StreamWindows::new(),
                 full_disks: FullDisks::default(),
+                outages: Outages::default(),
             })),
         }
     }
@@ -477,8 +481,8 @@ impl Node {
         }
     }
 
-    /// Sets how long a member may be down before this node, as the Raft leader, restores its replicas on other members.
-    /// Zero, the default, leaves that to an operator.
+    /// Sets how long a member may be down before its replicas are restored on other members: the Raft leader then
+    /// starts the moves, and their targets do without that member. Zero, the default, leaves that to an operator.
     pub fn set_down_after(&mut self, down_after: Duration) {
         if let Role::Initialized(node) = &mut self.role {
             node.down_after = down_after;

@@ -4,6 +4,7 @@
 
 mod region_sync;
 mod restart;
+mod restore;
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -7,6 +7,7 @@ mod chain_regions;
 mod chain_ttl;
 mod clocks;
 mod dedup;
+mod down_members;
 mod forwarding;
 mod full_disks;
 mod gc;

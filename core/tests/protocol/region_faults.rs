@@ -51,7 +51,7 @@ fn with_regions(regions: &str, replicas: &[(&str, u8)], w: u8) -> TestCluster {
     finalized(TestCluster::from_bootstrap_config(bootstrap, Config::default()))
 }
 
-fn run(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
+pub(crate) fn run(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
     let call = cluster.submit(on, request);
     cluster.deliver();
     if !cluster.responses.contains_key(&call) {
@@ -174,7 +174,7 @@ fn lone_survivor_answers_only_reads_at_one() {
     assert_eq!(cluster.hosts[&1].node.unconfirmed_members(), [NodeId(2), NodeId(3)]);
 }
 
-fn replace_disk(cluster: &mut TestCluster, id: u32, on: u32) {
+pub(crate) fn replace_disk(cluster: &mut TestCluster, id: u32, on: u32) {
     cluster.restart_wiped(id, 900 + u64::from(id));
     cluster.handle(id, Input::DiskVersionRaised(NEWEST_VERSION));
     wait(cluster, 3);
@@ -218,8 +218,8 @@ fn lost_member_is_removed_while_a_remote_replica_is_down() {
 }
 
 #[test]
-fn dead_member_is_given_up_only_if_others_hold_its_writes_and_its_region_is_up() {
-    for (w, dead, is_given_up) in [(2, &[5][..], true), (1, &[5], false), (2, &[3, 4, 5], false)] {
+fn dead_member_is_restored_only_if_others_hold_its_writes_and_its_region_is_up() {
+    for (w, dead, is_restored) in [(2, &[5][..], true), (1, &[5], false), (2, &[3, 4, 5], false)] {
         let mut cluster = with_regions("aaaaabbbbccc", &[("a", 3)], w);
         cluster.hosts.values_mut().for_each(|host| host.node.set_down_after(Duration::from_secs(20)));
         dead.iter().for_each(|&id| cluster.crash(id));
@@ -230,7 +230,7 @@ fn dead_member_is_given_up_only_if_others_hold_its_writes_and_its_region_is_up()
         wait(&mut cluster, 19);
         assert!(holds_replica(&cluster));
         wait(&mut cluster, 30);
-        assert_eq!(holds_replica(&cluster), !is_given_up, "w = {w}, {dead:?} down");
+        assert_eq!(holds_replica(&cluster), !is_restored, "w = {w}, {dead:?} down");
         assert!(state(&cluster, 1).is_member(NodeId(5)));
     }
 }

@@ -274,7 +274,8 @@ const REALISTIC_ONE_IN: u64 = 12;
 
 /// Generates the plan for `seed`.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
-    let is_realistic = Stream::new(seed, Purpose::Realistic, 0).one_in(REALISTIC_ONE_IN);
+    let is_realistic =
+        Stream::new(seed, Purpose::Realistic, 0).one_in(REALISTIC_ONE_IN) || realistic::has_restore(seed);
     if is_realistic && options.scenario == Scenario::Default && options.is_unrestricted() {
         return Plan { scenario: options.scenario.name().to_owned(), ..realistic::generate_realistic(seed, options) };
     }

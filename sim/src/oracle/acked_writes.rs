@@ -115,6 +115,12 @@ impl AckedWriteOracle {
         self.entries[key] = entries;
     }
 
+    /// Records that a key has moved off `node` without reading it. That may lose the writes for which `is_single`.
+    pub(crate) fn on_source_skipped(&mut self, key: usize, ever: &[u32], node: u32, is_single: impl Fn(u32) -> bool) {
+        let bit = ever.iter().position(|replica| *replica == node).map_or(0, |position| 1 << position);
+        self.entries[key].iter_mut().filter(|entry| is_single(entry.op)).for_each(|entry| entry.holders &= !bit);
+    }
+
     /// Checks at the end of the run that every in-sync replica holds the key's acknowledged writes. Also returns the
     /// operation whose write was lost, if any.
     pub(crate) fn check_final_state(

@@ -119,7 +119,7 @@ use monotonic::MonotonicReadOracle;
 use property::{CheckResult, PropertySet, fail_check};
 use purges::PurgeOracle;
 use quorate_node::cluster::ClusterState;
-use quorate_node::types::keyspace::Need;
+use quorate_node::types::keyspace::{Need, Regional};
 use quorate_node::types::version::{Hlc, Record, Summary, Version};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{OpKind, Plan, Shape, Ttl};
@@ -263,7 +263,7 @@ impl Oracles {
             rollbacks: Rollbacks::default(),
             is_over: false,
             checked: PropertySet::default(),
-            steps: StepOracles::new(nodes),
+            steps: StepOracles::new(nodes, steps.realistic.map_or(0, |settings| settings.down_after)),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
             dots: DotOracle::new(keys),
@@ -358,6 +358,34 @@ impl Oracles {
         }
     }
 
+    /// Records the moves that `down_after` has allowed to end without a source. What only that replica had to hold is no
+    /// longer required.
+    fn forget_skipped_sources(&mut self, keys: &Keys, cluster: &ClusterState) {
+        for (partition, skipped) in self.steps.restores.take_completed(cluster) {
+            let (source, target) = (skipped.node.0 - 1, skipped.target.0 - 1);
+            for key in (0..keys.len()).filter(|key| keys[*key].partition == partition) {
+                let is_single = |op: u32| match self.ops[op as usize].need {
+                    Need::Homes(count) => count == 1,
+                    Need::Regional(Regional::LocalOne) => true,
+                    Need::Regional(Regional::LocalQuorum) => skipped.is_local_quorum,
+                    Need::Regional(Regional::EachQuorum) => false,
+                };
+                let ever = self.moved.get(&key).map_or(&keys[key].replicas[..], |moved| &moved.replicas);
+                self.acked_writes.on_source_skipped(key, ever, source, is_single);
+                self.copies.on_source_skipped(key, target as usize, source as usize);
+                self.monotonic.on_source_skipped(key);
+                self.scans.on_replica_lost(key);
+                // An open read of all replicas began with a floor that includes such writes.
+                let reads_all = |op: &OpState| op.needed >= keys[key].replication_factor();
+                for op in 0..self.ops.len() {
+                    if self.ops[op].key as usize == key && reads_all(&self.ops[op]) {
+                        self.ops[op].floor = Summary::ABSENT;
+                    }
+                }
+            }
+        }
+    }
+
     fn on_config_applied(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, violations: &mut ViolationSink) {
         self.chains.on_config_applied(cluster);
         self.chain_log.on_config_applied(cluster);
@@ -375,6 +403,7 @@ impl Oracles {
         let relies_on_disks = self.rollbacks.has_lying_disk;
         let is_same_state = self.order.check_applied_state(node, cluster);
         violations.record(None, None, is_same_state.map_err(|found| PendingViolation { relies_on_disks, ..found }));
+        self.forget_skipped_sources(keys, cluster);
         if !self.copies.advance_epoch(cluster.epoch()) {
             return;
         }

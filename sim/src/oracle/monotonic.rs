@@ -9,20 +9,28 @@ use crate::keys::KeyInfo;
 use crate::table::Table;
 use quorate_node::types::version::{Hlc, Summary, Version};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
-/// For each key and replica count, the versions that at least that many replicas are known to hold. A key's list ends
-/// at the highest count recorded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct MonotonicReadOracle(Table<Vec<Summary>>);
+pub(crate) struct MonotonicReadOracle {
+    /// For each key and replica count, the versions that at least that many replicas are known to hold. A key's list
+    /// ends at the highest count recorded.
+    confirmed: Table<Vec<Summary>>,
+    /// The keys that have moved off a member that was down. It acknowledges writes alone until it learns of that.
+    restored: BTreeSet<usize>,
+}
 
 impl MonotonicReadOracle {
     pub(crate) fn new(keys: usize) -> Self {
-        Self(Table::filled(Vec::new(), keys))
+        Self { confirmed: Table::filled(Vec::new(), keys), restored: BTreeSet::new() }
     }
 
     /// Records that `replicas` replicas hold `seen`, after an acknowledged write or a read of at least a majority.
     pub(crate) fn record_confirmed(&mut self, key: usize, replicas: u8, seen: &Summary) {
-        let (known, replicas) = (&mut self.0[key], usize::from(replicas));
+        if replicas == 1 && self.restored.contains(&key) {
+            return;
+        }
+        let (known, replicas) = (&mut self.confirmed[key], usize::from(replicas));
         if known.len() <= replicas {
             known.resize(replicas + 1, Summary::ABSENT);
         }
@@ -32,14 +40,20 @@ impl MonotonicReadOracle {
     /// Records that `copies` replicas of a key were permanently lost. Versions held by no more than that many replicas
     /// may be gone.
     pub(crate) fn on_replicas_lost(&mut self, key: usize, copies: usize) {
-        self.0[key].iter_mut().take(copies + 1).for_each(|known| *known = Summary::ABSENT);
+        self.confirmed[key].iter_mut().take(copies + 1).for_each(|known| *known = Summary::ABSENT);
+    }
+
+    /// Records that a key has moved off a member without reading it. Versions that one replica confirmed may be gone.
+    pub(crate) fn on_source_skipped(&mut self, key: usize) {
+        self.on_replicas_lost(key, 1);
+        self.restored.insert(key);
     }
 
     /// Returns the minimum that a read of `quorum` replicas must return if it starts now.
     pub(crate) fn floor(&self, key: usize, info: &KeyInfo, quorum: u8) -> Summary {
         let min_holders = usize::from(info.replication_factor().saturating_sub(quorum)) + 1;
         let mut floor = Summary::ABSENT;
-        self.0[key].iter().skip(min_holders).for_each(|known| floor.join(known));
+        self.confirmed[key].iter().skip(min_holders).for_each(|known| floor.join(known));
         floor
     }
 

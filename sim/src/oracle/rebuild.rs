@@ -62,6 +62,13 @@ impl NewReplicaOracle {
         }
     }
 
+    /// Records that `target` was allowed to do without `source`.
+    pub(super) fn on_source_skipped(&mut self, key: usize, target: usize, source: usize) {
+        if let Some(transfer) = self.transfers.get_mut(&(key, target)) {
+            transfer.required.retain(|(node, _)| *node != source);
+        }
+    }
+
     /// Checks that the remaining replicas of a partition that has shrunk hold what any replica held before.
     pub(super) fn check_reconciled(
         &mut self,

@@ -52,10 +52,9 @@ impl ClusterState {
         if moves_max == 0 {
             return None;
         }
-        if let Some(change) = abandoned.iter().find_map(|node| self.give_up_replicas(*node, &is_up)) {
-            return Some(change);
-        }
-        if self.has_bootstrap_placement() {
+        let is_due = |node: &NodeId| !self.is_rebalancing_paused() && self.is_region_up(*node, &is_up);
+        let to_restore: Vec<NodeId> = abandoned.iter().copied().filter(is_due).collect();
+        if to_restore.is_empty() && self.has_bootstrap_placement() {
             return None;
         }
         let moving = self.rows.partitions.values().filter(|config| config.stage() == Stage::WriteBoth);
@@ -63,14 +62,8 @@ impl ClusterState {
         let mut slots = MoveSlots::new(moves_max);
         for config in moving {
             // A move that is waiting for a source that is down does not count against the limit.
-            let can_stream = |replica: ReplicaSlot| !replica.counted || is_up(replica.node);
-            let mut targets = config.replicas().move_targets();
-            let vacant = targets.next().and_then(|target| self.replaced_in_region(config.replicas(), target.node));
-            let partition = PartitionRef::new(config.group, config.partition);
-            let regional = || self.regional_sources(partition, config.replicas(), vacant?);
-            if config.replicas().old_replicas().all(can_stream)
-                || regional().is_some_and(|sources| sources.into_iter().all(&is_up))
-            {
+            let is_stalled = !self.has_sources_up(config, abandoned, &is_up);
+            if !is_stalled {
                 in_progress += 1;
                 slots.take(config.replicas().replicas().map(|replica| replica.node));
             }
@@ -83,9 +76,11 @@ impl ClusterState {
                     || !(is_up(replica.node) || is_awaited())
             };
             // A smaller set may have no quorum without one of its replicas, while the old set still has.
+            let can_stream = |replica: ReplicaSlot| !replica.counted || is_up(replica.node);
             let is_weakened = config.replicas().is_shrinking() && !config.replicas().new_replicas().all(can_stream);
             // Also abort a move with several targets: a target reports completion, and it cannot know about the others.
             if is_weakened
+                || self.delays_repair(config, is_stalled, &to_restore)
                 || config.replicas().move_targets().any(is_gone)
                 || config.replicas().move_targets().count() > 1
             {
@@ -102,7 +97,7 @@ impl ClusterState {
         let mut steps = Vec::new();
         for (group, _) in self.groups().filter(|_| !self.is_rebalancing_paused()) {
             Planner::new(self, group, &is_up)
-                .without(abandoned)
+                .without(&to_restore)
                 .with_full_disks(full)
                 .plan(steps_max, &mut slots, &mut steps);
         }
@@ -113,6 +108,33 @@ impl ClusterState {
         // writes.
         let mut lost = self.rows.members.keys().filter(|node| self.is_lost(**node) && self.has_handed_over(**node));
         lost.next().map(|&node| Change::Remove { node })
+    }
+
+    /// Returns whether the sources that a move needs are up.
+    fn has_sources_up(&self, config: &PartitionConfig, abandoned: &[NodeId], is_up: impl Fn(NodeId) -> bool) -> bool {
+        let (partition, replicas) = (PartitionRef::new(config.group, config.partition), config.replicas());
+        let skipped = self.skipped_source(config.group, replicas, |node| abandoned.contains(&node));
+        let is_ready = |replica: ReplicaSlot| !replica.counted || is_up(replica.node) || Some(replica.node) == skipped;
+        let vacant = replicas.move_targets().next().and_then(|target| self.replaced_in_region(replicas, target.node));
+        let regional = || self.regional_sources(partition, replicas, vacant?);
+        replicas.old_replicas().all(is_ready) || regional().is_some_and(|sources| sources.into_iter().all(&is_up))
+    }
+
+    /// Returns whether a move must give way, because a moving partition can neither rebuild a replica nor restore one.
+    fn delays_repair(&self, config: &PartitionConfig, is_stalled: bool, to_restore: &[NodeId]) -> bool {
+        let (group, replicas) = (config.group, config.replicas());
+        let replaced = replicas.replaced();
+        let awaits_restore = |replica: ReplicaSlot| {
+            replica.counted
+                && to_restore.contains(&replica.node)
+                && Some(replica) != replaced
+                && self.can_restore_without(group, replicas, replica.node)
+        };
+        // A target that has lost its copy counts toward no quorum, so the new set is weaker than the old one.
+        let has_lost_copy = replicas.move_targets().any(|target| !target.counted)
+            || is_stalled && replicas.old_replicas().any(|replica| !replica.counted);
+        let is_optional = !self.is_chain(group) && replaced.is_some_and(|replica| replica.counted);
+        is_optional && has_lost_copy || replicas.old_replicas().any(awaits_restore)
     }
 
     /// Returns whether the new replica set of a move meets every majority and default level without `target`.

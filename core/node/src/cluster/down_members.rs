@@ -1,57 +1,70 @@
-//! Unattended recovery: gives up the replicas of a member that has been down for too long.
+//! Unattended recovery: restores the replicas of an *abandoned* member, one that has been down for `down_after`.
 //!
-//! They are marked out of sync, and the rebalancer then moves them as it would from a lost member. The member stays in
-//! the cluster. When it returns it replays its hints, rebuilds the replicas that it still has, and gets its share back.
+//! A restore is an ordinary move. The member's replica stays in sync in the old set until the move ends, so it counts as
+//! soon as the member returns. Only the sources differ: the target may do without the member, if it has itself seen it
+//! down for that long, has read every other replica, and [`ClusterState::can_restore_without`] holds.
 //!
-//! A replica is given up only if the others hold every write that was acknowledged at a default level. A write that
-//! only this member has acknowledged, at `one`, is lost unless it had recorded a hint for it.
+//! Every write at a default level is on a second replica too, so the target then holds all that it replaces. If that
+//! second disk is lost first, its replica is out of sync and the partition waits for the member. Any change of the
+//! partition voids a [`super::Step::UseNew`] in flight. `core/tests/models/restore.rs` checks this rule.
+//!
+//! A write that this member alone has acknowledged, as at `one`, is lost with the move, unless it has a hint for it.
+//!
+//! Chains need no such rule: they exclude a member that is down, and each serving member has every write.
 
-use super::balance::PARTITIONS_PER_CHANGE_MAX;
-use super::{Change, ClusterState, Metadata, PartitionChange, ReplicaSlot, Step};
-use crate::types::config::Member;
-use crate::types::id::{NodeId, PartitionRef};
+use super::{ClusterState, ReplicaSlot, Replicas};
+use crate::types::id::{GroupId, NodeId};
 use crate::types::keyspace::{Consistency, Keyspace, Need, Regional};
-use alloc::vec::Vec;
+
+impl Replicas<'_> {
+    /// Returns the replica that a move replaces, if it replaces exactly one.
+    pub(super) fn replaced(self) -> Option<ReplicaSlot> {
+        let mut departing = self.old_replicas().filter(|old| self.new_replicas().all(|new| new.node != old.node));
+        let (first, second) = (departing.next(), departing.next());
+        first.filter(|_| second.is_none() && self.move_targets().count() == 1)
+    }
+}
 
 impl ClusterState {
-    /// Returns the change that marks the next replicas of a member as out of sync. There is none if most of its region is
-    /// down too: that is more likely a partition, and moving all its data would help nothing.
-    pub(super) fn give_up_replicas(&self, node: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        let region = || self.members().filter(|member| Some(&member.region[..]) == self.region(node));
-        if self.is_rebalancing_paused() || 2 * region().filter(|member| is_up(member.id)).count() <= region().count() {
-            return None;
-        }
-        let partitions = self.each_partition().filter(|partition| self.can_restore(*partition, node, &is_up));
-        let step = |PartitionRef { group, id }| PartitionChange { group, partition: id, step: Step::Out { node } };
-        let steps: Vec<PartitionChange> = partitions.map(step).take(PARTITIONS_PER_CHANGE_MAX).collect();
-        (!steps.is_empty()).then_some(Change::Partitions(steps))
+    /// Returns whether the other replicas hold every write that `node` has acknowledged at a default level.
+    pub(super) fn can_restore_without(&self, group: GroupId, replicas: Replicas<'_>, node: NodeId) -> bool {
+        let local_count = replicas.old_replicas().filter(|it| self.region(it.node) == self.region(node)).count();
+        // That includes the target of a move, or the move would end with one replica fewer in sync.
+        let are_others_in_sync = replicas.replicas().all(|replica| replica.node == node || replica.counted);
+        !self.is_chain(group)
+            && replicas.size() > 1
+            && are_others_in_sync
+            && self.keyspaces_of(group).all(|keyspace| is_written_twice(keyspace, local_count))
     }
 
-    /// Returns whether another member can take a node's in-sync replica, from sources that have all its writes.
-    fn can_restore(&self, partition: PartitionRef, node: NodeId, is_up: impl Fn(NodeId) -> bool) -> bool {
-        let replicas = self.applied_replicas(partition.group, partition.id);
-        if !replicas.old_replicas().any(|replica| replica.node == node) {
-            return false;
-        }
-        let is_local = |other: NodeId| self.region(other) == self.region(node);
-        let local_count = replicas.old_replicas().filter(|replica| is_local(replica.node)).count();
-        // With three local replicas, the region can restore this one without the others.
-        let is_needed = |other: NodeId| other != node && (is_local(other) || local_count < 3);
-        let is_ready = |replica: ReplicaSlot| replica.counted && (!is_needed(replica.node) || is_up(replica.node));
-        let is_written_twice = |keyspace: &Keyspace| match keyspace.need(Consistency::Keyspace, false) {
-            Ok(Need::Homes(count)) => count > 1 || self.is_chain(partition.group),
-            Ok(Need::Regional(Regional::LocalQuorum)) => local_count > 1,
-            Ok(Need::Regional(Regional::EachQuorum)) => true,
-            Ok(Need::Regional(Regional::LocalOne)) | Err(_) => false,
-        };
-        let is_pinned = self.keyspaces_of(partition.group).any(|keyspace| !keyspace.regions.is_empty());
-        let can_take = |member: &Member| {
-            let is_free = replicas.old_replicas().all(|replica| replica.node != member.id);
-            is_free && is_up(member.id) && !self.is_draining(member.id) && (!is_pinned || is_local(member.id))
-        };
-        replicas.size() > 1
-            && replicas.old_replicas().all(is_ready)
-            && self.keyspaces_of(partition.group).all(is_written_twice)
-            && self.members().any(can_take)
+    /// Returns the abandoned member whose data the target of a move need not read, if there is one.
+    pub(crate) fn skipped_source(
+        &self,
+        group: GroupId,
+        replicas: Replicas<'_>,
+        is_abandoned: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let node = replicas.replaced()?.node;
+        (is_abandoned(node) && self.can_restore_without(group, replicas, node)).then_some(node)
+    }
+
+    /// Returns whether most members of a node's region are up. If not, that is more likely a network partition or an
+    /// outage of the region, and moving all its data would help nothing.
+    pub(super) fn is_region_up(&self, node: NodeId, is_up: impl Fn(NodeId) -> bool) -> bool {
+        let region = || self.members().filter(|member| Some(&member.region[..]) == self.region(node));
+        2 * region().filter(|member| is_up(member.id)).count() > region().count()
+    }
+}
+
+/// Returns whether a write at the default level that a replica acknowledges is on another replica too. `local_count` is
+/// the number of replicas in the region of the first.
+fn is_written_twice(keyspace: &Keyspace, local_count: usize) -> bool {
+    match keyspace.need(Consistency::Keyspace, false) {
+        // The second copy may be on a fallback replica, which no target reads.
+        _ if keyspace.sloppy => false,
+        Ok(Need::Homes(count)) => count > 1,
+        Ok(Need::Regional(Regional::LocalQuorum)) => local_count > 1,
+        Ok(Need::Regional(Regional::EachQuorum)) => true,
+        Ok(Need::Regional(Regional::LocalOne)) | Err(_) => false,
     }
 }

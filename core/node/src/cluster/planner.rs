@@ -26,6 +26,8 @@ struct Candidate<'a> {
     is_leaving: bool,
     /// Whether it must give up all its replicas, because it is leaving or has weight 0.
     is_draining: bool,
+    /// Whether it has been down for `down_after`.
+    is_abandoned: bool,
     /// Whether its disk is full.
     is_full: bool,
     weight: u64,
@@ -81,6 +83,7 @@ impl<'a> Planner<'a> {
             is_up: is_up(member.id),
             is_leaving: cluster.is_leaving(member.id),
             is_draining: cluster.is_draining(member.id),
+            is_abandoned: false,
             is_full: false,
             weight: cluster.weight(member.id).into(),
             load: 0,
@@ -105,7 +108,9 @@ impl<'a> Planner<'a> {
     /// Treats members that have been down for too long as leaving.
     pub(super) fn without(mut self, abandoned: &[NodeId]) -> Self {
         for node in abandoned {
-            self.candidates.entry(*node).and_modify(|it| (it.is_leaving, it.is_draining) = (true, true));
+            if let Some(candidate) = self.candidates.get_mut(node) {
+                (candidate.is_abandoned, candidate.is_leaving, candidate.is_draining) = (true, true, true);
+            }
         }
         self
     }
@@ -242,6 +247,15 @@ impl<'a> Planner<'a> {
             && self.cluster.regional_sources(partition, replicas, lost.member.id).is_some_and(|it| it.iter().all(is_up))
     }
 
+    /// Returns whether the replica of an abandoned member can move, with only the others as sources.
+    fn can_restore(&self, partition: PartitionId, down: &Candidate<'_>) -> bool {
+        let (replicas, node) = (self.replicas(partition), down.member.id);
+        down.is_abandoned
+            && replicas.stage() == Stage::Settled
+            && self.holders(partition).iter().all(|holder| holder.member.id == node || holder.is_up)
+            && self.cluster.can_restore_without(self.group, replicas, node)
+    }
+
     /// Compares the replicas in a member's region with that region's count, or all of them with N.
     fn fill(&self, holders: &[&Candidate<'_>], member: &Member) -> Ordering {
         if self.shape.regions.is_empty() {
@@ -286,7 +300,9 @@ impl<'a> Planner<'a> {
     fn improved(&self, partition: PartitionId, only_to_least_loaded: bool) -> Option<Vec<NodeId>> {
         let (can_move, holders) = (self.can_move(partition), self.holders(partition));
         let mut by_priority = holders.clone();
-        by_priority.retain(|holder| can_move || self.can_replace_in_region(partition, holder));
+        by_priority.retain(|holder| {
+            can_move || self.can_replace_in_region(partition, holder) || self.can_restore(partition, holder)
+        });
         by_priority.sort_unstable_by_key(|one| (Reverse((one.is_draining, one.last_cost())), one.member.id));
         let is_region_pinned = !self.shape.regions.is_empty() || !can_move;
         let (least, _) = *self.totals.racks.first()?;

@@ -116,6 +116,7 @@ impl InitializedNode {
             down_after,
             stream_windows,
             full_disks,
+            outages,
         } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
@@ -132,6 +133,7 @@ impl InitializedNode {
             down_after: *down_after,
             stream_windows,
             full_disks,
+            outages,
             effects,
         };
         (protocols, cx)

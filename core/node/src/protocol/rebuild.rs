@@ -16,6 +16,9 @@
 //!
 //! While a source in another region is down, the replica can count toward regional levels (`cluster/region_sync.rs`).
 //!
+//! The target of a move can do without the replica that it replaces, once that member has been down for `down_after`
+//! (`cluster/down_members.rs`).
+//!
 //! A remaining replica of a shrinking partition reconciles in the same way, from all the others, and stays in sync
 //! meanwhile.
 //!
@@ -25,7 +28,9 @@
 //! Source: riak_kv#679 shows what goes wrong when a rebuilt copy carries on as if it were the old one.
 
 use crate::cluster::Metadata;
-use crate::cluster::{Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, Replicas, Stage, Step, sources_needed};
+use crate::cluster::{
+    Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, ReplicaSlot, Replicas, Stage, Step, sources_needed,
+};
 use crate::io::message::{Body, HintMessage};
 use crate::io::timers::RebuildTimer;
 use crate::state::context::{Context, NodeState};
@@ -137,14 +142,16 @@ impl Rebuild {
             if replicas.stage() != Stage::Settled && !is_move_target && !is_reconciling {
                 continue;
             }
-            let Sources { mut all, mut needed } = sources(cx.shared, group, replicas);
+            let is_abandoned = |node| cx.abandoned_members().any(|member| member == node);
+            let skipped = cx.shared.cluster.skipped_source(group, replicas, is_abandoned);
+            let Sources { mut all, mut needed } = sources(cx.shared, group, replicas, skipped);
             // If too many replicas are lost, only an operator can decide to continue with the rest.
             if is_reconciling && cx.shared.cluster.can_rebuild(group, replicas) {
                 needed = all.len();
             }
             // One of these may hold a write that the lost replica acknowledged with it.
             let partition_ref = PartitionRef::new(group, partition);
-            let others = replicas.old_replicas().map(|replica| replica.node).filter(|node| *node != cx.shared.me);
+            let others = other_replicas(cx.shared.me, replicas, skipped).map(|replica| replica.node);
             for node in others.filter(|node| cx.shared.cluster.is_in_sync_for_region(partition_ref, *node)) {
                 all.push(node);
                 needed += 1;
@@ -161,6 +168,7 @@ impl Rebuild {
                     true => (replicas.move_targets().count() == 1).then_some(Step::UseNew),
                 };
                 completed.extend(step.map(|step| PartitionChange { group, partition, step }));
+                sometimes!(cx, skipped.is_some(), "rebuild: a move ends without the member that is down");
                 continue;
             }
             let is_awaited = |source: &NodeId| !pending_replica.completed_sources.contains(source);
@@ -250,18 +258,19 @@ struct Sources {
 
 /// Returns whether the other replicas could rebuild this node's copy.
 pub(crate) fn has_sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>) -> bool {
-    let Sources { all, needed } = sources(shared, group, replicas);
+    let Sources { all, needed } = sources(shared, group, replicas, None);
     all.len() >= needed
 }
 
-fn sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>) -> Sources {
+fn sources(shared: &NodeState, group: GroupId, replicas: Replicas<'_>, skipped: Option<NodeId>) -> Sources {
     let n = replicas.old_replicas().count();
-    let all: Vec<NodeId> = replicas
-        .old_replicas()
-        .filter(|replica| replica.counted && replica.node != shared.me)
-        .map(|replica| replica.node)
-        .collect();
+    let in_sync = other_replicas(shared.me, replicas, skipped).filter(|replica| replica.counted);
+    let all: Vec<NodeId> = in_sync.map(|replica| replica.node).collect();
     let needed = shared.cluster.keyspaces_of(group).map(|keyspace| sources_needed(keyspace, n, all.len()));
     let needed = needed.max().unwrap_or(1);
     Sources { all, needed }
+}
+
+fn other_replicas(me: NodeId, replicas: Replicas<'_>, skipped: Option<NodeId>) -> impl Iterator<Item = ReplicaSlot> {
+    replicas.old_replicas().filter(move |replica| replica.node != me && Some(replica.node) != skipped)
 }

@@ -12,6 +12,7 @@ use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
+use crate::state::outages::Outages;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
@@ -143,10 +144,16 @@ pub(crate) struct Context<'a> {
     pub(crate) down_after: Duration,
     pub(crate) stream_windows: &'a mut StreamWindows,
     pub(crate) full_disks: &'a mut FullDisks,
+    pub(crate) outages: &'a mut Outages,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl Context<'_> {
+    /// Returns the members that this node has seen down for `down_after`.
+    pub(crate) fn abandoned_members(&self) -> impl Iterator<Item = NodeId> {
+        self.outages.abandoned(self.down_after, self.instant()).filter(|node| self.shared.cluster.is_member(*node))
+    }
+
     /// Returns the monotonic clock reading.
     pub(crate) fn instant(&self) -> Instant {
         self.now.monotonic

@@ -210,8 +210,8 @@ sections! {
         /// incarnation has been unreachable for this long. Set the same value on all members. 0s disables this, so that
         /// an operator must run `quorate cluster replace`. At most 30 days.
         replace_after: Span = Span::millis(0), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
-        /// The Raft leader restores on other members the replicas of a member that has been down for this long. Set the
-        /// same value on all members. 0s disables this; otherwise 5 s to 30 days.
+        /// The replicas of a member that has been down for this long move to other members. Set the same value on all
+        /// members: the Raft leader and the target of a move each wait for it. 0s disables this; otherwise 5 s to 30 days.
         down_after: Span = Span::millis(0), OffOr(Span::millis(5_000)..=Span::millis(30 * 24 * 3_600_000));
         /// Highest cluster version that this node supports: 2, 3, or 0 for the newest. With 2, the cluster stays open to
         /// release 0.2.0 and to hosts built on `quorate-core`. It cannot lower the version of a data directory.

@@ -133,7 +133,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
 }
 
 /// Returns whether a lost disk is a minority of the replicas. The long fault may have shrunk a chain to that one member.
-fn survives_lost_disk(keyspace: &KeyspacePlan) -> bool {
+pub(super) fn survives_lost_disk(keyspace: &KeyspacePlan) -> bool {
     keyspace.n >= 3 && keyspace.mode != Mode::Chain
 }
 
@@ -156,7 +156,7 @@ fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
 fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) -> Vec<Fault> {
     let Subjects { ref all, one, region, ref down, target, ref neighbours } = *subjects;
     match theme {
-        Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping => Vec::new(),
+        Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::Restore => Vec::new(),
         Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
         Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor | Theme::Pair => {
             down.iter().map(|&n| crash(n, until - START, rng)).collect()
@@ -214,7 +214,7 @@ fn later_faults(theme: Theme, subjects: &Subjects, rng: &mut Stream) -> Vec<Faul
 
 fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
     let count = match theme {
-        Theme::Quiet | Theme::Growth | Theme::Backlog | Theme::Pair => 0,
+        Theme::Quiet | Theme::Growth | Theme::Backlog | Theme::Pair | Theme::Restore => 0,
         Theme::FullDisks | Theme::Transfer | Theme::CutNeighbours | Theme::CutDelegate => 0,
         Theme::Flapping | Theme::SlowMember | Theme::LargeCluster | Theme::Reordering => 0,
         Theme::LoneSurvivor => return vec![Incident::Restart],
@@ -274,7 +274,7 @@ fn old_disk_without_witness(
     crashes.chain([FaultRecord { at: restored, fault: restore }]).collect()
 }
 
-fn crash(n: NodeId, down: u64, rng: &mut Stream) -> Fault {
+pub(super) fn crash(n: NodeId, down: u64, rng: &mut Stream) -> Fault {
     Fault::Crash { n, point: CrashPoint::Now, disk: rng.pick(&[DiskFate::AnySubset, DiskFate::KeepUnsynced]), down }
 }
 

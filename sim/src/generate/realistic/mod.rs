@@ -7,7 +7,10 @@
 
 pub(crate) mod deployment;
 mod faults;
+mod restore;
 mod workload;
+
+pub(super) use restore::has_restore;
 
 use super::GenerateOptions;
 use crate::rng::{Purpose, Stream};
@@ -66,6 +69,8 @@ enum Theme {
     Pair,
     /// A cluster with more members than a message has rumours is split in two.
     LargeCluster,
+    /// `down_after` restores the replicas of a member, and a second fault meets that. It has its own share of the seeds.
+    Restore,
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
@@ -94,7 +99,10 @@ const THEMES: [(Theme, usize, &[u32]); 18] = [
 pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     let rng = &mut Stream::new(seed, Purpose::Realistic, 1);
     let shares: Vec<_> = THEMES.iter().flat_map(|theme| std::iter::repeat_n(theme, theme.1)).collect();
-    let &(theme, _, regions) = rng.pick(&shares);
+    let (theme, _, regions) = match has_restore(seed) && options.nodes.is_none() {
+        true => (Theme::Restore, 0, &[1, 1, 1, 2][..]),
+        false => *rng.pick(&shares),
+    };
     let cluster = cluster(theme, rng.pick(regions), options, rng);
     let bandwidths: &[u64] = match theme {
         Theme::SlowMember => &[THIN_BANDWIDTH],
@@ -102,7 +110,11 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         _ => &[THIN_BANDWIDTH, 1_250_000, 12_500_000],
     };
     let region_bandwidth = rng.pick(bandwidths);
-    let down_after = if theme == Theme::DeadNode && rng.one_in(2) { 10 * SECOND } else { 0 };
+    let down_after = match theme {
+        Theme::Restore => restore::DOWN_AFTER,
+        Theme::DeadNode if rng.one_in(2) => 10 * SECOND,
+        _ => 0,
+    };
     let settings = RealisticPlan { region_bandwidth, down_after };
     let mut plan = Plan {
         scenario: REALISTIC.to_owned(),
@@ -118,7 +130,11 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         plan.shape.cluster.keyspaces.truncate(1);
         plan.shape.cluster.partitions = 32;
     }
-    let focus = faults::generate(theme, settings, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 2));
+    let rng = &mut Stream::new(seed, Purpose::Realistic, 2);
+    let focus = match theme {
+        Theme::Restore => restore::generate(&mut plan, rng),
+        _ => faults::generate(theme, settings, &mut plan, rng),
+    };
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
     workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
     plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
@@ -133,7 +149,8 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
         (Theme::Pair, _) => 2,
         // Every link is then one between two members of each chain.
         (Theme::CutLink, 1 | 3) if rng.one_in(2) => 3,
-        (Theme::CutDelegate, _) => 5,
+        (Theme::CutDelegate, _) | (Theme::Restore, 1) => 5,
+        (Theme::Restore, _) => 8,
         (Theme::FullDisks, 1) => rng.pick(&[3, 5, 5]),
         (Theme::LoneSurvivor, _) => 2 + regions,
         (_, 1) => rng.pick(&[3, 4, 6]),
@@ -195,6 +212,7 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
     let partitions = match theme {
         Theme::Backlog => 64,
         Theme::CutDelegate => 16,
+        Theme::Restore => 8,
         _ => 4,
     };
     Cluster { nodes, rf, partitions, racks: 1, regions, keyspaces, joins }

@@ -45,6 +45,7 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, focus: &[NodeId], 
     let via = |rng: &mut Stream| match theme {
         // A request across the cut link would show that it does not work.
         Theme::CutDelegate => focus[1],
+        Theme::Restore => any_node(rng),
         _ if rng.one_in(3) => any_node(rng),
         _ => rng.pick(focus),
     };
@@ -112,6 +113,12 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
         Theme::Pair => series("cas/p", focus[0], (START + 16 * SECOND, 20 * MS), 4, &small),
         Theme::Flapping | Theme::SlowMember => series("cas/f", via, (START, 400 * MS), 36, &small),
         Theme::Reordering => series("cas/{r}", via, (START + 2 * SECOND, 150 * MS), 90, &small),
+        Theme::Restore => {
+            // One replica of some of these is down.
+            let puts =
+                |it: &KeyspacePlan| series(&format!("{}r", it.prefix), focus[0], (START + SECOND, 50 * MS), 8, &small);
+            shape.cluster.keyspaces.iter().flat_map(puts).collect()
+        }
         Theme::FullDisks => {
             // These writes are sent before the coordinator has heard of the full disks.
             let keyspaces = &shape.cluster.keyspaces;

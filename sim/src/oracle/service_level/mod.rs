@@ -324,13 +324,15 @@ impl ServiceLevelOracle {
             && conditions.log_quorum(0, cluster, stable_for).is_some_and(|it| it.len() == cluster.members_len())
             && conditions.machines.iter().all(|machine| machine.process == Some(0) && !machine.is_full)
             && !cluster.members().any(|member| cluster.is_leaving(member.id))
-            && self.progress.down_after == 0;
+            // A member that was cut off may be getting its share back.
+            && (self.progress.down_after == 0 || !conditions.had_other_fault);
         let changed = cluster.each_partition().find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch());
         if changed.is_some() {
             self.conditions.replicas_since = at;
         }
         let conditions = &self.conditions;
         check_exclusions(conditions, &before, cluster)?;
+        check_intact_replicas(conditions, &before, cluster)?;
         let what = match changed {
             _ if !is_healthy => return Ok(()),
             Some(partition) => format!("the replicas of {} {}", partition.group, partition.id),
@@ -359,6 +361,20 @@ fn check_exclusions(conditions: &Conditions, before: &ClusterState, after: &Clus
                 Guarantee::StableLayout,
                 format!("{group} {id} excludes {node}, which has had no fault"),
             );
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a replica with quorums stays in sync while its disk is intact. The duties of requests follow the metadata,
+/// so they would excuse the quorums that are lost with it.
+fn check_intact_replicas(conditions: &Conditions, before: &ClusterState, after: &ClusterState) -> CheckResult {
+    for PartitionRef { group, id } in before.each_partition().filter(|partition| !before.is_chain(partition.group)) {
+        let is_intact = |node: &NodeId| conditions.machines[index(*node)].has_original_disk && !after.is_lost(*node);
+        let is_out = |node: &NodeId| after.replicas(group, id).replica_on(*node).is_some_and(|slot| !slot.counted);
+        let in_sync = before.replicas(group, id).old_replicas().filter(|slot| slot.counted);
+        if let Some(node) = in_sync.map(|slot| slot.node).filter(is_out).find(is_intact) {
+            return fail_check(Guarantee::SafeShrink, format!("{group} {id} gives up the intact replica of {node}"));
         }
     }
     Ok(())

@@ -116,7 +116,7 @@ impl Progress {
         }
     }
 
-    /// Returns the replica of the only member that is down, if another member of its region can take it.
+    /// Returns a partition's only replica that is down, if another member of its region can take it.
     fn dead_replica(
         &self,
         conditions: &Conditions,
@@ -125,16 +125,20 @@ impl Progress {
         partition: PartitionRef,
     ) -> Option<Work> {
         let is_enabled = self.down_after > 0 && cluster.version() >= REGIONAL_VERSION;
-        let is_alone = nodes.len() + 1 == cluster.members_len();
-        let node = members(cluster).find(|&node| !conditions.is_up(node)).filter(|_| is_enabled && is_alone)?;
         let replicas = cluster.replicas(partition.group, partition.id);
-        let peers = || nodes.iter().filter(|&&peer| conditions.region(peer) == conditions.region(node));
-        let has_spare = peers().any(|&peer| replicas.old_replicas().all(|slot| index(slot.node) != peer));
-        let has_sources = replicas.old_replicas().all(|slot| slot.counted || index(slot.node) == node);
-        let is_due = replicas.replica_on(node_id_at(node)).is_some() && peers().count() > 1;
+        let mut holders = replicas.old_replicas().map(|slot| index(slot.node));
+        let node = holders.find(|&node| is_enabled && !conditions.is_up(node))?;
+        let is_local = |peer: &usize| conditions.region(*peer) == conditions.region(node);
+        let peers = || nodes.iter().copied().filter(is_local);
+        let is_region_up = 2 * peers().count() > members(cluster).filter(is_local).count();
+        let has_spare = peers()
+            .any(|peer| !conditions.is_full(peer) && replicas.old_replicas().all(|slot| index(slot.node) != peer));
+        // That includes the target, for which a move waits while it is down.
+        let mut others = replicas.replicas().filter(|slot| index(slot.node) != node);
+        let are_others_ready = others.all(|slot| slot.counted && nodes.contains(&index(slot.node)));
         // A write that one replica has acknowledged may be on that member alone.
-        let is_safe = cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.w > 1);
-        (is_due && is_safe && has_spare && has_sources).then_some(Work::DeadReplica { node, partition })
+        let is_safe = cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.w > 1 && !keyspace.sloppy);
+        (is_region_up && is_safe && has_spare && are_others_ready).then_some(Work::DeadReplica { node, partition })
     }
 }
 

@@ -16,6 +16,7 @@
 //! | reconfiguration.rs | the steps of a move, and the epoch check of replicas |
 //! | recovery.rs | which nodes may follow a forced recovery, and that the others are ignored |
 //! | rebuild.rs | a new replica waits for enough sources |
+//! | restore.rs | when the target of a move may do without a member that is down |
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
 //! | renewals.rs | a write gets its timestamp from the first lease renewal that begins while it waits |
@@ -57,6 +58,7 @@ mod renewals;
 mod repair;
 mod replay;
 mod requests;
+mod restore;
 mod streams;
 mod swim;
 
@@ -82,6 +84,7 @@ use std::cell::RefCell;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StepOracles {
     pub(super) records: records::RecordOracle,
+    pub(super) restores: restore::RestoreOracle,
     fallbacks: fallbacks::FallbackOracle,
     repair: repair::RepairOracle,
     raft: raft::RaftOracle,
@@ -140,8 +143,9 @@ struct Check<'a> {
 }
 
 impl StepOracles {
-    pub(super) fn new(nodes: usize) -> Self {
-        Self { processes: vec![ProcessOracles::default(); nodes], ..Self::default() }
+    pub(super) fn new(nodes: usize, down_after: u64) -> Self {
+        let restores = restore::RestoreOracle::new(down_after);
+        Self { processes: vec![ProcessOracles::default(); nodes], restores, ..Self::default() }
     }
 }
 
@@ -185,6 +189,7 @@ impl Oracles {
         let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, available, .. } = self;
         let StepOracles {
             records,
+            restores,
             fallbacks,
             repair,
             raft,
@@ -213,6 +218,7 @@ impl Oracles {
                 process.handshake.on_started(check);
                 process.lease_grants.on_started(check);
                 repair.on_started(check);
+                restores.on_started(check);
                 raft.read_disk(check);
                 leases.on_started(check);
                 recovery.on_step(check);
@@ -242,7 +248,8 @@ impl Oracles {
                     raft.on_step(check);
                     process.raft_timing.on_step(check);
                     leases.on_step(check);
-                    process.rebuild.on_step(check);
+                    restores.on_step(check);
+                    process.rebuild.on_step(check, restores);
                 }
                 reconfiguration.on_step(check, raft, leases);
                 streams.on_step(check);

@@ -1,6 +1,7 @@
 //! Rebuild oracle: a new replica asks to be counted only after enough sources have sent all their data.
 
 use super::Check;
+use super::restore::RestoreOracle;
 use crate::oracle::property::Property::WholeCopies;
 use quorate_node::cluster::{Change, PartitionChange, Step};
 use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage};
@@ -16,7 +17,7 @@ pub(super) struct RebuildOracle {
 }
 
 impl RebuildOracle {
-    pub(super) fn on_step(&mut self, check: &Check<'_>) {
+    pub(super) fn on_step(&mut self, check: &Check<'_>, restores: &RestoreOracle) {
         if let Some((source, &Body::Hint(HintMessage::Filled { group, partition, generation: life }))) =
             check.received()
         {
@@ -26,19 +27,21 @@ impl RebuildOracle {
         if check.has_run_timers() {
             for (_, body) in check.sent() {
                 if let Body::ConfigLog(ConfigLogMessage::Propose { change: Change::Partitions(steps), .. }) = body {
-                    steps.iter().for_each(|step| self.check_sources(check, step));
+                    steps.iter().for_each(|step| self.check_sources(check, restores, step));
                 }
             }
         }
     }
 
-    fn check_sources(&self, check: &Check<'_>, &PartitionChange { group, partition, ref step }: &PartitionChange) {
+    fn check_sources(&self, check: &Check<'_>, restores: &RestoreOracle, change: &PartitionChange) {
+        let &PartitionChange { group, partition, ref step } = change;
         if !matches!(step, Step::Count { .. } | Step::UseNew) || check.cluster.is_chain(group) {
             return;
         }
         let replicas = check.cluster.replicas(group, partition);
         let Some(own) = replicas.replica_on(check.id).filter(|_| replicas.needs_rebuild(check.id)) else { return };
-        let sources = || replicas.old_replicas().filter(|slot| slot.counted);
+        let dispensable = restores.dispensable_source(check, PartitionRef::new(group, partition));
+        let sources = || replicas.old_replicas().filter(|slot| slot.counted && Some(slot.node) != dispensable);
         let finished =
             sources().filter(|slot| self.finished.contains(&(group, partition, own.life, slot.node))).count();
         for (key, info) in

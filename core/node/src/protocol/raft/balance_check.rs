@@ -1,7 +1,7 @@
-//! The leader's periodic rebalancing check, and how long it waits for members that are down.
+//! The leader's periodic rebalancing check, and how long it waits for targets that are down.
 //!
 //! Aborting a move discards all that was copied, so from cluster version 2 on a target gets time to restart. The state
-//! is volatile: a new leader starts the grace period again, and likewise the wait for `down_after`.
+//! is volatile: a new leader starts the grace period again.
 
 use crate::cluster::{Change, ClusterVersion};
 use crate::state::context::Context;
@@ -38,12 +38,9 @@ impl BalanceCheck {
         let (cluster, config, now) = (&cx.shared.cluster, &cx.shared.config, cx.instant());
         let grace = Duration::from_micros(GRACE_REQUEST_TIMEOUTS * config.request_timeout.as_micros());
         let down = cluster.move_targets().filter(|node| cluster.version() > ClusterVersion::INITIAL && !is_up(*node));
-        let is_watched = |node: &NodeId| cx.down_after > Duration::ZERO && cluster.is_member(*node) && !is_up(*node);
-        let dead: Vec<NodeId> = cx.shared.reachability.down_members().filter(is_watched).collect();
-        let down = down.chain(dead.iter().copied());
         let awaited: BTreeMap<_, _> = down.map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
         let may_return = |node| awaited.get(&node).is_some_and(|since| now < *since + grace);
-        let abandoned: Vec<NodeId> = dead.into_iter().filter(|node| now >= awaited[node] + cx.down_after).collect();
+        let abandoned: Vec<NodeId> = cx.abandoned_members().collect();
         let full: Vec<NodeId> = cx.full_disks.members().collect();
         let change =
             cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &abandoned, &full);

@@ -1,0 +1,29 @@
+//! How long each member has been down, by this node's failure detector and clock.
+//!
+//! State: the time at which each member was declared down. It is volatile, so a restart begins every wait again.
+
+use crate::types::id::NodeId;
+use crate::types::time::{Duration, Instant};
+use alloc::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Outages {
+    down_since: BTreeMap<NodeId, Instant>,
+}
+
+impl Outages {
+    pub(crate) fn on_down(&mut self, member: NodeId, now: Instant) {
+        self.down_since.entry(member).or_insert(now);
+    }
+
+    pub(crate) fn on_alive(&mut self, member: NodeId) {
+        self.down_since.remove(&member);
+    }
+
+    /// Returns the members that have been down for `down_after`, or none if that is zero.
+    pub(crate) fn abandoned(&self, down_after: Duration, now: Instant) -> impl Iterator<Item = NodeId> {
+        let is_overdue = move |since: Instant| down_after > Duration::ZERO && now >= since + down_after;
+        self.down_since.iter().filter(move |(_, since)| is_overdue(**since)).map(|(member, _)| *member)
+    }
+}
