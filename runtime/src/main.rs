@@ -9,6 +9,7 @@
 //! | `cli` | flags, output and exit codes, with one module per command |
 //! | `backup` | `quorate backup` and `quorate restore` |
 //! | `import` | `quorate import`: copies keys from Redis |
+//! | `transfer` | identity, resumption and accounting for `backup` and `import` |
 //! | `bench` | `quorate bench`: the load generator |
 //! | `demo` | `quorate demo`: a local cluster with fault injection |
 //! | `html` | self-contained HTML reports |
@@ -25,6 +26,8 @@ mod demo;
 mod html;
 #[cfg(feature = "store")]
 mod import;
+#[cfg(feature = "store")]
+mod transfer;
 
 use std::process::ExitCode;
 

@@ -11,7 +11,7 @@ use super::create::{Created, create};
 use super::jobs::Jobs;
 use super::manifest::{Level, Manifest};
 use super::restore::{Restoration, Restored};
-use super::session::{Cluster, Settings};
+use super::session::{Session, runtime};
 use super::survivor;
 use super::verify::Source;
 use crate::cli::access::AccessArgs;
@@ -19,6 +19,7 @@ use crate::cli::console::{Console, Format, ResultFile};
 use crate::cli::error_reply::printable;
 use crate::cli::exit::{CommandResult, Exit, Failure};
 use crate::cli::units::{self, format_duration, grouped};
+use crate::transfer::cluster::{Cluster, Settings};
 
 /// Save all keys of a running cluster to a directory, or verify such a backup
 ///
@@ -103,7 +104,7 @@ impl Backup {
             Some(data_dir) => Created { manifest: survivor::create(console, data_dir, out)?, resumed_files: 0 },
             None => {
                 let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
-                let mut sessions = cluster.sessions(self.cluster.jobs.into(), &jobs)?;
+                let mut sessions = Session::several(&cluster, self.cluster.jobs.into(), &jobs)?;
                 create(console, &jobs, &mut sessions, out, self.level)?
             }
         };
@@ -122,9 +123,10 @@ impl Restore {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let (started, source) = (Instant::now(), Source::open(&self.directory)?);
         let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
-        let mut sessions = cluster.sessions(self.cluster.jobs.into(), &jobs)?;
-        let Restored { keys, expired_keys, expired_values, incompatible_keys, resumed_files } =
+        let mut sessions = Session::several(&cluster, self.cluster.jobs.into(), &jobs)?;
+        let Restored { keys, expired_values, resumed_files } =
             Restoration::new(console, &source, &mut sessions[0])?.run(&mut sessions, self.skip_incompatible)?;
+        let (keys, expired_keys, incompatible_keys) = (keys.copied(), keys.vanished(), keys.skipped());
         let (all, name) = (grouped(source.manifest.keys()), printable(&cluster.layout.summary.name));
         let mut text = format!("restored {} of {all} keys into {name}", grouped(keys));
         for (label, count) in [
@@ -147,8 +149,8 @@ impl Restore {
 impl ClusterArgs {
     fn discover(&self, console: &Console) -> Result<Cluster, Failure> {
         let (addresses, access) = (self.addr.clone(), self.access.load()?);
-        let cluster =
-            Cluster::discover(Settings { addresses, access, timeout: self.timeout, retry_for: self.retry_for })?;
+        let settings = Settings { addresses, access, timeout: self.timeout, retry_for: self.retry_for };
+        let cluster = runtime()?.block_on(Cluster::discover(settings))?;
         if cluster.has_old_release {
             console.note(
                 "the cluster has nodes of release 0.2.0, which cannot prove that a reply is complete; do not change \

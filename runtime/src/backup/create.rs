@@ -3,17 +3,18 @@
 use std::path::Path;
 
 use super::directory::Directory;
-use super::file::{Reader, Writer};
+use super::file::Reader;
 use super::jobs::Jobs;
-use super::layout::Keyspace;
-use super::manifest::{FORMAT_VERSION, FileSummary, Hex, Level, Manifest, file_name};
+use super::manifest::{FORMAT_VERSION, FileSummary, Hex, KeyspaceSummary, Level, Manifest, file_name};
 use super::scan::scan_partition;
-use super::session::{Cluster, Session};
+use super::session::Session;
 use super::verify::read_to_end;
-use super::{advise, failure, io_failure};
+use super::{advise, failure};
 use crate::cli::console::Console;
 use crate::cli::error_reply::printable;
 use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::transfer::cluster::Cluster;
+use crate::transfer::identity::Resumption;
 
 /// A finished backup.
 pub(super) struct Created {
@@ -63,7 +64,7 @@ pub(super) fn create(
     // A keyspace may have been added during the backup.
     let files = files.and_then(|files| sessions[0].refresh().map(|()| files));
     let files = files.map_err(|cause| explain(cause, &sessions[0], level))?;
-    manifest.keyspaces = sessions[0].layout.keyspaces.iter().map(Keyspace::summary).collect();
+    manifest.keyspaces = sessions[0].layout.keyspaces.iter().map(KeyspaceSummary::of).collect();
     let resumed_files = files.iter().filter(|(_, is_resumed)| *is_resumed).count();
     manifest.files = files.into_iter().map(|(file, _)| file).collect();
     directory.finish(&manifest)?;
@@ -84,24 +85,26 @@ fn resume(
             path.display()
         )));
     }
-    let shares_member = cluster.incarnations.iter().any(|member| unfinished.incarnations.contains(member));
-    if unfinished.cluster != cluster.layout.summary || !shares_member {
-        return Err(Failure::usage(format!(
-            "{}: it holds an unfinished backup of another cluster, named {}; nothing was written; check --addr, or \
-             choose another --out",
-            path.display(),
-            printable(&unfinished.cluster.name)
-        )));
+
+    let shown = path.display();
+    let doubt = (!unfinished.pages_checked).then_some("release 0.2.0 wrote them and may have omitted keys");
+    match cluster.identity().resumption(Some(&unfinished.identity()), doubt) {
+        Resumption::Continue => {
+            console.note(format_args!("resuming the backup in {shown}; its finished files are kept as they are"));
+            return Ok(unfinished);
+        }
+        Resumption::StartOver(reason) => {
+            console.note(format_args!("resuming the backup in {shown}; its files are saved again, because {reason}"));
+        }
+        Resumption::OtherCluster => {
+            return Err(Failure::usage(format!(
+                "{shown}: it holds an unfinished backup of another cluster, named {}; nothing was written; check \
+                 --addr, or choose another --out",
+                printable(&unfinished.cluster.name)
+            )));
+        }
     }
-    if unfinished.pages_checked {
-        console
-            .note(format_args!("resuming the backup in {}; its finished files are kept as they are", path.display()));
-        return Ok(unfinished);
-    }
-    console.note(format_args!(
-        "resuming the backup in {}; its files are saved again, because release 0.2.0 wrote them and may have omitted keys",
-        path.display()
-    ));
+
     let has_file = |partition: &u16| path.join(file_name(*partition)).symlink_metadata().is_ok();
     let written: Vec<u16> = (0..unfinished.cluster.partitions).filter(has_file).collect();
     written.iter().try_for_each(|partition| reread(jobs, path, unfinished.id, *partition).map(drop))?;
@@ -116,15 +119,9 @@ fn save(
     partition: u16,
     level: Level,
 ) -> Result<FileSummary, Failure> {
-    let name = file_name(partition);
-    let failed = |error| io_failure(&directory.path.join(&name), error);
-    let mut writer = directory.create(&name).and_then(|file| Writer::new(file, id, partition)).map_err(failed)?;
-    scan_partition(session, partition, Some(level), |entries| {
-        entries.iter().try_for_each(|entry| writer.push(entry)).map_err(failed)
-    })?;
-    let summary = writer.finish().map_err(failed)?;
-    directory.publish(&name).map_err(failed)?;
-    Ok(summary)
+    let scan =
+        directory.save(id, partition, |push| scan_partition(session, partition, Some(level), |page| push(&page)));
+    scan.map(|(summary, ())| summary)
 }
 
 /// Checks a file of an earlier attempt. A bad one is not replaced, because it may not be this backup's.

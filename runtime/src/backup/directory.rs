@@ -9,9 +9,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::manifest::{MANIFEST, Manifest, UNFINISHED};
+use super::entry::Entry;
+use super::file::Writer;
+use super::manifest::{FileSummary, Hex, MANIFEST, Manifest, UNFINISHED, file_name};
 use super::{advise, io_failure};
 use crate::cli::exit::Failure;
+use crate::transfer::tally::{Outcome, Tally};
 
 /// A directory that this process has locked.
 pub(super) struct Directory {
@@ -50,6 +53,29 @@ impl Directory {
         self.write_manifest(UNFINISHED, manifest)
     }
 
+    /// Writes the file of a partition, with the entries that `list` passes to its argument.
+    pub(super) fn save<T>(
+        &self,
+        backup: Hex,
+        partition: u16,
+        list: impl FnOnce(&mut dyn FnMut(&[Entry]) -> Result<(), Failure>) -> Result<T, Failure>,
+    ) -> Result<(FileSummary, T), Failure> {
+        let name = file_name(partition);
+        let failed = |error| io_failure(&self.path.join(&name), error);
+        let mut writer = self.create(&name).and_then(|file| Writer::new(file, backup, partition)).map_err(failed)?;
+        let mut tally = Tally::default();
+        let result = list(&mut |entries| {
+            tally.list(entries.len() as u64);
+            entries.iter().try_for_each(|entry| writer.push(entry)).map_err(failed)
+        })?;
+
+        let summary = writer.finish().map_err(failed)?;
+        tally.record(Outcome::Copied, summary.keys);
+        tally.assert_balanced();
+        self.publish(&name).map_err(failed)?;
+        Ok((summary, result))
+    }
+
     /// Declares the backup complete. The contents of all its files must be durable.
     pub(super) fn finish(&self, manifest: &Manifest) -> Result<(), Failure> {
         self.sync()?;
@@ -67,7 +93,7 @@ impl Directory {
     }
 
     /// Creates the temporary file for `name`, in place of one that an interrupted attempt left.
-    pub(super) fn create(&self, name: &str) -> io::Result<File> {
+    fn create(&self, name: &str) -> io::Result<File> {
         let path = self.path.join(temporary_name(name));
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -76,7 +102,7 @@ impl Directory {
     }
 
     /// Gives a synced temporary file its final name.
-    pub(super) fn publish(&self, name: &str) -> io::Result<()> {
+    fn publish(&self, name: &str) -> io::Result<()> {
         fs::rename(self.path.join(temporary_name(name)), self.path.join(name))
     }
 

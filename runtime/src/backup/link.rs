@@ -11,10 +11,10 @@ use quorate_server::client::{Connection, Reply};
 use quorate_server::tls::Socket;
 
 use super::failure;
-use super::layout::Layout;
 use crate::cli::error_reply::{connection_failure, reply_failure};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::same_cluster::OTHER_CLUSTER;
+use crate::transfer::layout::Layout;
 
 /// The arguments of a `Q.` command.
 pub(super) type Request<'a> = Vec<&'a [u8]>;

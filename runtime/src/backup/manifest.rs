@@ -14,6 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{damaged, io_failure};
 use crate::cli::exit::Failure;
+use crate::transfer::identity::{ClusterSummary, Identity};
+use crate::transfer::layout::Keyspace;
 
 /// The version of the manifest and of the partition files.
 pub(super) const FORMAT_VERSION: u32 = 1;
@@ -52,16 +54,6 @@ pub(super) struct Survivor {
     pub(super) node: u32,
     /// The partitions of which it had no readable, in-sync replica in some keyspace.
     pub(super) incomplete_partitions: Vec<u16>,
-}
-
-/// The properties of a cluster that never change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ClusterSummary {
-    pub(super) name: String,
-    pub(super) id: String,
-    /// The hash of the bootstrap configuration.
-    pub(super) fingerprint: String,
-    pub(super) partitions: u16,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -158,6 +150,11 @@ impl Manifest {
         format!("{body}{}", checksum_suffix(body.as_bytes()))
     }
 
+    /// Returns the cluster from which the backup was read.
+    pub(super) fn identity(&self) -> Identity {
+        Identity { summary: self.cluster.clone(), incarnations: self.incarnations.clone() }
+    }
+
     pub(super) fn keys(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.keys))
     }
@@ -181,6 +178,17 @@ impl Survivor {
                 "{risk}; {count} of {partitions} partitions are incomplete, because the member had no readable, \
                  in-sync replica of them"
             ),
+        }
+    }
+}
+
+impl KeyspaceSummary {
+    pub(super) fn of(keyspace: &Keyspace) -> Self {
+        Self {
+            prefix: keyspace.prefix.escape_ascii().to_string(),
+            mode: keyspace.mode.rules().name.to_owned(),
+            replicas: keyspace.replicas,
+            sloppy: keyspace.is_sloppy,
         }
     }
 }

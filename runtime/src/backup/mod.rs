@@ -3,12 +3,13 @@
 //! A backup scans each partition with `Q.SCAN` into its own file, and writes a manifest once all files are durable. A
 //! restore verifies all files, checks that the target is empty and can hold them, and then writes each value with
 //! `Q.PUT`. Both hold one page or block per connection in memory, and resume at the granularity of a file.
+//! The rules for identity, resumption and accounting are in [`crate::transfer`].
 //!
 //! | modules | contents |
 //! |---|---|
 //! | `entry`, `file`, `manifest`, `directory` | the format, and the order of writes that makes it crash-safe |
 //! | `jobs` | worker threads, progress and interruption |
-//! | `layout`, `link`, `session`, `scan`, `writes` | checked requests to the cluster, with retries and failover |
+//! | `link`, `session`, `scan`, `writes` | checked requests to the cluster, with retries and failover |
 //! | `create`, `verify`, `restore`, `target`, `progress` | the operations |
 //! | `survivor` | a backup from the data directory of one stopped member, without a cluster |
 //! | `command` | flags and output |
@@ -19,7 +20,6 @@ mod directory;
 mod entry;
 mod file;
 mod jobs;
-mod layout;
 mod link;
 mod manifest;
 mod progress;
@@ -39,10 +39,7 @@ pub(crate) use command::{Backup, Restore};
 
 use crate::cli::error_reply::printable;
 use crate::cli::exit::{Exit, Failure};
-
-fn failure(exit: Exit, message: impl Display) -> Failure {
-    Failure { exit, error: anyhow::anyhow!("{message}") }
-}
+use crate::transfer::{advise, failure};
 
 /// Reports a file of a backup whose contents are wrong. `problem` may quote those contents.
 fn damaged(path: &Path, problem: impl Display) -> Failure {
@@ -51,9 +48,4 @@ fn damaged(path: &Path, problem: impl Display) -> Failure {
 
 fn io_failure(path: &Path, error: io::Error) -> Failure {
     failure(Exit::Io, format!("{}: {error}", path.display()))
-}
-
-/// Adds a line to a failure, with the state of the data and the next step.
-fn advise(cause: Failure, advice: impl Display) -> Failure {
-    failure(cause.exit, format!("{}\n{advice}", cause.error))
 }

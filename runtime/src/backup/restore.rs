@@ -14,22 +14,23 @@ use std::time::Instant;
 use super::entry::Entry;
 use super::jobs::Jobs;
 use super::progress::Progress;
-use super::session::{Cluster, Session};
+use super::session::Session;
 use super::target::{Incompatible, check_empty, incompatibility, note_changed_modes};
 use super::verify::Source;
 use super::writes::{self, Existing};
 use super::{advise, failure};
 use crate::cli::console::Console;
 use crate::cli::exit::{Exit, Failure};
+use crate::transfer::cluster::Cluster;
+use crate::transfer::tally::{Outcome, Tally};
 
 /// The result of a restore. The counts include the work of earlier attempts.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Restored {
-    pub(super) keys: u64,
-    pub(super) expired_keys: u64,
+    /// Expired keys count as vanished, and incompatible ones as skipped.
+    pub(super) keys: Tally,
     /// The expired values, including those of keys with other, live siblings.
     pub(super) expired_values: u64,
-    pub(super) incompatible_keys: u64,
     /// The number of files that an earlier attempt completed.
     pub(super) resumed_files: u16,
 }
@@ -114,14 +115,12 @@ impl<'a> Restoration<'a> {
             Ok(counts)
         })?;
         self.settle(sessions)?;
+
+        let mut keys: Tally = counts.iter().map(|file| &file.keys).sum();
+        keys.list(self.source.manifest.keys());
+        keys.assert_balanced();
         self.progress.finish(&mut sessions[0])?;
-        Ok(counts.iter().fold(Restored { resumed_files: first, ..Restored::default() }, |sum, file| Restored {
-            keys: sum.keys + file.keys,
-            expired_keys: sum.expired_keys + file.expired_keys,
-            expired_values: sum.expired_values + file.expired_values,
-            incompatible_keys: sum.incompatible_keys + file.incompatible_keys,
-            ..sum
-        }))
+        Ok(Restored { keys, expired_values: counts.iter().map(|file| file.expired_values).sum(), resumed_files: first })
     }
 
     /// Removes the extra siblings that indeterminate writes may have left. See the module documentation.
@@ -148,14 +147,18 @@ impl<'a> Restoration<'a> {
             let now_ms = self.now_ms();
             entries.retain_mut(|entry| {
                 counts.expired_values += entry.remove_expired(now_ms);
-                let (is_expired, is_incompatible) =
-                    (entry.values.is_empty(), incompatibility(self.cluster, entry).is_some());
-                counts.expired_keys += u64::from(is_expired);
-                counts.incompatible_keys += u64::from(is_incompatible);
-                !is_expired && !is_incompatible
+                let omission = match incompatibility(self.cluster, entry) {
+                    Some(_) => Outcome::Skipped("the target cannot hold it"),
+                    None if entry.values.is_empty() => Outcome::Vanished,
+                    None => return true,
+                };
+                counts.keys.record(omission, 1);
+                false
             });
-            counts.keys += entries.len() as u64;
-            visit(entries)
+            let written = entries.len() as u64;
+            visit(entries)?;
+            counts.keys.record(Outcome::Copied, written);
+            Ok(())
         })?;
         Ok(counts)
     }

@@ -3,56 +3,26 @@
 //! Sessions are spread over the members' advertised addresses. After a failure, a session alternates between the
 //! addresses on the command line and the next member. A `Link` keeps every request within the cluster.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use quorate_node::io::scan::ScanError;
-use quorate_server::client::{Connection, Reply, reply_text};
-use quorate_server::internal::ClusterIdentity;
-use quorate_server::tls::Socket;
+use quorate_server::client::{Reply, reply_text};
 use tokio::runtime::Runtime;
 
+use super::failure;
 use super::jobs::Jobs;
-use super::layout::Layout;
 use super::link::{Link, Request, unusable};
-use super::{advise, failure};
-use crate::cli::access::Access;
-use crate::cli::error_reply::{connection_failure, printable, reply_failure};
+use crate::cli::error_reply::reply_failure;
 use crate::cli::exit::{Exit, Failure, OrExit};
 use crate::cli::same_cluster::OTHER_CLUSTER;
 use crate::cli::units::format_duration;
+use crate::transfer::cluster::{Cluster, is_transient, with_address};
+use crate::transfer::layout::Layout;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// How much longer than the node the client waits, so that it receives the node's explanation of a timeout.
 const REPLY_MARGIN: Duration = Duration::from_secs(1);
-
-/// The settings of all connections.
-#[derive(Debug)]
-pub(super) struct Settings {
-    pub(super) addresses: Vec<String>,
-    pub(super) access: Access,
-    pub(super) timeout: Duration,
-    /// How long one request is retried.
-    pub(super) retry_for: Duration,
-}
-
-/// A cluster that has answered.
-#[derive(Debug)]
-pub(super) struct Cluster {
-    pub(super) settings: Settings,
-    /// The layout at the start, with the smallest value limit of the members that answered.
-    pub(super) layout: Layout,
-    /// The incarnations that are known to have belonged to the cluster. Only nodes that know one of them are used.
-    pub(super) incarnations: Vec<String>,
-    /// Whether one of the members that answered runs release 0.2.0.
-    pub(super) has_old_release: bool,
-    /// The address that described the cluster, and so is known to have accepted the user.
-    first_address: String,
-    /// Whether advertised addresses lead to the members from here. Through a tunnel, they may lead elsewhere.
-    uses_advertised: bool,
-}
 
 /// One worker's connection.
 pub(super) struct Session<'a> {
@@ -68,93 +38,16 @@ pub(super) struct Session<'a> {
     runtime: Runtime,
 }
 
-impl Settings {
-    /// Connects and logs in.
-    async fn connect(&self, address: &str) -> Result<(Connection<Socket>, Layout), Failure> {
-        let mut connection = self.access.open(address, self.timeout).await.map_err(connection_failure)?;
-        self.access.log_in(&mut connection, self.timeout).await?;
-        let layout = match connection.call(&[b"Q.CLUSTER"], self.timeout).await.map_err(connection_failure)? {
-            Reply::Error(message) => return Err(reply_failure(&message)),
-            reply => Layout::parse(&reply).ok_or_else(|| {
-                Failure::usage(
-                    "this node's release does not support backups; upgrade it, or use its own quorate binary",
-                )
-            })?,
-        };
-        Ok((connection, layout))
-    }
-
-    /// Returns the first address that answers, and its layout.
-    async fn first_reachable(&self) -> Result<(&String, Layout), Failure> {
-        let (mut errors, mut refusal) = (Vec::new(), None);
-        for address in &self.addresses {
-            match self.connect(address).await.map_err(|cause| with_address(address, cause)) {
-                Ok((_, layout)) => return Ok((address, layout)),
-                Err(cause) if is_transient(&cause) => errors.push(cause.error.to_string()),
-                // Each node has its own users and certificate, so another may accept the user.
-                Err(cause) => refusal = refusal.or(Some(cause)),
-            }
-        }
-        if let Some(refusal) = refusal {
-            return Err(refusal);
-        }
-        let cause = failure(Exit::Unreachable, format!("no node could be reached; {}", errors.join("; ")));
-        Err(advise(cause, "Start the node, or name a running one with --addr HOST:PORT"))
-    }
-
-    /// Returns the layouts of the nodes at `addresses` that answer and have the bootstrap configuration of `first`.
-    async fn survey(&self, first: &Layout, addresses: impl Iterator<Item = &String>) -> Vec<Layout> {
-        let answers = join_all(addresses.map(|address| self.connect(address))).await;
-        // Members that are down are handled when a request needs them.
-        answers.into_iter().flatten().map(|(_, layout)| layout).filter(|it| it.summary == first.summary).collect()
-    }
-}
-
-impl Cluster {
-    /// Contacts the first reachable address, and then all members.
-    pub(super) fn discover(settings: Settings) -> Result<Self, Failure> {
-        let (first_address, first, mut answers, uses_advertised) = runtime()?.block_on(async {
-            let (address, first) = settings.first_reachable().await?;
-            let own = first.members.iter().filter(|member| member.name == first.node).map(|member| &member.address);
-            let uses_advertised = own.clone().any(|own| own == address)
-                || settings.survey(&first, own).await.iter().any(|own| own.incarnation == first.incarnation);
-            let answers = match uses_advertised {
-                true => settings.survey(&first, first.members.iter().map(|member| &member.address)).await,
-                false => settings.survey(&first, settings.addresses.iter()).await,
-            };
-            Ok((address.clone(), first, answers, uses_advertised))
-        })?;
-        // A node that has never been a member cannot say which cluster is meant, except by naming the members.
-        let is_member = |layout: &&Layout| !layout.identity.as_ref().is_some_and(ClusterIdentity::is_empty);
-        let mut layout = [&first].into_iter().chain(&answers).find(is_member).unwrap_or(&first).clone();
-        let (mut trusted, mut has_old_release) =
-            (BTreeSet::from_iter(layout.incarnations()), layout.identity.is_none());
-        while let Some(at) = answers.iter().position(|it| it.incarnations().any(|known| trusted.contains(&known))) {
-            let member = answers.swap_remove(at);
-            trusted.extend(member.incarnations());
-            has_old_release |= member.identity.is_none();
-            layout.value_bytes_max = layout.value_bytes_max.min(member.value_bytes_max);
-        }
-        let incarnations = trusted.into_iter().collect();
-        Ok(Self { settings, layout, incarnations, has_old_release, first_address, uses_advertised })
-    }
-
+impl<'a> Session<'a> {
     /// Creates sessions, which connect when they are first used.
-    pub(super) fn sessions<'a>(&'a self, count: usize, jobs: &'a Jobs) -> Result<Vec<Session<'a>>, Failure> {
+    pub(super) fn several(cluster: &'a Cluster, count: usize, jobs: &'a Jobs) -> Result<Vec<Self>, Failure> {
         let session = |number: usize| {
-            let (layout, turn, runtime) = (self.layout.clone(), 2 * number, runtime()?);
-            Ok(Session { cluster: self, jobs, layout, indeterminate_at: None, link: None, turn, runtime })
+            let (layout, turn, runtime) = (cluster.layout.clone(), 2 * number, runtime()?);
+            Ok(Self { cluster, jobs, layout, indeterminate_at: None, link: None, turn, runtime })
         };
         (0..count).map(session).collect()
     }
 
-    /// Returns the argument of the `TIMEOUT` option.
-    pub(super) fn timeout_ms(&self) -> String {
-        self.settings.timeout.as_millis().to_string()
-    }
-}
-
-impl Session<'_> {
     /// Repeats `attempt` on other members until it succeeds, fails for good, or the time for retries has passed.
     pub(super) fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
         let (started, mut backoff, mut refusal) = (Instant::now(), BACKOFF_MIN, None);
@@ -289,15 +182,6 @@ pub(super) fn unexpected(command: &str) -> Failure {
     Failure::usage(format!("unexpected reply to {command}; check that the address is a Quorate node"))
 }
 
-/// Returns whether a later attempt, or one on another member, may succeed.
-pub(super) fn is_transient(cause: &Failure) -> bool {
-    matches!(cause.exit, Exit::Temporary | Exit::Unreachable)
-}
-
-fn with_address(address: &str, cause: Failure) -> Failure {
-    failure(cause.exit, format!("{}: {}", printable(address), cause.error))
-}
-
-fn runtime() -> Result<Runtime, Failure> {
+pub(super) fn runtime() -> Result<Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().or_exit(Exit::Io)
 }

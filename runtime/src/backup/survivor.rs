@@ -13,19 +13,23 @@ use quorate_storage::internal::StoredReplicas;
 
 use super::directory::Directory;
 use super::entry::{Entry, Value};
-use super::file::Writer;
 use super::jobs::Jobs;
-use super::layout::Keyspace;
-use super::manifest::{ClusterSummary, FORMAT_VERSION, FileSummary, Hex, Level, Manifest, Survivor, file_name};
+use super::manifest::{FORMAT_VERSION, FileSummary, Hex, KeyspaceSummary, Level, Manifest, Survivor};
 use super::{advise, failure, io_failure};
 use crate::cli::console::Console;
 use crate::cli::exit::{Exit, Failure, OrExit};
+use crate::transfer::identity::{ClusterSummary, Resumption};
+use crate::transfer::layout::Keyspace;
 
 pub(super) fn create(console: &Console, data_dir: &Path, out: &Path) -> Result<Manifest, Failure> {
     let replicas = open(data_dir)?;
     let mut manifest = describe(&replicas)?;
     let (directory, unfinished) = Directory::open(out)?;
-    if unfinished.is_some_and(|it| it.survivor.is_none() || it.incarnations != manifest.incarnations) {
+    let is_foreign = |earlier: Manifest| {
+        earlier.survivor.is_none()
+            || manifest.identity().resumption(Some(&earlier.identity()), None) == Resumption::OtherCluster
+    };
+    if unfinished.is_some_and(is_foreign) {
         return Err(Failure::usage(format!(
             "{}: it holds an unfinished backup from another source; nothing was written; choose another --out",
             out.display()
@@ -67,7 +71,12 @@ fn describe(StoredReplicas { identity, cluster, .. }: &StoredReplicas) -> Result
     let (bootstrap, now) = (cluster.bootstrap(), std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
     let (id, fingerprint) = (Hex(bootstrap.cluster().0).to_string(), Hex(bootstrap.fingerprint()).to_string());
     let keyspaces = cluster.keyspaces().iter().map(|it| {
-        Keyspace { prefix: it.prefix.to_vec(), mode: it.mode, replicas: it.n, is_sloppy: it.sloppy }.summary()
+        KeyspaceSummary::of(&Keyspace {
+            prefix: it.prefix.to_vec(),
+            mode: it.mode,
+            replicas: it.n,
+            is_sloppy: it.sloppy,
+        })
     });
     Ok(Manifest {
         format: FORMAT_VERSION,
@@ -93,21 +102,17 @@ fn save(
     id: Hex,
     partition: u16,
 ) -> Result<(FileSummary, bool), Failure> {
-    let name = file_name(partition);
-    let failed = |error| io_failure(&directory.path.join(&name), error);
-    let mut writer = directory.create(&name).and_then(|file| Writer::new(file, id, partition)).map_err(failed)?;
-    let is_complete = replicas.read_partition(PartitionId(partition), |key, record| {
-        jobs.check()?;
-        let values = values_of(record);
-        if values.is_empty() {
-            return Ok(());
-        }
-        jobs.count_keys(1);
-        writer.push(&Entry { key: key.to_vec(), values }).map_err(failed)
-    })?;
-    let summary = writer.finish().map_err(failed)?;
-    directory.publish(&name).map_err(failed)?;
-    Ok((summary, is_complete))
+    directory.save(id, partition, |push| {
+        replicas.read_partition(PartitionId(partition), |key, record| {
+            jobs.check()?;
+            let values = values_of(record);
+            if values.is_empty() {
+                return Ok(());
+            }
+            jobs.count_keys(1);
+            push(&[Entry { key: key.to_vec(), values }])
+        })
+    })
 }
 
 /// Returns a record's values, newest first. Expired ones are left to the restore, which has the cluster's clock.

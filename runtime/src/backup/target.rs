@@ -8,14 +8,15 @@ use quorate_server::internal::SiblingLimits;
 
 use super::entry::Entry;
 use super::jobs::Jobs;
-use super::layout::Layout;
-use super::manifest::Manifest;
+use super::manifest::{KeyspaceSummary, Manifest};
 use super::scan::scan_partition;
-use super::session::{Cluster, Session};
+use super::session::Session;
 use crate::cli::console::Console;
 use crate::cli::error_reply::printable;
 use crate::cli::exit::Failure;
 use crate::cli::units::grouped;
+use crate::transfer::cluster::Cluster;
+use crate::transfer::layout::Layout;
 
 /// The number of incompatible keys that an error lists.
 const LISTED_MAX: usize = 10;
@@ -76,7 +77,7 @@ pub(super) fn incompatibility(cluster: &Cluster, entry: &Entry) -> Option<String
 
 /// Notes each keyspace of the backup whose keys get other guarantees in the target.
 pub(super) fn note_changed_modes(console: &Console, manifest: &Manifest, layout: &Layout) {
-    let targets: Vec<_> = layout.keyspaces.iter().map(|keyspace| keyspace.summary()).collect();
+    let targets: Vec<_> = layout.keyspaces.iter().map(KeyspaceSummary::of).collect();
     for source in &manifest.keyspaces {
         let matching = targets.iter().filter(|target| source.prefix.starts_with(&target.prefix));
         if let Some(target) = matching.max_by_key(|target| target.prefix.len()).filter(|it| it.mode != source.mode) {

@@ -12,10 +12,12 @@ use quorate_server::client::{Reply, reply_text};
 use quorate_server::internal::SiblingLimits;
 
 use super::entry::{Entry, Value};
-use super::layout::{Layout, field};
 use super::link::Request;
-use super::session::{Cluster, Session, accepted, is_transient, unexpected};
+use super::session::{Session, accepted, unexpected};
 use crate::cli::exit::Failure;
+use crate::transfer::cluster::{Cluster, is_transient};
+use crate::transfer::layout::{Layout, field};
+use crate::transfer::sentinel::{Keys, Replicas};
 
 /// The number of requests in flight on one connection.
 const BATCH_KEYS: usize = 512;
@@ -28,16 +30,9 @@ pub(super) enum Existing {
     Unknown,
 }
 
-/// The replicas that a read waits for. Keys with siblings are always read from all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Replicas {
-    Usual,
-    All,
-}
-
 /// A key's values in the cluster, newest first, and their causal context.
-pub(super) struct Stored {
-    pub(super) values: Vec<Vec<u8>>,
+struct Stored {
+    values: Vec<Vec<u8>>,
     context: String,
 }
 
@@ -73,8 +68,20 @@ pub(super) fn repair(session: &mut Session<'_>, entries: &[Entry]) -> Result<(),
     Ok(())
 }
 
+impl Keys for Session<'_> {
+    fn read(&mut self, key: &[u8], replicas: Replicas) -> Result<Vec<Vec<u8>>, Failure> {
+        let stored = self.retry(|session| read(session, &[key], replicas))?;
+        Ok(stored.into_iter().flat_map(|stored| stored.values).collect())
+    }
+
+    fn write(&mut self, key: &[u8], value: Option<&str>) -> Result<(), Failure> {
+        let value = value.map(|text| Value { bytes: text.into(), expires_ms: None });
+        write(self, &[Entry { key: key.to_vec(), values: value.into_iter().collect() }], Existing::Unknown)
+    }
+}
+
 /// Reads keys once.
-pub(super) fn read(session: &mut Session<'_>, keys: &[&[u8]], replicas: Replicas) -> Result<Vec<Stored>, Failure> {
+fn read(session: &mut Session<'_>, keys: &[&[u8]], replicas: Replicas) -> Result<Vec<Stored>, Failure> {
     let (layout, timeout) = (&session.cluster.layout, session.cluster.timeout_ms());
     let requests = keys.iter().map(|key| {
         let mut request: Request<'_> = vec![b"Q.GET", key, b"META", b"TIMEOUT", timeout.as_bytes()];

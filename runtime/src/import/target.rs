@@ -5,13 +5,15 @@
 //! run reads at the keyspace's level, and reports those keys.
 
 use std::cell::Cell;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use quorate_client::{Cause, Client, Entry, Error, Level};
+use quorate_client::{Cause, Client, Entry, Error, Level, Write};
 
-use super::source::{Content, TOO_LARGE};
+use super::executor::Executor;
+use super::pages::{Content, TOO_LARGE};
 use crate::cli::error_reply::client_failure;
 use crate::cli::exit::Failure;
+use crate::transfer::sentinel::{Keys, Replicas};
 
 /// How long a read waits for all replicas. It covers a short stall or a restart.
 const ALL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,12 +23,17 @@ pub(super) struct Target {
     reads_all_replicas: Cell<bool>,
 }
 
+/// The target, for callers that are not asynchronous.
+struct Blocking<'a> {
+    target: &'a Target,
+    executor: &'a Executor,
+}
+
 pub(super) enum KeyResult {
     Copied,
     /// The key is copied, but a replica that was not read may hold an earlier value, which then stays as a sibling.
     CopiedWithoutAllReplicas,
-    /// The key has expired or was deleted since it was listed.
-    Gone,
+    Vanished,
     Skipped(String),
 }
 
@@ -35,17 +42,18 @@ impl Target {
         Self { client, reads_all_replicas: Cell::new(true) }
     }
 
+    pub(super) fn keys<'a>(&'a self, executor: &'a Executor) -> impl Keys + 'a {
+        Blocking { target: self, executor }
+    }
+
     pub(super) async fn write(&self, key: &[u8], content: Content) -> Result<KeyResult, Failure> {
         let (value, expires_at) = match content {
             Content::String { value, expires_at } => (value, expires_at),
-            Content::Missing => return Ok(KeyResult::Gone),
+            Content::Missing => return Ok(KeyResult::Vanished),
             Content::Unsupported(reason) => return Ok(KeyResult::Skipped(reason)),
         };
-        let mut result = self.put(key, &value, expires_at).await;
-        if let Err(Error::Indeterminate { .. }) = result {
-            result = self.put(key, &value, expires_at).await;
-        }
-        match result {
+        let put = || expires_at.into_iter().fold(self.client.put(key, &value[..]), Write::expires_at);
+        match self.replace(key, put).await {
             // A new cluster raises its version within seconds.
             Err(Error::NotApplied { cause: Cause::Invalid, message, .. }) if !message.contains("cluster version") => {
                 let is_size = message.contains("storage.max_value");
@@ -56,9 +64,15 @@ impl Target {
         }
     }
 
-    async fn put(&self, key: &[u8], value: &[u8], expires_at: Option<SystemTime>) -> Result<KeyResult, Error> {
-        let write = self.client.put(key, value);
-        let write = expires_at.into_iter().fold(write, quorate_client::Write::expires_at);
+    /// Sends a write that replaces all values of its key, and repeats it once if it is indeterminate.
+    async fn replace<'a>(&self, key: &[u8], write: impl Fn() -> Write<'a>) -> Result<KeyResult, Error> {
+        match self.replace_once(key, write()).await {
+            Err(Error::Indeterminate { .. }) => self.replace_once(key, write()).await,
+            result => result,
+        }
+    }
+
+    async fn replace_once(&self, key: &[u8], write: Write<'_>) -> Result<KeyResult, Error> {
         let (write, result) = if !self.client.keeps_siblings(key) {
             (write, KeyResult::Copied)
         } else if let Some(entry) = self.read_all_replicas(key).await? {
@@ -81,5 +95,25 @@ impl Target {
             }
             Ok(result) => result.map(Some),
         }
+    }
+}
+
+impl Keys for Blocking<'_> {
+    fn read(&mut self, key: &[u8], replicas: Replicas) -> Result<Vec<Vec<u8>>, Failure> {
+        self.executor.run(async {
+            let entry = match replicas {
+                Replicas::Usual => self.target.client.get(key).await.map(Some),
+                // If a replica is down, the key counts as missing. That only repeats work.
+                Replicas::All => self.target.read_all_replicas(key).await,
+            };
+            Ok(entry.map_err(|error| client_failure(&error))?.map(|entry| entry.values).unwrap_or_default())
+        })
+    }
+
+    fn write(&mut self, key: &[u8], value: Option<&str>) -> Result<(), Failure> {
+        let client = &self.target.client;
+        let write = || value.map_or_else(|| client.delete(key), |value| client.put(key, value));
+        self.executor
+            .run(async { self.target.replace(key, write).await.map(drop).map_err(|error| client_failure(&error)) })
     }
 }

@@ -5,46 +5,46 @@ use quorate_node::types::keyspace::Mode;
 use quorate_server::client::{Reply, reply_text};
 use quorate_server::internal::ClusterIdentity;
 
-use super::manifest::{ClusterSummary, KeyspaceSummary};
+use super::identity::ClusterSummary;
 
 #[derive(Clone, Debug)]
-pub(super) struct Layout {
-    pub(super) summary: ClusterSummary,
+pub(crate) struct Layout {
+    pub(crate) summary: ClusterSummary,
     /// `None` from release 0.2.0, which also lacks the options `CLUSTER`, `COMPLETE` and `RESTORE`.
-    pub(super) identity: Option<ClusterIdentity>,
+    pub(crate) identity: Option<ClusterIdentity>,
     /// The name of the node that answered.
-    pub(super) node: String,
+    pub(crate) node: String,
     /// That node's incarnation. Empty if it has none yet.
-    pub(super) incarnation: String,
-    pub(super) members: Vec<Member>,
-    pub(super) keyspaces: Vec<Keyspace>,
-    pub(super) value_bytes_max: usize,
+    pub(crate) incarnation: String,
+    pub(crate) members: Vec<Member>,
+    pub(crate) keyspaces: Vec<Keyspace>,
+    pub(crate) value_bytes_max: usize,
     /// Whether the user may read every key.
-    pub(super) reads_all_keys: bool,
-    pub(super) writes_all_keys: bool,
+    pub(crate) reads_all_keys: bool,
+    pub(crate) writes_all_keys: bool,
     /// Whether the node's disk is ready for cluster version 2. If the cluster is not there yet, it soon will be.
-    pub(super) is_upgraded: bool,
+    pub(crate) is_upgraded: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Member {
-    pub(super) name: String,
+pub(crate) struct Member {
+    pub(crate) name: String,
     /// The advertised client address.
-    pub(super) address: String,
-    pub(super) is_up: bool,
+    pub(crate) address: String,
+    pub(crate) is_up: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Keyspace {
-    pub(super) prefix: Vec<u8>,
-    pub(super) mode: Mode,
-    pub(super) replicas: u8,
-    pub(super) is_sloppy: bool,
+pub(crate) struct Keyspace {
+    pub(crate) prefix: Vec<u8>,
+    pub(crate) mode: Mode,
+    pub(crate) replicas: u8,
+    pub(crate) is_sloppy: bool,
 }
 
 impl Layout {
     /// Returns `None` if a field is missing or malformed.
-    pub(super) fn parse(reply: &Reply) -> Option<Self> {
+    pub(crate) fn parse(reply: &Reply) -> Option<Self> {
         let member = |member: &Reply| {
             let is_up = text(member, "state")? == "up";
             Some(Member { name: text(member, "name")?, address: text(member, "address")?, is_up })
@@ -81,35 +81,30 @@ impl Layout {
     }
 
     /// Returns the incarnations that the node knows to belong to its cluster, including its own.
-    pub(super) fn incarnations(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn incarnations(&self) -> impl Iterator<Item = String> {
         let listed = self.identity.iter().flat_map(ClusterIdentity::incarnations).map(|it| it.to_string());
         listed.chain([self.incarnation.clone()]).filter(|incarnation| !incarnation.is_empty())
     }
 
     /// Returns the keyspace with the longest prefix that matches `key`.
-    pub(super) fn keyspace(&self, key: &[u8]) -> Option<&Keyspace> {
+    pub(crate) fn keyspace(&self, key: &[u8]) -> Option<&Keyspace> {
         let matching = self.keyspaces.iter().filter(|keyspace| key.starts_with(&keyspace.prefix));
         matching.max_by_key(|keyspace| keyspace.prefix.len())
     }
 
-    pub(super) fn has_siblings(&self, key: &[u8]) -> bool {
+    /// Returns the key under which a command keeps its own state, in a keyspace that exists.
+    pub(crate) fn temporary_key(&self, name: &str) -> Vec<u8> {
+        let prefix = self.keyspaces.iter().map(|keyspace| &keyspace.prefix[..]).min().unwrap_or_default();
+        [prefix, name.as_bytes()].concat()
+    }
+
+    pub(crate) fn has_siblings(&self, key: &[u8]) -> bool {
         self.keyspace(key).is_some_and(|keyspace| keyspace.mode == Mode::Siblings)
     }
 }
 
-impl Keyspace {
-    pub(super) fn summary(&self) -> KeyspaceSummary {
-        KeyspaceSummary {
-            prefix: self.prefix.escape_ascii().to_string(),
-            mode: self.mode.rules().name.to_owned(),
-            replicas: self.replicas,
-            sloppy: self.is_sloppy,
-        }
-    }
-}
-
 /// Returns a field of a RESP2 map, which is an array of alternating names and values.
-pub(super) fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
+pub(crate) fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
     let Reply::Array(items) = map else { return None };
     items.chunks_exact(2).find(|pair| reply_text(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
 }
