@@ -119,6 +119,11 @@ impl ClockSkew {
         Trust::Untrusted(self.estimate_skew(local_offset).filter(|ahead| ahead.abs() > tolerance(config)))
     }
 
+    /// Returns whether [`Self::trust`] would trust the wall clock without counting the readings again.
+    pub(crate) fn is_agreed(&self, now: Now, config: &Config) -> bool {
+        self.matches_agreed_offset(offset(now.wall, now.monotonic), config)
+    }
+
     /// Returns whether the wall clock has not stepped since a majority last agreed.
     fn matches_agreed_offset(&self, local_offset: i64, config: &Config) -> bool {
         self.agreed_offset.is_some_and(|agreed_offset| (local_offset - agreed_offset).abs() <= tolerance(config))

@@ -6,31 +6,24 @@
 //!
 //! State: none of its own.
 
+use crate::cluster::ClusterState;
 use crate::io::effect::{ClockNotice, Notice};
 use crate::io::storage_op::{Fact, StoreOutcome};
-use crate::state::clock_skew::RegionalClock;
-use crate::state::clock_skew::Trust;
+use crate::state::clock_skew::{ClockSkew, RegionalClock, Trust};
 use crate::state::context::{Context, NodeState, is_durable};
+use crate::state::timestamps::TimestampAllocator;
+use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner};
-use crate::types::time::{Duration, WallTime};
+use crate::types::time::{ClockStatus, Duration, Now, WallTime};
 use crate::types::version::Hlc;
 
 impl Context<'_> {
     /// Returns whether this node's wall clock may timestamp new writes, and emits a notice when that changes.
     pub(crate) fn wall_clock_trust(&mut self) -> Trust {
         let NodeState { clock_skew, me, cluster, config, timestamps, .. } = &mut *self.shared;
-        let mut wall_clock_trust = clock_skew.trust(self.now, *me, cluster, config);
         let regional = &mut self.restart.regional_clock;
-        let has_say = match regional {
-            RegionalClock::Unused => false,
-            // A clock that is behind the timestamps of earlier boots has been set back, whatever the region says.
-            RegionalClock::Awaited => wall_clock_trust == Trust::Trusted || timestamps.is_bound_passed(self.now.wall),
-            RegionalClock::Agreed(_) => true,
-        };
-        if has_say && clock_skew.is_trusted_in_region(self.now, regional, *me, cluster, config) {
-            wall_clock_trust = Trust::Trusted;
-        }
+        let wall_clock_trust = decide_trust(self.now, clock_skew, regional, timestamps, *me, cluster, config);
         let (is_trusted, ahead_micros) = match wall_clock_trust {
             Trust::Trusted => (true, None),
             Trust::AwaitingPeers { .. } => return wall_clock_trust,
@@ -79,11 +72,7 @@ impl Context<'_> {
     /// Returns the current time for TTL checks: the local wall clock or, while that is in doubt, the time according to
     /// the majority of peers, if known.
     pub(crate) fn ttl_now(&mut self) -> Hlc {
-        let ahead = match self.wall_clock_trust() {
-            Trust::Untrusted(Some(ahead)) => ahead,
-            Trust::Untrusted(None) | Trust::AwaitingPeers { .. } | Trust::Trusted => 0,
-        };
-        Hlc::of_wall_clock(WallTime::from_micros(self.now.wall.as_micros().saturating_add_signed(-ahead)))
+        Hlc::of_wall_clock(status_of(self.wall_clock_trust()).corrected(self.now.wall))
     }
 
     /// Persists an extension of the timestamp and dot leases if one is due.
@@ -127,5 +116,44 @@ impl Context<'_> {
             sometimes!(self, "clocks: a peer's HLC is too far ahead");
             self.notice(Notice::ClockRefused { peer, by_micros: ahead.by_micros });
         }
+    }
+}
+
+impl NodeState {
+    /// Returns the verdict that an input at `now` would get on the wall clock, without recording it.
+    pub(crate) fn clock_status(&self, now: Now, mut regional: RegionalClock) -> ClockStatus {
+        let Self { clock_skew, me, cluster, config, timestamps, .. } = self;
+        if clock_skew.is_agreed(now, config) {
+            return ClockStatus::Trusted;
+        }
+        status_of(decide_trust(now, &mut clock_skew.clone(), &mut regional, timestamps, *me, cluster, config))
+    }
+}
+
+/// Combines the say of the whole cluster on the wall clock with that of this node's region.
+fn decide_trust(
+    now: Now,
+    clock_skew: &mut ClockSkew,
+    regional: &mut RegionalClock,
+    timestamps: &TimestampAllocator,
+    me: NodeId,
+    cluster: &ClusterState,
+    config: &Config,
+) -> Trust {
+    let trust = clock_skew.trust(now, me, cluster, config);
+    let has_say = match regional {
+        RegionalClock::Unused => false,
+        // A clock that is behind the timestamps of earlier boots has been set back, whatever the region says.
+        RegionalClock::Awaited => trust == Trust::Trusted || timestamps.is_bound_passed(now.wall),
+        RegionalClock::Agreed(_) => true,
+    };
+    if has_say && clock_skew.is_trusted_in_region(now, regional, me, cluster, config) { Trust::Trusted } else { trust }
+}
+
+const fn status_of(trust: Trust) -> ClockStatus {
+    match trust {
+        Trust::Trusted => ClockStatus::Trusted,
+        Trust::AwaitingPeers { .. } | Trust::Untrusted(None) => ClockStatus::Unconfirmed,
+        Trust::Untrusted(Some(ahead_micros)) => ClockStatus::Wrong { ahead_micros },
     }
 }

@@ -28,6 +28,32 @@ pub struct Now {
     pub wall: WallTime,
 }
 
+/// What a node knows about its wall clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClockStatus {
+    /// A majority agrees with it.
+    #[default]
+    Trusted,
+    /// There are too few readings of other clocks to tell.
+    Unconfirmed,
+    /// It disagrees with the clocks of the peers.
+    Wrong {
+        /// How far it is ahead of their median.
+        ahead_micros: i64,
+    },
+}
+
+impl ClockStatus {
+    /// Returns the best estimate of the cluster's time, given a reading of the local wall clock. The remaining TTL in a
+    /// response counts from this time.
+    pub const fn corrected(self, wall_clock: WallTime) -> WallTime {
+        match self {
+            Self::Trusted | Self::Unconfirmed => wall_clock,
+            Self::Wrong { ahead_micros } => WallTime(wall_clock.0.saturating_add_signed(-ahead_micros)),
+        }
+    }
+}
+
 impl Instant {
     /// The clock's origin.
     pub const ZERO: Self = Self(0);
