@@ -55,7 +55,7 @@ use crate::types::id::{
     Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
 };
 use crate::types::row::RowValue;
-use crate::types::time::{Duration, Instant};
+use crate::types::time::{ClockStatus, Duration, Instant, Now};
 use crate::types::version::Hlc;
 use crate::v2;
 use alloc::boxed::Box;
@@ -571,6 +571,14 @@ impl Node {
             true => Some(BTreeMap::new()),
             false => None,
         }
+    }
+
+    /// Returns what the node knows about its wall clock at `now`. That changes only with time, with the membership, and
+    /// with the inputs that cause a clock notice.
+    #[doc(hidden)]
+    pub fn clock_status(&self, now: Now) -> ClockStatus {
+        let Role::Initialized(node) = &self.role else { return ClockStatus::Unconfirmed };
+        node.shared.clock_status(now, node.restart.regional_clock)
     }
 
     /// Returns how far the chain of `key` is known here to have committed, or `None` if it is not a chain key.

@@ -2,6 +2,7 @@
 //! real kills.
 #![cfg(feature = "store")]
 
+mod clocks;
 #[cfg(target_os = "linux")]
 mod disks;
 mod harness;

@@ -346,6 +346,9 @@ impl Host {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
         let (calls, stream) = driver.clients.remove(id);
+        if !calls.is_empty() {
+            driver.scripts.on_disconnected(driver.now, CallOrigin::Resp(id).call_id(0).connection);
+        }
         for sequence in calls {
             driver.feed(Input::ClientGone { call: CallOrigin::Resp(id).call_id(sequence) });
         }

@@ -120,6 +120,7 @@ impl Driver {
                     match &notice {
                         Notice::Configuration(notice) => self.on_configuration_notice(notice),
                         Notice::Identity(notice) => self.on_identity_notice(*notice),
+                        Notice::Clock(_) => self.publish_clock_status(),
                         _ => {}
                     }
                     self.notice_logger.on_notice(notice, self.now, &self.cluster);

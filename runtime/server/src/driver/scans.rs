@@ -285,7 +285,7 @@ impl Driver {
 
     /// Continues the listing or hint search whose storage read has completed.
     pub(super) fn on_scan_completed(&mut self, token: StoreToken, outcome: StoreOutcome) {
-        match self.listings.on_rows_read(token, outcome, self.now.wall) {
+        match self.listings.on_rows_read(token, outcome, self.clients.shared.clock.get().corrected(self.now.wall)) {
             ScanProgress::ReadingKeys(listing) => self.continue_listing(listing),
             ScanProgress::ReadingHints(search) => {
                 let scan = self.listings.next_hint_read(search);

@@ -28,8 +28,14 @@ impl Driver {
             self.clock.read_wall_clock();
             self.now = self.clock.now();
             self.iteration_started_at = self.now.monotonic;
+            self.publish_clock_status();
             wakeup.notify_one();
         }
+    }
+
+    /// Tells the sessions and scripts whether the wall clock is right. Must follow each reading of it.
+    pub(super) fn publish_clock_status(&self) {
+        self.clients.shared.clock.set(self.node.clock_status(self.now));
     }
 
     /// Returns how many more requests the node can accept.
@@ -151,7 +157,9 @@ impl Driver {
         if !self.in_iteration {
             // Woken by a deadline or by a storage thread.
             self.clock.read_wall_clock();
-            self.iteration_started_at = self.clock.now().monotonic;
+            self.now = self.clock.now();
+            self.iteration_started_at = self.now.monotonic;
+            self.publish_clock_status();
         }
         self.now = self.clock.now();
         // Inputs delivered from here on are handled below and need no new iteration.

@@ -44,7 +44,7 @@ pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output:
                 ReplyShape::Held => write_local_summary(&response, at, &mut Writer::new(output.tail(), protocol)),
                 ReplyShape::Context => Writer::new(output.tail(), protocol).bulk(token().as_bytes()),
                 ReplyShape::Transaction(plan) => {
-                    plan.write(response.outcome, protocol, output, endpoint.limits.get().in_flight_bytes_max)
+                    plan.write(response.outcome, now, protocol, output, endpoint.limits.get().in_flight_bytes_max)
                 }
                 _ => write_outcome(response, shape, now, protocol, output),
             }

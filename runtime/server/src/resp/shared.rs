@@ -9,7 +9,7 @@ use super::stats::Stats;
 use crate::observe::process::ProcessUsage;
 use crate::service::memory::MemoryBudget;
 use quorate_node::types::config::Config;
-use quorate_node::types::time::Duration;
+use quorate_node::types::time::{ClockStatus, Duration};
 use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(crate) struct SharedState {
     pub(crate) facts: Cell<HostFacts>,
+    pub(crate) clock: Cell<ClockStatus>,
     pub(crate) stats: Stats,
     pub(crate) slowlog: Slowlog,
     pub(crate) registry: Registry,

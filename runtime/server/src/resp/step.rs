@@ -9,10 +9,13 @@ use bytes::Bytes;
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::chain_position::ChainPosition;
 use quorate_node::types::chain_update::{Condition, Edit, parse_integer};
-use quorate_node::types::operation::{KeyState, Operation, OperationError, TtlCondition};
-use quorate_node::types::time::WallTime;
+use quorate_node::types::operation::{KeyState, Operation, OperationError, Ttl, TtlCondition};
+use quorate_node::types::time::{Duration, WallTime};
 use quorate_node::types::transaction::{OperationResult, Transaction};
 use quorate_node::types::version::{Hlc, Version};
+
+/// If the head's time is further than this from the time of its response, replies show the latter.
+const HEAD_SKEW_MAX: Duration = Duration::from_millis(250);
 
 /// One parsed command on one key.
 #[derive(Clone, Debug)]
@@ -65,6 +68,20 @@ impl Step {
     /// Returns whether the reply needs more than the outcome. One that does not survives a failure of the head.
     pub(super) fn needs_results(&self) -> bool {
         !matches!(self.reply, StepReply::OkOrNull | StepReply::Flag)
+    }
+
+    /// Returns whether the step shows the time, or compares an expiry time with it.
+    pub(super) fn uses_absolute_time(&self) -> bool {
+        self.reply == StepReply::Time
+            || matches!(
+                self.operation,
+                Operation::Write { ttl: Ttl::At(_), .. } | Operation::Expire { ttl: Ttl::At(_), .. }
+            )
+    }
+
+    /// Returns whether the reply shows the key's TTL or expiry time.
+    pub(super) const fn shows_ttl(&self) -> bool {
+        matches!(self.reply, StepReply::Before(Projection::Ttl { .. }))
     }
 
     /// Returns whether the reply reveals the key's state, so that the right to write is not enough.
@@ -137,8 +154,16 @@ impl Plan {
         Self { transaction, replies, is_exec: true }
     }
 
-    /// Writes the reply. Once it has grown beyond `bytes_max`, errors take the place of the remaining results.
-    pub(super) fn write(self, outcome: Outcome, protocol: Protocol, output: &mut Output, bytes_max: usize) {
+    /// Writes the reply to an outcome that arrived at `now`. Once it has grown beyond `bytes_max`, errors take the place
+    /// of the remaining results.
+    pub(super) fn write(
+        self,
+        outcome: Outcome,
+        now: WallTime,
+        protocol: Protocol,
+        output: &mut Output,
+        bytes_max: usize,
+    ) {
         let end = output.len() + bytes_max;
         let mut writer = Writer::new(output.tail(), protocol);
         let is_applied =
@@ -153,13 +178,23 @@ impl Plan {
         if self.is_exec {
             writer.array(self.replies.len());
         }
-        for (reply, result) in self.replies.iter().zip(results) {
+        // A head sets a TTL only with a trusted clock, but evaluates anything else even with a wrong one.
+        let is_head_trusted = self.transaction.operations().iter().any(sets_expiry);
+        for (reply, mut result) in self.replies.iter().zip(results) {
+            if !is_head_trusted && result.now.as_micros().abs_diff(now.as_micros()) > HEAD_SKEW_MAX.as_micros() {
+                result.now = now;
+            }
             match output.len() > end {
                 true => Writer::new(output.tail(), protocol).error(REPLY_TOO_LARGE),
                 false => write_result(reply, result, protocol, output),
             }
         }
     }
+}
+
+const fn sets_expiry(operation: &Operation) -> bool {
+    let (Operation::Write { ttl, .. } | Operation::Expire { ttl, .. }) = operation else { return false };
+    matches!(ttl, Ttl::After(_) | Ttl::At(_))
 }
 
 fn write_condition(reply: &StepReply, is_applied: bool, writer: &mut Writer<'_>) {

@@ -78,7 +78,7 @@ impl MemoryBudget {
         self.call_bytes.load(Relaxed)
     }
 
-    fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         Usage { own: self.call_bytes(), others: self.session_bytes.load(Relaxed), limit: self.limit.load(Relaxed) }
     }
 }

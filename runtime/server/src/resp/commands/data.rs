@@ -10,6 +10,7 @@ use crate::resp::pipeline::ReplyShape;
 use crate::resp::projection::Projection;
 use crate::security::Right;
 use crate::service::checks::{self, key};
+use crate::view::describe_clock_problem;
 
 use bytes::Bytes;
 use quorate_node::io::input::{Command, Lifetime};
@@ -17,7 +18,7 @@ use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::Consistency;
 use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::time::{Duration, WallTime};
+use quorate_node::types::time::{ClockStatus, Duration, WallTime};
 use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::CausalContext;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,8 +133,8 @@ pub(super) fn q_put(exchange: &mut Exchange, turn: &mut CallContext<'_>, request
     }
     let ttl = options.ttl.unwrap_or(Ttl::Clear);
     let command = match (options.context.take(), options.retried_version) {
-        (None, None) => put(exchange, &key, value, ttl, now),
-        (context, presented) => Command::Put { value, ttl: lifetime(ttl, now), context, presented },
+        (None, None) => put(exchange, &key, value, ttl, now)?,
+        (context, presented) => Command::Put { value, ttl: lifetime(exchange, ttl, now)?, context, presented },
     };
     SingleKeyCommand { op: Op::Put, shape, key, command }.send(exchange, turn, request, options);
     Ok(())
@@ -205,20 +206,36 @@ fn send_multi_key(
 }
 
 /// Returns an unconditional write. A chain takes an absolute expiry time as it is; other modes take only durations.
-pub(super) fn put(exchange: &Exchange, key: &Key, value: Bytes, ttl: Ttl, now: WallTime) -> Command {
+pub(super) fn put(exchange: &Exchange, key: &Key, value: Bytes, ttl: Ttl, now: WallTime) -> Result<Command, String> {
     if matches!(ttl, Ttl::At(_)) && exchange.is_chain(key.bytes()) {
         let operation = Operation::Write { when: Condition::Always, then: Edit::Put(value), ttl };
-        return Transaction::new(vec![operation]).into();
+        return Ok(Transaction::new(vec![operation]).into());
     }
-    Command::Put { value, ttl: lifetime(ttl, now), context: None, presented: None }
+    Ok(Command::Put { value, ttl: lifetime(exchange, ttl, now)?, context: None, presented: None })
 }
 
-/// Converts a TTL to a duration from `now`, which is zero for a time in the past.
-pub(super) fn lifetime(ttl: Ttl, now: WallTime) -> Lifetime {
-    match ttl {
-        Ttl::Keep => Lifetime::AsBefore,
-        Ttl::Clear => Lifetime::Forever,
-        Ttl::After(after) => Lifetime::For(after),
-        Ttl::At(time) => Lifetime::For(Duration::from_micros(time.as_micros().saturating_sub(now.as_micros()))),
+/// Converts a TTL to a duration from `now`, which is zero for a time in the past. That fails if the clock is wrong.
+pub(super) fn lifetime(exchange: &Exchange, ttl: Ttl, now: WallTime) -> Result<Lifetime, String> {
+    Ok(match (ttl, exchange.shared.clock.get()) {
+        (Ttl::Keep, _) => Lifetime::AsBefore,
+        (Ttl::Clear, _) => Lifetime::Forever,
+        (Ttl::After(after), _) => Lifetime::For(after),
+        (Ttl::At(_), ClockStatus::Wrong { ahead_micros }) => {
+            let problem = describe_clock_problem(Some(ahead_micros));
+            return Err(format!("TRYAGAIN {problem}; nothing was written, use another node"));
+        }
+        (Ttl::At(time), ClockStatus::Trusted | ClockStatus::Unconfirmed) => {
+            Lifetime::For(Duration::from_micros(time.as_micros().saturating_sub(now.as_micros())))
+        }
+    })
+}
+
+/// Returns whether a write with this TTL may be sent as a delete.
+pub(super) fn has_passed(exchange: &Exchange, key: &Key, ttl: Ttl, now: WallTime) -> Result<bool, String> {
+    let is_in_doubt = matches!(ttl, Ttl::At(_)) && exchange.shared.clock.get() != ClockStatus::Trusted;
+    if is_in_doubt && exchange.is_chain(key.bytes()) {
+        // The head decides, by a clock that it trusts.
+        return Ok(false);
     }
+    Ok(lifetime(exchange, ttl, now)? == Lifetime::For(Duration::ZERO))
 }

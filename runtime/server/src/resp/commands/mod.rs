@@ -605,7 +605,14 @@ pub(super) static COMMANDS: &[Command] = &[
         "MEMORY USAGE returns the size of a key and its value.",
     ),
     row("role", 1, Immediate(server::role), NO_KEY, "server", "Returns 'master': every node accepts writes."),
-    row("time", 1, Immediate(server::time), NO_KEY, "server", "Returns this node's wall-clock time."),
+    row(
+        "time",
+        1,
+        Immediate(server::time),
+        NO_KEY,
+        "server",
+        "Returns this node's wall-clock time or, if that is wrong, an estimate of its peers' time.",
+    ),
     row(
         "cluster",
         -2,

@@ -89,7 +89,8 @@ pub(super) fn repair(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Reque
 
 /// Handles `TIME`.
 pub(super) fn time(exchange: &mut Exchange, turn: &mut CallContext<'_>, _: &Request<'_>) {
-    exchange.reply(|writer| write_time(turn.now.wall, writer));
+    let now = exchange.shared.clock.get().corrected(turn.now.wall);
+    exchange.reply(|writer| write_time(now, writer));
 }
 
 /// Handles `CONFIG`.

@@ -3,7 +3,7 @@
 //! Reads, unconditional writes and TTL changes work in every keyspace mode that has them. The other steps are
 //! transactions, which only chains accept.
 
-use super::data::{self, lifetime};
+use super::data::{self, has_passed, lifetime};
 use super::single_key::{SingleKeyCommand, read};
 use super::{steps, ttl};
 use crate::observe::metrics::Op;
@@ -90,22 +90,23 @@ fn send(
         exchange.auth.authorize(Right::Read(request.arg(1)))?;
     }
     let (key, now) = (key(request.own(1))?, turn.now.wall);
-    let is_past = |ttl| lifetime(ttl, now) == Lifetime::For(Duration::ZERO);
     let (shape, command) = match (step.operation, step.reply) {
         (Operation::Read, StepReply::Before(projection)) => {
             return read(exchange, turn, ReplyShape::Read(projection), request);
         }
         (Operation::Write { when: Condition::Always, then: Edit::Put(value), ttl }, StepReply::OkOrNull) => {
-            match is_past(ttl) {
+            match has_passed(exchange, &key, ttl, now)? {
                 true => (ReplyShape::Ok, Command::Delete { context: None, presented: None }),
-                false => (ReplyShape::Ok, data::put(exchange, &key, value, ttl, now)),
+                false => (ReplyShape::Ok, data::put(exchange, &key, value, ttl, now)?),
             }
         }
-        (Operation::Expire { when, ttl }, StepReply::Flag) if when == TtlCondition::default() && is_past(ttl) => {
+        (Operation::Expire { when, ttl }, StepReply::Flag)
+            if when == TtlCondition::default() && has_passed(exchange, &key, ttl, now)? =>
+        {
             return exchange.send_multi_key(turn, JoinKind::Delete, request, &[1]);
         }
         (Operation::Expire { when, ttl }, reply) if !exchange.is_chain(key.bytes()) => {
-            let after = if let Lifetime::For(after) = lifetime(ttl, now) { Some(after) } else { None };
+            let after = if let Lifetime::For(after) = lifetime(exchange, ttl, now)? { Some(after) } else { None };
             let returns_value = reply != StepReply::Flag;
             if returns_value || when != TtlCondition::default() {
                 let kind = JoinKind::Expire(TtlChange { when, after, returns_value });

@@ -492,7 +492,8 @@ impl Exchange {
         let is_session = self.contexts.is_session;
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);
         let seen = seen.map(|key| (key, response.context.clone()));
-        let next = slot.on_response(turn.now, part, response, &self.endpoint.cluster);
+        let now = Now { wall: self.shared.clock.get().corrected(turn.now.wall), ..turn.now };
+        let next = slot.on_response(now, part, response, &self.endpoint.cluster);
         self.held_bytes = self.held_bytes + slot.held_bytes() - held_before;
         let freed = match &slot.state {
             _ if slot.is_finished() => slot.charge,

@@ -6,7 +6,6 @@
 //! Scripts share the state, but can reach nothing in it that is writable; see `sandbox.lua`.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,11 +14,14 @@ use bytes::{Bytes, BytesMut};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic, VmState};
 use quorate_node::types::key_view::KeyView;
+use quorate_node::types::time::ClockStatus;
 
-use super::redis_call::{self, Refusal};
-use super::{error_reply, patterns, values};
+use super::random::Random;
+use super::redis_call::{self, CallState, Refusal};
+use super::{compile_cost, error_reply, json, patterns, values};
+use crate::resp::endpoint::SessionLimits;
 use crate::resp::reply::Writer;
-use crate::resp::script::{ScriptCall, ScriptMode, sha1_hex};
+use crate::resp::script::{Script, ScriptCall, ScriptMode, sha1_hex};
 
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// A state that uses more after a script is replaced, which also bounds its compiled scripts.
@@ -28,10 +30,12 @@ const MEMORY_BYTES_KEPT: usize = 4 << 20;
 const STEPS_MAX: u64 = 20_000_000;
 /// One instruction can copy megabytes, so the time is limited too.
 const TIME_MAX: Duration = Duration::from_secs(1);
+/// A script can exceed its time by that of so many instructions.
 const STEPS_PER_CHECK: u32 = 200;
 
 const OUT_OF_MEMORY: &str = "ERR the script exceeded its limit of 32 MiB of memory";
 const TOO_SLOW: &str = "ERR the script exceeded its limit of 20 million steps or 1 second";
+const TOO_COMPLEX: &str = "it has too many and, or, elseif or break in a row; the limit is 20,000";
 
 /// The result of one call.
 #[derive(Debug)]
@@ -47,13 +51,15 @@ pub(super) struct Interpreter {
     /// The function of `sandbox.lua` that calls a script.
     invoke: Function,
     globals: Table,
-    compiled: BTreeMap<Bytes, Function>,
+    /// The compiled scripts by hash. They are kept in Lua, because Rust can hold fewer than 8,000 of its values.
+    compiled: Table,
     running: Rc<Running>,
 }
 
 /// The state of the current call, which the functions that Lua calls share.
 struct Running {
-    call: RefCell<Option<(Arc<ScriptCall>, KeyView)>>,
+    call: RefCell<Option<CallState>>,
+    random: Cell<Random>,
     steps_left: Cell<u64>,
     deadline: Cell<Instant>,
     abort: RefCell<Option<Refusal>>,
@@ -68,6 +74,7 @@ impl Interpreter {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
         let running = Rc::new(Running {
             call: RefCell::default(),
+            random: Cell::new(Random::seeded(0)),
             steps_left: Cell::new(0),
             deadline: Cell::new(Instant::now()),
             abort: RefCell::default(),
@@ -80,27 +87,22 @@ impl Interpreter {
             counted.charge(STEPS_PER_CHECK.into()).map(|()| VmState::Continue)
         })?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        Ok(Self { lua, invoke, globals, compiled: BTreeMap::new(), running })
+        let compiled = lua.create_table()?;
+        Ok(Self { lua, invoke, globals, compiled, running })
     }
 
     /// Runs a call on `view`, which stays unchanged if the script is aborted.
-    pub(super) fn execute(&mut self, call: Arc<ScriptCall>, view: &mut KeyView) -> Execution {
-        self.running.steps_left.set(STEPS_MAX);
+    pub(super) fn execute(&mut self, call: Arc<ScriptCall>, view: &mut KeyView, clock: ClockStatus) -> Execution {
         self.running.deadline.set(Instant::now() + TIME_MAX);
-        self.running.call.replace(Some((Arc::clone(&call), view.clone())));
-        let result = self.compile(&call).and_then(|function| self.run(function, &call));
-        let (_, changed) = self.running.call.take().expect("it was set above");
         let aborted = |Refusal { error, command }| Execution {
             reply: error_reply(&format!("{error}; nothing was written")),
             is_compiled: true,
             refused: command,
         };
+        let result = self.compile(&call.script).and_then(|function| self.run(&function, &call, view, clock));
         let execution = match (self.running.abort.take(), result) {
             (Some(refusal), _) => aborted(refusal),
-            (None, Ok(reply)) => {
-                *view = changed;
-                Execution { reply, is_compiled: true, refused: None }
-            }
+            (None, Ok(reply)) => Execution { reply, is_compiled: true, refused: None },
             (None, Err(mlua::Error::SyntaxError { message, .. })) => {
                 let reply = error_reply(&format!("ERR Error compiling script (new function): {message}"));
                 Execution { reply, is_compiled: false, refused: None }
@@ -114,35 +116,76 @@ impl Interpreter {
         execution
     }
 
-    fn compile(&mut self, ScriptCall { script, .. }: &ScriptCall) -> mlua::Result<Function> {
-        if let Some(function) = self.compiled.get(&script.hash) {
-            return Ok(function.clone());
+    fn compile(&self, Script { hash, source }: &Script) -> mlua::Result<Function> {
+        if let Some(function) = self.compiled.raw_get(LuaString::wrap(hash))? {
+            return Ok(function);
+        }
+        if compile_cost::is_excessive(source) {
+            return Err(mlua::Error::SyntaxError { message: TOO_COMPLEX.to_owned(), incomplete_input: false });
         }
         // Lua does not verify bytecode. Its parser also does not protect the chunk's name from the collector.
-        let chunk = self.lua.load(&script.source[..]).set_mode(ChunkMode::Text).set_name("@user_script");
+        let chunk = self.lua.load(&source[..]).set_mode(ChunkMode::Text).set_name("@user_script");
         self.lua.gc_stop();
         let function = chunk.set_environment(self.globals.clone()).into_function();
         self.lua.gc_restart();
-        function.inspect(|function| drop(self.compiled.insert(script.hash.clone(), function.clone())))
+        let function = function?;
+        self.compiled.raw_set(LuaString::wrap(hash), &function)?;
+        Ok(function)
     }
 
-    fn run(&self, function: Function, call: &ScriptCall) -> mlua::Result<Bytes> {
+    /// Returns the reply of a call, and applies its writes to `view` unless it fails.
+    fn run(
+        &self,
+        function: &Function,
+        call: &Arc<ScriptCall>,
+        view: &mut KeyView,
+        clock: ClockStatus,
+    ) -> mlua::Result<Bytes> {
         let mut reply = BytesMut::new();
         if call.mode == ScriptMode::Load {
             Writer::new(&mut reply, call.protocol).bulk(&call.script.hash);
             return Ok(reply.freeze());
         }
+
+        let random = Random::unpredictable();
+        let state_of = |view| CallState { call: Arc::clone(call), view, clock, has_read_ttl: false };
+        let (is_ok, value, mut after) = self.invoke(function, state_of(view.clone()), random)?;
+
+        // A script that has kept its limit must not fail for a reply that has kept its own.
+        self.running.deadline.set(Instant::now() + TIME_MAX);
+        if is_ok {
+            values::write_reply(&value, call.protocol, &mut reply, &|| self.running.charge(0))?;
+        } else {
+            let (text, hash) = (values::error_text(&value)?, call.script.hash.escape_ascii());
+            Writer::new(&mut reply, call.protocol).error(format_args!("{text} script: {hash}"));
+        }
+
+        if after.has_read_ttl {
+            after.view.resolve_derived_ttl(view, |earlier| {
+                let repeated = self.invoke(function, state_of(earlier), random);
+                // If only this run exceeds a limit, the TTL stays relative.
+                self.running.abort.take();
+                repeated.ok().map(|(_, _, state)| state.view)
+            });
+        }
+        *view = after.view;
+        Ok(reply.freeze())
+    }
+
+    /// Calls a script. Returns whether it has returned rather than raised an error, that value, and the new state.
+    fn invoke(&self, function: &Function, state: CallState, random: Random) -> mlua::Result<(bool, Value, CallState)> {
+        let call = &state.call;
         let keys = call.key.iter().flat_map(|key| std::iter::repeat_n(key.bytes(), call.key_count));
         let keys = self.lua.create_sequence_from(keys.map(LuaString::wrap))?;
         let arguments = self.lua.create_sequence_from(call.arguments.iter().map(LuaString::wrap))?;
-        match self.invoke.call((function, keys, arguments))? {
-            (true, value) => values::write_reply(&value, call.protocol, &mut reply)?,
-            (false, error) => {
-                let (text, hash) = (values::error_text(&error)?, call.script.hash.escape_ascii());
-                Writer::new(&mut reply, call.protocol).error(format_args!("{text} script: {hash}"));
-            }
-        }
-        Ok(reply.freeze())
+
+        self.running.steps_left.set(STEPS_MAX);
+        self.running.random.set(random);
+        self.running.call.replace(Some(state));
+        let result = self.invoke.call((function, keys, arguments));
+        let state = self.running.call.take().expect("it was set above");
+        self.running.fail_if_aborted()?;
+        result.map(|(is_ok, value)| (is_ok, value, state))
     }
 }
 
@@ -151,7 +194,16 @@ impl Running {
     fn charge(&self, steps: u64) -> mlua::Result<()> {
         self.steps_left.set(self.steps_left.get().saturating_sub(steps));
         let is_over = self.steps_left.get() == 0 || Instant::now() > self.deadline.get();
-        if is_over || self.abort.borrow().is_some() { Err(self.abort(Refusal::new(TOO_SLOW))) } else { Ok(()) }
+        if is_over { Err(self.abort(Refusal::new(TOO_SLOW))) } else { self.fail_if_aborted() }
+    }
+
+    fn fail_if_aborted(&self) -> mlua::Result<()> {
+        if self.abort.borrow().is_some() { Err(mlua::Error::runtime("aborted")) } else { Ok(()) }
+    }
+
+    fn next_random(&self) -> f64 {
+        self.random.update(Random::next);
+        self.random.get().fraction()
     }
 
     /// Records the first reason for an abort, and returns the error that unwinds the script.
@@ -168,8 +220,8 @@ fn host_functions(lua: &Lua, running: &Rc<Running>) -> mlua::Result<Table> {
     let call = move |lua: &Lua, arguments: Variadic<LuaString>| {
         state.charge(STEPS_PER_CHECK.into())?;
         let mut current = state.call.borrow_mut();
-        let (call, view) = current.as_mut().expect("a script is running");
-        let reply = redis_call::execute(call, view, &arguments).map_err(|refusal| state.abort(refusal))?;
+        let current = current.as_mut().expect("a script is running");
+        let reply = redis_call::execute(current, &arguments).map_err(|refusal| state.abort(refusal))?;
         values::from_reply(lua, reply)
     };
     host.set("call", lua.create_function(call)?)?;
@@ -178,6 +230,12 @@ fn host_functions(lua: &Lua, running: &Rc<Running>) -> mlua::Result<Table> {
     let abort = move |_: &Lua, ()| mlua::Result::<()>::Err(state.abort(Refusal::new(OUT_OF_MEMORY)));
     host.set("abort", lua.create_function(abort)?)?;
     let state = Rc::clone(running);
+    let refuse = move |_: &Lua, ()| mlua::Result::<()>::Err(state.abort(Refusal::new(redis_call::TOO_LARGE)));
+    host.set("refuse_command", lua.create_function(refuse)?)?;
+    host.set("arguments_max", SessionLimits::PLAIN_ARGS_MAX)?;
+    let state = Rc::clone(running);
+    host.set("check_time", lua.create_function(move |_, ()| state.charge(0))?)?;
+    let state = Rc::clone(running);
     let search = move |lua: &Lua, (text, pattern, from, syntax): (LuaString, LuaString, usize, LuaString)| {
         let (text, mut steps_left) = (text.as_bytes(), state.steps_left.get());
         let found = patterns::search(&text, &pattern.as_bytes(), from, &syntax.to_str()?, &mut steps_left);
@@ -185,8 +243,34 @@ fn host_functions(lua: &Lua, running: &Rc<Running>) -> mlua::Result<Table> {
         values::from_match(lua, &text, found)
     };
     host.set("search", lua.create_function(search)?)?;
-    host.set("sha1hex", lua.create_function(|_, text: LuaString| Ok(sha1_hex(&text.as_bytes())))?)?;
-    host.set("decode", lua.create_function(|lua, text: LuaString| values::from_json(lua, &text.as_bytes()))?)?;
+    let state = Rc::clone(running);
+    let sha1hex = move |_: &Lua, text: LuaString| state.charge(0).map(|()| sha1_hex(&text.as_bytes()));
+    host.set("sha1hex", lua.create_function(sha1hex)?)?;
+    let state = Rc::clone(running);
+    let decode = move |lua: &Lua, text: LuaString| json::decode(lua, &text.as_bytes(), &|| state.charge(0));
+    host.set("decode", lua.create_function(decode)?)?;
     host.set("null", Value::NULL)?;
+    let state = Rc::clone(running);
+    let random = move |lua: &Lua, (first, second, excess): (Value, Value, Value)| {
+        let bounds = match (first, second, excess) {
+            (Value::Nil, Value::Nil, Value::Nil) => return Ok(Some(state.next_random())),
+            (last, Value::Nil, Value::Nil) => Some(1).zip(to_c_int(lua, last)?),
+            (first, last, Value::Nil) => to_c_int(lua, first)?.zip(to_c_int(lua, last)?),
+            _ => None,
+        };
+        let bounds =
+            bounds.filter(|(first, last)| first <= last).map(|(first, last)| (f64::from(first), f64::from(last)));
+        Ok(bounds.map(|(first, last)| (state.next_random() * (last - first + 1.0)).floor() + first))
+    };
+    host.set("random", lua.create_function(random)?)?;
+    let state = Rc::clone(running);
+    let seed =
+        move |lua: &Lua, seed: Value| Ok(to_c_int(lua, seed)?.inspect(|seed| state.random.set(Random::seeded(*seed))));
+    host.set("seed", lua.create_function(seed)?)?;
     Ok(host)
+}
+
+/// Converts an argument as Lua's library does: it drops the fraction, and keeps the lowest 32 bits.
+fn to_c_int(lua: &Lua, value: Value) -> mlua::Result<Option<i32>> {
+    Ok(lua.coerce_number(value)?.map(|number| number as i64 as i32))
 }

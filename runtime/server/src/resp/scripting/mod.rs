@@ -11,26 +11,31 @@
 //! |---|---|
 //! | `pool` | the threads that run batches, away from the event loop |
 //! | `interpreter`, `sandbox.lua`, `cjson.lua` | the Lua environment and its limits |
+//! | `compile_cost` | refuses sources that the compiler would take too long for |
+//! | `json`, `random` | the decoder of `cjson`, and the generator of `math.random` |
 //! | `patterns` | Lua's string patterns, with a limit on backtracking |
 //! | `redis_call` | the commands that a script sends |
-//! | `values` | conversions between Lua values, replies and JSON |
+//! | `values` | conversions between Lua values and replies |
 //!
 //! See Taleb et al., *Amazon MemoryDB* (SIGMOD 2024), for the replication of effects.
 
+mod compile_cost;
 mod interpreter;
+mod json;
 mod patterns;
 mod pool;
+mod random;
 mod redis_call;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::io::input::{Command, KeyRequest};
+use quorate_node::types::config::Config;
 use quorate_node::types::id::{CallId, Key};
 use quorate_node::types::key_view::KeyView;
 use quorate_node::types::keyspace::Consistency;
@@ -42,18 +47,24 @@ use super::reply::{Protocol, Writer};
 use super::script::ScriptCall;
 use super::shared::SharedState;
 use crate::observe::metrics::{Api, Op};
+use crate::service::memory::SMALL_BYTES;
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use interpreter::Execution;
-use pool::{Batch, FinishedBatch, Pool};
+use pool::{Batch, FinishedBatch, Pool, Ticket};
+use random::random_below;
 
 /// Maximum memory of the calls that wait or run, including those whose client has gone.
 const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Further memory that only small calls may use, so that a few large ones cannot shut them out.
+const SMALL_CALLS_BYTES: usize = 16 << 20;
 /// Number of consecutive commits without a conflict after which a cycle pauses, in case another node keeps losing.
 const COMMITS_PER_PAUSE: u32 = 16;
 
 const OVERLOADED: &str = "TRYAGAIN overloaded with scripts, nothing was done";
-const TIMED_OUT: &str = "TRYAGAIN other writes or scripts kept the key busy for timeouts.request; nothing was written";
+const TIMED_OUT: &str =
+    "TRYAGAIN other writes or scripts kept the key or this node busy for timeouts.request; nothing was written";
+const NO_MEMORY: &str = "TRYAGAIN this node's buffers for clients have no room for the reply; nothing was written";
 
 /// Something that the host must do.
 #[derive(Debug)]
@@ -75,6 +86,8 @@ pub(crate) struct Scripts {
     by_key: BTreeMap<Key, u64>,
     /// The paused cycles, by the end of their pause.
     paused: BTreeSet<(Instant, u64)>,
+    /// The cycles whose batch may still wait for a thread, by the earliest deadline of their jobs.
+    queued: BTreeSet<(Instant, u64)>,
     /// The cycle of each request in flight, by the request's number.
     requests: BTreeMap<u64, u64>,
     last_request: u64,
@@ -90,6 +103,8 @@ struct Cycle {
     jobs: VecDeque<Job>,
     /// The number of leading jobs that arrived before the read began. Only for these is the read itself recent enough.
     jobs_before_read: usize,
+    /// The deadline in [`Scripts::queued`], and the batch's place in the pool.
+    queued: Option<(Instant, Ticket)>,
     /// The replies to the leading jobs, while their commit is in flight.
     uncommitted: Option<Vec<Execution>>,
     request_sent_at: Instant,
@@ -114,6 +129,7 @@ impl Scripts {
             cycles: BTreeMap::new(),
             by_key: BTreeMap::new(),
             paused: BTreeSet::new(),
+            queued: BTreeSet::new(),
             requests: BTreeMap::new(),
             last_request: 0,
             last_cycle: 0,
@@ -124,7 +140,8 @@ impl Scripts {
 
     /// Accepts a session's call.
     pub(crate) fn submit(&mut self, now: Now, caller: CallId, call: ScriptCall) {
-        if self.waiting_bytes > WAITING_BYTES_MAX {
+        let reserve = if call.bytes() <= SMALL_BYTES { SMALL_CALLS_BYTES } else { 0 };
+        if self.waiting_bytes > WAITING_BYTES_MAX + reserve {
             return self.effects.push_back(ScriptEffect::Reply(caller, error_reply(OVERLOADED)));
         }
         self.waiting_bytes += call.bytes();
@@ -139,6 +156,7 @@ impl Scripts {
             key,
             jobs: VecDeque::from([job]),
             jobs_before_read: 0,
+            queued: None,
             uncommitted: None,
             request_sent_at: now.monotonic,
             commits_since_pause: 0,
@@ -148,19 +166,34 @@ impl Scripts {
         self.begin(now, self.last_cycle);
     }
 
-    /// Collects finished batches, and ends pauses.
+    /// Drops the scripts of a closed connection, except for those that are about to finish.
+    pub(crate) fn on_disconnected(&mut self, now: Now, connection: u64) {
+        let mut affected = BTreeSet::new();
+        for (number, cycle) in &mut self.cycles {
+            for job in cycle.jobs.iter_mut().filter(|job| job.caller.connection == connection) {
+                job.deadline = now.monotonic;
+                affected.insert(*number);
+            }
+        }
+        affected.into_iter().for_each(|number| self.withdraw(now, number));
+    }
+
+    /// Collects finished batches, ends pauses, and fails the scripts that have waited too long for a thread.
     pub(crate) fn poll(&mut self, now: Now) {
         while let Some(finished) = self.pool.try_recv() {
             self.on_batch(now, finished);
         }
-        while self.next_deadline().is_some_and(|until| until <= now.monotonic) {
-            let (_, number) = self.paused.pop_first().expect("there is a deadline");
+        while let Some(&(_, number)) = self.paused.first().filter(|(until, _)| *until <= now.monotonic) {
+            self.paused.pop_first();
             self.begin(now, number);
+        }
+        while let Some(&(_, number)) = self.queued.first().filter(|(deadline, _)| *deadline <= now.monotonic) {
+            self.withdraw(now, number);
         }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.paused.first().map(|(until, _)| *until)
+        self.paused.first().into_iter().chain(self.queued.first()).map(|(at, _)| *at).min()
     }
 
     /// Handles the response to a cycle's read or commit.
@@ -207,7 +240,10 @@ impl Scripts {
 
     /// Starts a cycle with its read, or removes it if no job is left.
     fn begin(&mut self, now: Now, number: u64) {
-        let overdue = self.cycles[&number].jobs.iter().take_while(|job| job.deadline < now.monotonic).count();
+        let jobs = self.cycles.get_mut(&number).expect("the caller has just used it").jobs.make_contiguous();
+        // The jobs of a closed connection are overdue wherever they stand. The sort is stable.
+        jobs.sort_by_key(|job| job.deadline > now.monotonic);
+        let overdue = jobs.partition_point(|job| job.deadline <= now.monotonic);
         self.fail(number, overdue, TIMED_OUT);
         let cycle = self.cycles.get_mut(&number).expect("it was just used");
         cycle.jobs_before_read = cycle.jobs.len();
@@ -223,15 +259,49 @@ impl Scripts {
     }
 
     fn view(&self, now: Now, read: (Option<Bytes>, Option<Duration>), version: Version) -> KeyView {
-        KeyView::new(read, version, now.wall, self.shared.facts.get().value_bytes_max)
+        KeyView::new(
+            read,
+            version,
+            self.shared.clock.get().corrected(now.wall),
+            self.shared.facts.get().value_bytes_max,
+        )
     }
 
     fn run(&mut self, number: u64, view: KeyView) {
-        let calls = self.cycles[&number].jobs.iter().map(|job| Arc::clone(&job.call)).collect();
-        self.pool.send(Batch { number, view, calls });
+        let cycle = self.cycles.get_mut(&number).expect("the caller has just used it");
+        let calls = cycle.jobs.iter().map(|job| Arc::clone(&job.call)).collect();
+        let deadline = cycle.jobs.iter().map(|job| job.deadline).min().expect("a cycle has a job");
+        let (connection, clock) = (cycle.jobs[0].caller.connection, self.shared.clock.get());
+        cycle.queued = Some((deadline, self.pool.send(Batch { number, connection, view, clock, calls })));
+        self.queued.insert((deadline, number));
     }
 
-    fn on_batch(&mut self, now: Now, FinishedBatch { number, view, mut executions }: FinishedBatch) {
+    /// Starts a cycle again, without its overdue jobs, if its batch still waits for a thread.
+    fn withdraw(&mut self, now: Now, number: u64) {
+        if self.take_ticket(number).is_some_and(|ticket| self.pool.withdraw(ticket)) {
+            self.begin(now, number);
+        }
+    }
+
+    fn take_ticket(&mut self, number: u64) -> Option<Ticket> {
+        let (deadline, ticket) = self.cycles.get_mut(&number).expect("a cycle outlives its batch").queued.take()?;
+        self.queued.remove(&(deadline, number));
+        Some(ticket)
+    }
+
+    fn on_batch(&mut self, now: Now, FinishedBatch { number, view, mut executions, .. }: FinishedBatch) {
+        self.take_ticket(number);
+        // A session reserves at most the size of a value for a reply, and its client may have stopped reading.
+        let is_large = |execution: &Execution| execution.reply.len() > Config::VALUE_BYTES_LIMIT + SMALL_BYTES;
+        if let Some(at) = executions.iter().position(is_large)
+            && self.shared.memory.as_ref().is_some_and(|memory| memory.usage().is_exhausted())
+        {
+            let jobs = &mut self.cycles.get_mut(&number).expect("a cycle outlives its batch").jobs;
+            jobs.make_contiguous()[..=at].rotate_right(1);
+            self.fail(number, 1, NO_MEMORY);
+            return self.begin(now, number);
+        }
+
         let cycle = self.cycles.get_mut(&number).expect("a cycle outlives its batch");
         if let Some(transaction) = view.into_commit() {
             cycle.uncommitted = Some(executions);
@@ -283,10 +353,6 @@ fn error_reply(text: &str) -> Bytes {
     let mut reply = BytesMut::new();
     Writer::new(&mut reply, Protocol::Resp2).error(text);
     reply.freeze()
-}
-
-fn random_below(end: u64) -> u64 {
-    RandomState::new().hash_one(()) % end
 }
 
 #[cfg(test)]

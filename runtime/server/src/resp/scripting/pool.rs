@@ -1,18 +1,23 @@
 //! The threads that run batches of scripts. Lua 5.1 cannot yield across `pcall`, so a script occupies its thread.
 //!
 //! A thread starts when a batch finds all others busy, so a node without scripts has none.
+//!
+//! The queue is fair between connections: a batch goes as many rounds ahead of the current one as its connection has
+//! batches in flight. A long pipeline therefore delays another client by one batch, not by all of them.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_node::types::key_view::KeyView;
+use quorate_node::types::time::ClockStatus;
 use tokio::sync::Notify;
 
 use super::interpreter::{Execution, Interpreter};
 use crate::resp::script::ScriptCall;
 
-const THREADS_MAX: usize = 4;
+pub(super) const THREADS_MAX: usize = 4;
 /// Lua nests up to 200 calls of C functions, some with a buffer of 8 kB.
 const STACK_BYTES: usize = 16 << 20;
 /// A batch starts no further script after this time, or once its replies have this size.
@@ -22,8 +27,12 @@ const BATCH_REPLY_BYTES_MAX: usize = 4 << 20;
 /// Scripts to run in order on one view.
 #[derive(Debug)]
 pub(super) struct Batch {
+    /// Unique among the batches in flight.
     pub(super) number: u64,
+    /// The connection of the first call.
+    pub(super) connection: u64,
     pub(super) view: KeyView,
+    pub(super) clock: ClockStatus,
     pub(super) calls: Vec<Arc<ScriptCall>>,
 }
 
@@ -31,47 +40,94 @@ pub(super) struct Batch {
 #[derive(Debug)]
 pub(super) struct FinishedBatch {
     pub(super) number: u64,
+    connection: u64,
     pub(super) view: KeyView,
     pub(super) executions: Vec<Execution>,
 }
 
+/// The place of a batch in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket {
+    round: u64,
+    number: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Pool {
-    batches: Sender<Batch>,
     finished: Receiver<FinishedBatch>,
     worker: Worker,
-    threads: usize,
+    pub(super) threads: usize,
     in_flight: usize,
+    in_flight_by_connection: BTreeMap<u64, u64>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    batches: BTreeMap<Ticket, Batch>,
+    /// The round of the batch that started last.
+    round: u64,
+    is_closed: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Worker {
-    batches: Arc<Mutex<Receiver<Batch>>>,
+    queue: Arc<Mutex<Queue>>,
+    queue_changed: Arc<Condvar>,
     finished: Sender<FinishedBatch>,
     wakeup: Arc<Notify>,
 }
 
 impl Pool {
     pub(super) fn new(wakeup: Arc<Notify>) -> Self {
-        let (batches, queue) = channel();
         let (results, finished) = channel();
-        let worker = Worker { batches: Arc::new(Mutex::new(queue)), finished: results, wakeup };
-        Self { batches, finished, worker, threads: 0, in_flight: 0 }
+        let worker = Worker { queue: Arc::default(), queue_changed: Arc::default(), finished: results, wakeup };
+        Self { finished, worker, threads: 0, in_flight: 0, in_flight_by_connection: BTreeMap::new() }
     }
 
-    pub(super) fn send(&mut self, batch: Batch) {
+    pub(super) fn send(&mut self, batch: Batch) -> Ticket {
         self.in_flight += 1;
-        self.batches.send(batch).expect("the pool holds a receiver");
+        let of_connection = self.in_flight_by_connection.entry(batch.connection).or_default();
+        *of_connection += 1;
+
+        let mut queue = self.worker.queue();
+        let ticket = Ticket { round: queue.round + *of_connection, number: batch.number };
+        queue.batches.insert(ticket, batch);
+        drop(queue);
+        self.worker.queue_changed.notify_one();
+
         if self.threads < self.in_flight.min(THREADS_MAX) {
             let worker = self.worker.clone();
             let builder = std::thread::Builder::new().name("script".to_owned()).stack_size(STACK_BYTES);
             // If no thread can be started, the batch waits for another one, and the next batch tries again.
             self.threads += usize::from(builder.spawn(move || worker.run()).is_ok());
         }
+        ticket
+    }
+
+    /// Removes a batch from the queue. Returns false if it has started.
+    pub(super) fn withdraw(&mut self, ticket: Ticket) -> bool {
+        let batch = self.worker.queue().batches.remove(&ticket);
+        batch.map(|batch| self.on_done(batch.connection)).is_some()
     }
 
     pub(super) fn try_recv(&mut self) -> Option<FinishedBatch> {
-        (self.in_flight > 0).then(|| self.finished.try_recv().ok())?.inspect(|_| self.in_flight -= 1)
+        (self.in_flight > 0).then(|| self.finished.try_recv().ok())?.inspect(|batch| self.on_done(batch.connection))
+    }
+
+    fn on_done(&mut self, connection: u64) {
+        self.in_flight -= 1;
+        let of_connection = self.in_flight_by_connection.get_mut(&connection).expect("the batch was counted");
+        *of_connection -= 1;
+        if *of_connection == 0 {
+            self.in_flight_by_connection.remove(&connection);
+        }
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        self.worker.queue().is_closed = true;
+        self.worker.queue_changed.notify_all();
     }
 }
 
@@ -79,17 +135,17 @@ impl Worker {
     /// Runs batches until the pool is dropped.
     fn run(self) {
         let mut interpreter = Interpreter::new();
-        while let Some(Batch { number, mut view, calls }) = self.next_batch() {
+        while let Some(Batch { number, connection, mut view, clock, calls }) = self.next_batch() {
             let (started, mut executions, mut bytes) = (Instant::now(), Vec::new(), 0);
             for call in calls {
-                let execution = interpreter.execute(call, &mut view);
+                let execution = interpreter.execute(call, &mut view, clock);
                 bytes += execution.reply.len();
                 executions.push(execution);
                 if bytes > BATCH_REPLY_BYTES_MAX || started.elapsed() > BATCH_TIME_MAX {
                     break;
                 }
             }
-            if self.finished.send(FinishedBatch { number, view, executions }).is_err() {
+            if self.finished.send(FinishedBatch { number, connection, view, executions }).is_err() {
                 return;
             }
             self.wakeup.notify_one();
@@ -97,6 +153,35 @@ impl Worker {
     }
 
     fn next_batch(&self) -> Option<Batch> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()
+        let is_idle = |queue: &mut Queue| queue.batches.is_empty() && !queue.is_closed;
+        let mut queue = self.queue_changed.wait_while(self.queue(), is_idle).unwrap_or_else(PoisonError::into_inner);
+        let (ticket, batch) = queue.batches.pop_first().filter(|_| !queue.is_closed)?;
+        queue.round = ticket.round;
+        Some(batch)
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_node::types::time::WallTime;
+    use quorate_node::types::version::Version;
+
+    use super::*;
+
+    #[test]
+    fn connections_take_turns() {
+        let mut pool = Pool::new(Arc::default());
+        pool.threads = THREADS_MAX;
+        let mut send = |number, connection| {
+            let view = KeyView::new((None, None), Version::ABSENT, WallTime::default(), 0);
+            pool.send(Batch { number, connection, view, clock: ClockStatus::Trusted, calls: Vec::new() });
+        };
+        [(1, 7), (2, 7), (3, 7), (4, 8), (5, 8), (6, 9)].into_iter().for_each(|(number, from)| send(number, from));
+        let order = [(); 6].map(|()| pool.worker.next_batch().unwrap().number);
+        assert_eq!(order, [1, 4, 6, 2, 5, 3]);
     }
 }

@@ -1,8 +1,11 @@
 //! `redis.call`: executes one command of a script on its view of the key, with the same steps as `MULTI`.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BytesMut};
 use mlua::LuaString;
 use quorate_node::types::key_view::KeyView;
+use quorate_node::types::time::ClockStatus;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
@@ -15,11 +18,21 @@ use crate::resp::reply::{Protocol, Writer};
 use crate::resp::script::{ScriptCall, ScriptMode};
 use crate::resp::step::write_result;
 use crate::resp::unsupported::Unsupported;
+use crate::view::describe_clock_problem;
 
 const OTHER_KEY: &str = "a script may use only the one key that is passed to it in KEYS";
 const NOT_A_STEP: &str = "a script may use only string and TTL commands";
-const TOO_LARGE: &str = "ERR a command of the script, or its reply, is too large";
+pub(super) const TOO_LARGE: &str = "ERR a command of the script, or its reply, is too large";
 const REPLY_BYTES_MAX: usize = 8 << 20;
+
+/// The state on which the commands of one execution work.
+#[derive(Debug)]
+pub(super) struct CallState {
+    pub(super) call: Arc<ScriptCall>,
+    pub(super) view: KeyView,
+    pub(super) clock: ClockStatus,
+    pub(super) has_read_ttl: bool,
+}
 
 /// The reason why a script is aborted.
 #[derive(Debug)]
@@ -40,7 +53,7 @@ impl Refusal {
 }
 
 /// Returns the command's reply, which may be an error. `arguments` is not empty.
-pub(super) fn execute(call: &ScriptCall, view: &mut KeyView, arguments: &[LuaString]) -> Result<OwnedFrame, Refusal> {
+pub(super) fn execute(state: &mut CallState, arguments: &[LuaString]) -> Result<OwnedFrame, Refusal> {
     let (frame_bytes_max, args_max) = (SessionLimits::PLAIN_BYTES_MAX, SessionLimits::PLAIN_ARGS_MAX);
     if arguments.iter().map(|argument| argument.as_bytes().len()).sum::<usize>() > frame_bytes_max {
         return Err(Refusal::new(TOO_LARGE));
@@ -53,7 +66,7 @@ pub(super) fn execute(call: &ScriptCall, view: &mut KeyView, arguments: &[LuaStr
     else {
         return Err(Refusal::new(TOO_LARGE));
     };
-    if let Some(error) = apply(call, view, &decoder.request(&frame), &mut output)? {
+    if let Some(error) = apply(state, &decoder.request(&frame), &mut output)? {
         return Ok(OwnedFrame::Error(error));
     }
     if output.len() > REPLY_BYTES_MAX {
@@ -65,8 +78,7 @@ pub(super) fn execute(call: &ScriptCall, view: &mut KeyView, arguments: &[LuaStr
 
 /// Applies the request and writes its reply, or returns the error for an invalid one.
 fn apply(
-    call: &ScriptCall,
-    view: &mut KeyView,
+    CallState { call, view, clock, has_read_ttl }: &mut CallState,
     request: &Request<'_>,
     output: &mut Output,
 ) -> Result<Option<String>, Refusal> {
@@ -84,10 +96,19 @@ fn apply(
     if call.mode == ScriptMode::ReadOnly && command.action.access().is_some_and(|access| access != Access::Read) {
         return Ok(Some("ERR Write commands are not allowed from read-only scripts.".to_owned()));
     }
-    match commands::parse_step(command.name, request, view.now()) {
-        Ok(Some(step)) => write_result(&step.reply, view.apply(&step.operation), Protocol::Resp2, output),
+    let step = match commands::parse_step(command.name, request, view.now()) {
+        Ok(Some(step)) => step,
         Ok(None) => return Err(Refusal::of_command(command.name, NOT_A_STEP)),
         Err(error) => return Ok(Some(error)),
+    };
+
+    // The view's time is then only an estimate, which is not good enough to be stored or to delete a value.
+    if let ClockStatus::Wrong { ahead_micros } = *clock
+        && step.uses_absolute_time()
+    {
+        return Err(Refusal::new(format!("TRYAGAIN {}, use another node", describe_clock_problem(Some(ahead_micros)))));
     }
+    *has_read_ttl |= step.shows_ttl();
+    write_result(&step.reply, view.apply(&step.operation), Protocol::Resp2, output);
     Ok(None)
 }

@@ -6,6 +6,7 @@
 local host, cjson = ...
 
 local ITEMS_MAX = 2 ^ 21
+local LONG_LIST = 2 ^ 12
 local REPEAT_MAX = 2 ^ 25
 local sub, format, concat = string.sub, string.format, table.concat
 
@@ -80,7 +81,13 @@ function globals.unpack(list, first, last)
   return unpack(list, first, last)
 end
 
-local tables = copy(table, "concat getn maxn")
+local tables = copy(table, "getn maxn")
+
+-- Formatting millions of numbers takes too long to wait for the hook.
+function tables.concat(list, ...)
+  if type(list) == "table" and #list > LONG_LIST then host.check_time() end
+  return concat(list, ...)
+end
 
 function tables.insert(list, ...)
   local count = length(list)
@@ -179,6 +186,21 @@ end
 local string_meta = getmetatable("")
 string_meta.__index, string_meta.__metatable = strings, false
 
+-- Numbers
+
+-- Lua's own generator is that of the C library, which all threads share. The host has one for each call.
+local numbers = {}
+for name, value in pairs(math) do numbers[name] = value end
+local random = host.random
+
+function numbers.random(...)
+  return random(...) or error("bad argument to 'random' (number expected, or interval is empty)", 2)
+end
+
+function numbers.randomseed(seed)
+  if not host.seed(seed) then error("bad argument #1 to 'randomseed' (number expected)", 2) end
+end
+
 -- Redis
 
 local redis = { REDIS_VERSION = "7.4.0", LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3 }
@@ -186,6 +208,8 @@ local redis = { REDIS_VERSION = "7.4.0", LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOT
 function redis.pcall(...)
   local count, arguments = select("#", ...), { ... }
   if count == 0 then return { err = "ERR Please specify at least one argument for this redis lib call" } end
+  -- The host would run out of handles for the arguments before it could count them.
+  if count > host.arguments_max then host.refuse_command() end
   for at = 1, count do
     local kind = type(arguments[at])
     if kind == "number" then
@@ -219,7 +243,7 @@ function redis.replicate_commands() return true end
 function redis.log() end
 
 globals.redis, globals.cjson = frozen(redis), frozen(cjson)
-globals.string, globals.table, globals.math = frozen(strings), frozen(tables), frozen(math)
+globals.string, globals.table, globals.math = frozen(strings), frozen(tables), frozen(numbers)
 
 local environment = setmetatable({}, {
   __newindex = read_only,

@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_node::io::effect::Unavailable;
-use quorate_node::types::time::WallTime;
+use quorate_node::types::operation::{Operation, Ttl};
+use quorate_node::types::time::{ClockStatus, WallTime};
 
 use super::interpreter::Interpreter;
 use super::*;
@@ -25,7 +26,7 @@ fn call(source: &str, arguments: &[&str]) -> ScriptCall {
 /// Returns the reply of a script on a missing key, and whether it has written.
 fn run(interpreter: &mut Interpreter, source: &str, arguments: &[&str]) -> (String, bool) {
     let mut view = KeyView::new((None, None), Version::ABSENT, WallTime::from_micros(1), 1 << 20);
-    let reply = interpreter.execute(Arc::new(call(source, arguments)), &mut view).reply;
+    let reply = interpreter.execute(Arc::new(call(source, arguments)), &mut view, ClockStatus::Trusted).reply;
     (String::from_utf8_lossy(&reply).into_owned(), view.into_commit().is_some())
 }
 
@@ -42,6 +43,7 @@ fn abort_cannot_be_caught_and_discards_the_writes() {
         ("redis.pcall('hset', KEYS[1], 'f', 'v')", "only string values"),
         ("redis.pcall('flushdb')", "only string and TTL commands"),
         ("redis.pcall('set', KEYS[1], ('x'):rep(2^21))", "too large"),
+        ("local t = {} for i = 1, 7990 do t[i] = KEYS[1] end redis.pcall('mget', unpack(t))", "too large"),
     ] {
         let source = format!("redis.call('set', KEYS[1], 'v') pcall(function() {body} end) return 1");
         let (reply, has_written) = run(&mut interpreter, &source, &[]);
@@ -73,7 +75,7 @@ fn script_reaches_no_shared_state_and_no_unbounded_function() {
         ("local t = {} t[1] = t return t", "32 levels"),
         ("local t = {('x'):rep(999)} for _ = 1, 25 do t = {t, t} end return t", "8 MiB"),
         ("local t = {} t[1] = t return cjson.encode(t)", "excessive nesting"),
-        ("return cjson.decode(('['):rep(9999))", "recursion limit"),
+        ("return cjson.decode(('['):rep(9999))", "levels of nesting"),
         ("local function f() return ('a'):gsub('a', f) .. '' end return f()", "stack overflow"),
     ] {
         let (reply, _) = run(&mut interpreter, source, &[]);
@@ -84,6 +86,102 @@ fn script_reaches_no_shared_state_and_no_unbounded_function() {
         run(&mut interpreter, "return #cjson.decode('[' .. ('\"a\",'):rep(99999) .. '1]')", &[]).0,
         ":100000\r\n"
     );
+}
+
+#[test]
+fn oversized_reply_of_any_type_discards_the_writes() {
+    let mut interpreter = Interpreter::new();
+    let with_text = |ending| format!("redis.call('set', KEYS[1], 1) local text = ('x'):rep(2^10):rep(2^13) {ending}");
+    for ending in [
+        "return text .. 'x'",
+        "return {1, text}",
+        "return {ok = text .. 'x'}",
+        "return {err = ('\\255'):rep(2^10):rep(2^12)}",
+        "error(text)",
+        "error({err = text .. 'x'})",
+    ] {
+        let (reply, has_written) = run(&mut interpreter, &with_text(ending), &[]);
+        assert!(reply.contains("exceeds 8 MiB") && !has_written, "{ending}: {reply:.99}");
+    }
+    assert!(run(&mut interpreter, &with_text("return text"), &[]).0.starts_with("$8388608\r\n"));
+}
+
+#[test]
+fn any_number_of_different_scripts_runs() {
+    let mut interpreter = Interpreter::new();
+    for number in 0..9_000 {
+        assert_eq!(run(&mut interpreter, &format!("return {number}"), &[]).0, format!(":{number}\r\n"));
+    }
+}
+
+#[test]
+fn script_that_would_compile_for_too_long_is_refused() {
+    let (reply, _) = run(&mut Interpreter::new(), &format!("local a return a{}", " or a".repeat(20_001)), &[]);
+    assert!(reply.starts_with("-ERR Error compiling script") && reply.contains("20,000"), "{reply}");
+}
+
+#[test]
+fn each_call_has_its_own_random_numbers() {
+    let mut interpreter = Interpreter::new();
+    let seeded =
+        "math.randomseed(7.5) return table.concat({math.random(), math.random(100), math.random(-9, '9')}, ' ')";
+    let draws = [(); 3].map(|()| {
+        // The reply of Redis.
+        assert!(run(&mut interpreter, seeded, &[]).0.ends_with("\n0.26644419658298 69 -4\r\n"));
+        run(&mut interpreter, "return math.random() .. math.random()", &[]).0
+    });
+    assert_eq!(BTreeSet::from(draws).len(), 3);
+    for invalid in ["random(0)", "random(2, 1)", "random('x')", "random(1, 2, 3)", "randomseed()"] {
+        assert_eq!(run(&mut interpreter, &format!("return pcall(math.{invalid}) or 0"), &[]).0, ":0\r\n", "{invalid}");
+    }
+}
+
+#[test]
+fn json_decoder_reads_what_the_encoder_writes_and_refuses_invalid_text() {
+    let mut interpreter = Interpreter::new();
+    for condition in [
+        "(function() local text = '' for code = 0, 255 do text = text .. string.char(code) end
+          return cjson.decode(cjson.encode({[text] = text}))[text] == text end)()",
+        "(function() local t = 1 for _ = 1, 1000 do t = {t} end return cjson.decode(cjson.encode(t)) end)()",
+        r#"cjson.decode([["\u00e9\ud83d\ude00\/"]]) == 'é😀/'"#,
+        r#"cjson.encode(cjson.decode(' [ {"a" : 1, "a":null} , true,false, -1.5E+2, {} ]\n')) == '[{"a":null},true,false,-150,{}]'"#,
+        "cjson.decode('1e999') == math.huge",
+    ] {
+        assert_eq!(run(&mut interpreter, &format!("return ({condition}) and 1"), &[]).0, ":1\r\n", "{condition}");
+    }
+    let texts = ["", "[1,]", "[,1]", "[1 2]", "[1", "{1:2}", r#"{"a":1,}"#, r#"{"a"}"#, "1 1", "nul", "-", ".5", "\"a"];
+    for text in texts.into_iter().chain([r#""\x""#, r#""\u12""#, r#""\ud83d""#, r#""\ude00\ud83d""#, r#""\"#]) {
+        let (reply, _) = run(&mut interpreter, "return select(2, pcall(cjson.decode, ARGV[1]))", &[text]);
+        assert!(reply.starts_with('$') && reply.contains("Expected"), "{text}: {reply}");
+    }
+}
+
+#[test]
+fn json_number_is_the_nearest_double() {
+    let texts: Vec<String> = (0..500).map(|at| (1.7e9 + f64::from(at) / 997.0).to_string()).collect();
+    let source =
+        "for _, text in ipairs(ARGV) do if cjson.decode(text) ~= tonumber(text) then return text end end return 1";
+    assert_eq!(run(&mut Interpreter::new(), source, &Vec::from_iter(texts.iter().map(String::as_str))).0, ":1\r\n");
+}
+
+#[test]
+fn ttl_that_follows_from_the_old_one_does_not_count_from_the_commit() {
+    let mut interpreter = Interpreter::new();
+    for (millis, expected) in [
+        ("left", Ttl::Keep),
+        ("left + 1000", Ttl::At(WallTime::from_micros(7_000_400))),
+        ("5001", Ttl::After(Duration::from_millis(5_001))),
+    ] {
+        let read = (Some("v".into()), Some(Duration::from_micros(5_000_400)));
+        let mut view = KeyView::new(read, Version::ABSENT, WallTime::from_micros(1_000_000), 9);
+        let source = format!("local left = redis.call('pttl', KEYS[1]) redis.call('pexpire', KEYS[1], {millis})");
+        interpreter.execute(Arc::new(call(&source, &[])), &mut view, ClockStatus::Trusted);
+        let commit = view.into_commit().unwrap();
+        assert!(
+            matches!(commit.operations(), [Operation::Write { ttl, .. }] if *ttl == expected),
+            "{millis}: {commit:?}"
+        );
+    }
 }
 
 const MATCHES: &str = r#"
@@ -133,7 +231,16 @@ impl Host {
     }
 
     fn submit(&mut self, source: &str) {
-        self.scripts.submit(self.now, CallId { connection: 1, sequence: 1 }, call(source, &[]));
+        self.submit_from(1, call(source, &[]));
+    }
+
+    fn submit_from(&mut self, connection: u64, call: ScriptCall) {
+        self.scripts.submit(self.now, CallId { connection, sequence: 1 }, call);
+    }
+
+    /// Makes the pool act as if other scripts occupied all its threads.
+    fn occupy_threads(&mut self) {
+        self.scripts.pool.threads = pool::THREADS_MAX;
     }
 
     fn next_effect(&mut self) -> ScriptEffect {
@@ -143,7 +250,7 @@ impl Host {
             if let Some(effect) = self.scripts.effects.pop_front() {
                 return effect;
             }
-            self.now.monotonic = self.scripts.next_deadline().unwrap_or(self.now.monotonic);
+            self.now.monotonic = self.scripts.paused.first().map_or(self.now.monotonic, |(until, _)| *until);
             std::thread::yield_now();
         }
     }
@@ -162,7 +269,8 @@ impl Host {
 
     fn is_idle(&self) -> bool {
         let Scripts { cycles, by_key, effects, waiting_bytes, .. } = &self.scripts;
-        cycles.is_empty() && by_key.is_empty() && effects.is_empty() && *waiting_bytes == 0
+        let is_waiting = *waiting_bytes > 0 || self.scripts.next_deadline().is_some();
+        cycles.is_empty() && by_key.is_empty() && effects.is_empty() && !is_waiting
     }
 }
 
@@ -211,4 +319,59 @@ fn script_that_keeps_losing_times_out_without_an_effect() {
     host.now = at(9_000_000);
     host.answer(false, Outcome::Unmet { held: None });
     assert!(host.reply().starts_with("-TRYAGAIN") && host.is_idle());
+}
+
+fn keyless(source: &str, arguments: &[&str]) -> ScriptCall {
+    ScriptCall { key: None, key_count: 0, ..call(source, arguments) }
+}
+
+#[test]
+fn script_that_waits_for_a_thread_fails_at_its_deadline() {
+    let mut host = Host::new();
+    host.occupy_threads();
+    host.submit(INCREMENT);
+    host.answer(true, Outcome::Missing);
+    host.submit_from(2, keyless("return 1", &[]));
+    assert_eq!(host.scripts.next_deadline(), Some(at(2_000_001).monotonic));
+    host.now = at(2_000_001);
+    assert!(host.reply().starts_with("-TRYAGAIN") && host.reply().starts_with("-TRYAGAIN") && host.is_idle());
+}
+
+#[test]
+fn only_the_scripts_of_a_closed_connection_are_dropped() {
+    let mut host = Host::new();
+    host.occupy_threads();
+    [1, 2, 1].into_iter().for_each(|connection| host.submit_from(connection, call(INCREMENT, &[])));
+    host.answer(true, Outcome::Missing);
+    host.submit_from(2, keyless("return 1", &[]));
+    host.scripts.on_disconnected(host.now, 2);
+    let answered = host.scripts.effects.iter().filter_map(|effect| match effect {
+        ScriptEffect::Reply(caller, _) => Some(caller.connection),
+        ScriptEffect::Request(..) => None,
+    });
+    assert_eq!(Vec::from_iter(answered), [2, 2]);
+    assert_eq!(Vec::from_iter(host.scripts.cycles.values().map(|cycle| cycle.jobs.len())), [2]);
+}
+
+#[test]
+fn large_calls_leave_room_for_small_ones() {
+    let mut host = Host::new();
+    host.occupy_threads();
+    let large = "x".repeat(1 << 20);
+    (0..65).for_each(|_| host.submit_from(1, keyless("return 1", &[&large])));
+    assert!(host.reply().contains("overloaded"));
+    host.submit_from(2, keyless("return 1", &[]));
+    assert!(host.scripts.effects.is_empty());
+}
+
+#[test]
+fn large_reply_is_refused_while_the_buffers_are_full() {
+    let mut host = Host::new();
+    // A budget without a limit is exhausted.
+    host.scripts.shared = Rc::new(SharedState::within(Arc::default()));
+    host.submit("redis.call('set', KEYS[1], 1) return ('x'):rep(2^10):rep(2^11)");
+    host.answer(true, Outcome::Missing);
+    assert!(host.reply().starts_with("-TRYAGAIN this node's buffers") && host.is_idle());
+    host.submit_from(1, keyless("return 1", &[]));
+    assert_eq!(host.reply(), ":1\r\n");
 }

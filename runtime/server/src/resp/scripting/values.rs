@@ -1,4 +1,4 @@
-//! Conversions between Lua values and replies, by the rules of Redis for RESP2, and from JSON and pattern matches.
+//! Conversions between Lua values and replies, by the rules of Redis for RESP2, and from pattern matches.
 //!
 //! Tables are read without their metamethods, so no conversion runs a script's code.
 
@@ -12,10 +12,12 @@ use crate::resp::reply::{Protocol, Writer};
 /// A table can contain itself, or another one many times.
 const REPLY_DEPTH_MAX: usize = 32;
 const REPLY_BYTES_MAX: usize = 8 << 20;
-/// The parsed form of a document lies outside Lua's memory limit.
-const JSON_BYTES_MAX: usize = 1 << 20;
+const REPLY_TOO_LARGE: &str = "the script's reply exceeds 8 MiB or 32 levels of arrays";
 /// The fields by which a table stands for a RESP3 type.
 const RESP3_FIELDS: [&str; 5] = ["double", "map", "set", "big_number", "verbatim_string"];
+
+/// Lets work that the instruction hook does not see obey the limit on time.
+pub(super) type Check<'a> = &'a dyn Fn() -> mlua::Result<()>;
 
 /// Converts the reply of a command.
 pub(super) fn from_reply(lua: &Lua, reply: OwnedFrame) -> mlua::Result<Value> {
@@ -29,14 +31,21 @@ pub(super) fn from_reply(lua: &Lua, reply: OwnedFrame) -> mlua::Result<Value> {
     }
 }
 
-/// Writes the result of a script.
-pub(super) fn write_reply(value: &Value, protocol: Protocol, out: &mut BytesMut) -> mlua::Result<()> {
-    write_nested(value, protocol, out, 0)
+/// Writes the result of a script. `check` is called for each table, and fails once the time is up.
+pub(super) fn write_reply(value: &Value, protocol: Protocol, out: &mut BytesMut, check: Check<'_>) -> mlua::Result<()> {
+    write_nested(value, protocol, out, 0, check)
 }
 
-fn write_nested(value: &Value, protocol: Protocol, out: &mut BytesMut, depth: usize) -> mlua::Result<()> {
-    if depth > REPLY_DEPTH_MAX || out.len() > REPLY_BYTES_MAX {
-        return Err(mlua::Error::external("the script's reply exceeds 8 MiB or 32 levels of arrays"));
+fn write_nested(
+    value: &Value,
+    protocol: Protocol,
+    out: &mut BytesMut,
+    depth: usize,
+    check: Check<'_>,
+) -> mlua::Result<()> {
+    let text_bytes = if let Value::String(text) = value { text.as_bytes().len() } else { 0 };
+    if depth > REPLY_DEPTH_MAX || out.len() + text_bytes > REPLY_BYTES_MAX {
+        return Err(mlua::Error::external(REPLY_TOO_LARGE));
     }
     let mut writer = Writer::new(out, protocol);
     match value {
@@ -45,17 +54,25 @@ fn write_nested(value: &Value, protocol: Protocol, out: &mut BytesMut, depth: us
         // As in C on x86-64, a number that is out of range becomes the lowest one.
         Value::Number(number) => writer.integer(if *number < -(i64::MIN as f64) { *number as i64 } else { i64::MIN }),
         Value::String(text) => writer.bulk(&text.as_bytes()),
-        Value::Table(table) => return write_table(table, protocol, out, depth),
+        Value::Table(table) => return write_table(table, protocol, out, depth, check),
         _ => writer.null(),
     }
     Ok(())
 }
 
-fn write_table(table: &Table, protocol: Protocol, out: &mut BytesMut, depth: usize) -> mlua::Result<()> {
+fn write_table(
+    table: &Table,
+    protocol: Protocol,
+    out: &mut BytesMut,
+    depth: usize,
+    check: Check<'_>,
+) -> mlua::Result<()> {
+    check()?;
+    let room = REPLY_BYTES_MAX - out.len();
     let mut writer = Writer::new(out, protocol);
-    if let Some(text) = text_field(table, "err")? {
+    if let Some(text) = text_field(table, "err", room)? {
         writer.error(text);
-    } else if let Some(text) = text_field(table, "ok")? {
+    } else if let Some(text) = text_field(table, "ok", room)? {
         writer.status(&text);
     } else {
         for field in RESP3_FIELDS {
@@ -65,7 +82,7 @@ fn write_table(table: &Table, protocol: Protocol, out: &mut BytesMut, depth: usi
         }
         writer.array(table.sequence_values::<Value>().count());
         for item in table.sequence_values() {
-            write_nested(&item?, protocol, out, depth + 1)?;
+            write_nested(&item?, protocol, out, depth + 1, check)?;
         }
     }
     Ok(())
@@ -74,39 +91,21 @@ fn write_table(table: &Table, protocol: Protocol, out: &mut BytesMut, depth: usi
 /// Returns the error line for a value that a script has raised.
 pub(super) fn error_text(error: &Value) -> mlua::Result<String> {
     Ok(match error {
-        Value::Table(table) => text_field(table, "err")?.unwrap_or_else(|| "ERR unknown error".to_owned()),
+        Value::Table(table) => {
+            text_field(table, "err", REPLY_BYTES_MAX)?.unwrap_or_else(|| "ERR unknown error".to_owned())
+        }
+        Value::String(text) if text.as_bytes().len() > REPLY_BYTES_MAX => {
+            return Err(mlua::Error::external(REPLY_TOO_LARGE));
+        }
         other => format!("ERR {}", other.to_string().unwrap_or_else(|_| "the error is not valid UTF-8".to_owned())),
     })
 }
 
-fn text_field(table: &Table, name: &str) -> mlua::Result<Option<String>> {
-    Ok(if let Value::String(text) = table.raw_get(name)? { Some(text.to_string_lossy()) } else { None })
-}
-
-/// Returns a JSON document's value, or nil and the reason why it is invalid.
-pub(super) fn from_json(lua: &Lua, text: &[u8]) -> mlua::Result<(Value, Option<String>)> {
-    if text.len() > JSON_BYTES_MAX {
-        return Ok((Value::Nil, Some("the JSON text exceeds 1 MiB".to_owned())));
-    }
-    match serde_json::from_slice(text) {
-        Ok(document) => Ok((from_document(lua, document)?, None)),
-        Err(error) => Ok((Value::Nil, Some(error.to_string()))),
-    }
-}
-
-fn from_document(lua: &Lua, document: serde_json::Value) -> mlua::Result<Value> {
-    match document {
-        serde_json::Value::Null => Ok(Value::NULL),
-        serde_json::Value::Bool(flag) => Ok(Value::Boolean(flag)),
-        serde_json::Value::Number(number) => number.as_f64().into_lua(lua),
-        serde_json::Value::String(text) => text.into_lua(lua),
-        serde_json::Value::Array(items) => sequence(lua, items.into_iter().map(|item| from_document(lua, item))),
-        serde_json::Value::Object(fields) => {
-            let table = lua.create_table()?;
-            fields.into_iter().try_for_each(|(name, value)| table.raw_set(name, from_document(lua, value)?))?;
-            Ok(Value::Table(table))
-        }
-    }
+fn text_field(table: &Table, name: &str, bytes_max: usize) -> mlua::Result<Option<String>> {
+    let Value::String(text) = table.raw_get(name)? else { return Ok(None) };
+    // The conversion can triple the size.
+    let text = (text.as_bytes().len() <= bytes_max).then(|| text.to_string_lossy());
+    text.filter(|text| text.len() <= bytes_max).map(Some).ok_or_else(|| mlua::Error::external(REPLY_TOO_LARGE))
 }
 
 /// Returns the first and last position of a match and its captures; or nil; or false and the error of the pattern.

@@ -1,0 +1,39 @@
+//! Random numbers for scripts and for the pauses between their commits. They are not fit for secrets.
+//!
+//! `math.random` uses the linear congruential generator of POSIX's `lrand48`, as Redis does, so that a seed gives the
+//! same numbers in both.
+
+use std::hash::{BuildHasher, RandomState};
+
+const STATE_MASK: u64 = (1 << 48) - 1;
+const MULTIPLIER: u64 = 0x5_DEEC_E66D;
+const INCREMENT: u64 = 0xB;
+/// The lowest bits of the state after seeding.
+const SEED_FILLER: u64 = 0x330E;
+
+/// The state of a generator.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Random(u64);
+
+impl Random {
+    pub(super) fn unpredictable() -> Self {
+        Self(random_below(STATE_MASK))
+    }
+
+    pub(super) fn seeded(seed: i32) -> Self {
+        Self(u64::from(seed.cast_unsigned()) << 16 | SEED_FILLER)
+    }
+
+    pub(super) const fn next(self) -> Self {
+        Self(self.0.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK)
+    }
+
+    /// Returns the number of this state, which is at least 0 and below 1.
+    pub(super) fn fraction(self) -> f64 {
+        f64::from((self.0 >> 17) as i32 % i32::MAX) / f64::from(i32::MAX)
+    }
+}
+
+pub(super) fn random_below(end: u64) -> u64 {
+    RandomState::new().hash_one(()) % end
+}
