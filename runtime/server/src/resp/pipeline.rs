@@ -5,7 +5,8 @@
 //!
 //! A client expects its pipelined requests to take effect in the order in which it sent them, but the node executes
 //! them concurrently. [`KeyMarks`] therefore tracks the keys being read and written, and a request that could overtake
-//! an earlier one on the same key waits. With `redis.ordered_pipelines`, every request on a key waits.
+//! an earlier one on the same key waits. Two reads are both accepted, and `exchange/read_order.rs` orders their calls.
+//! With `redis.ordered_pipelines`, every request on a key waits.
 
 use super::join::{Join, JoinKind, TtlChange};
 use super::projection::Projection;

@@ -383,8 +383,14 @@ impl Session {
             *answer = Some(Answer::Node(response));
             return;
         }
+        let mut turn = CallContext { now, calls };
+        for follower in self.exchange.reads.take_followers(sequence) {
+            self.tracker.on_outcome(follower, &response.outcome);
+            self.exchange.complete(&mut turn, follower, response.clone());
+        }
         self.tracker.on_outcome(sequence, &response.outcome);
-        self.exchange.complete(&mut CallContext { now, calls }, sequence, response);
+        self.exchange.complete(&mut turn, sequence, response);
+        self.exchange.send_next_read(sequence, turn.calls);
         self.tracker.finish_before(now, self.exchange.first_slot);
     }
 
@@ -556,6 +562,8 @@ impl Session {
                     // The request is invalid and will only produce an error reply.
                     return self.exchange.can_accept(false);
                 };
+                // The host reads a script's key itself, so only the marks of a write keep it in order with other reads.
+                let access = if matches!(command.action, Action::Script(..)) { Access::ReadThenWrite } else { access };
                 let keys = command.key_positions(request).map(|position| request.arg(position));
                 self.exchange.can_accept_keys(access, keys, request)
             }

@@ -1,7 +1,8 @@
 //! The request pipeline of one connection: tracks in-flight requests and writes their replies in request order.
 //!
-//! Requests go to the node as soon as they are accepted and may complete in any order. The session parses requests and
-//! the handlers implement individual commands; both work through this type.
+//! Requests go to the node as soon as they are accepted, unless they wait for an earlier read of their key, and may
+//! complete in any order. The session parses requests and the handlers implement individual commands; both work through
+//! this type.
 //!
 //! State: one slot per unanswered request, the keys that those requests read and write, the unwritten replies, and the
 //! client's identity. The size of a read's reply is unknown when the read is sent. A new connection is therefore
@@ -10,6 +11,7 @@
 mod combine;
 mod memory;
 mod multi_key;
+mod read_order;
 
 pub(super) use combine::CombinedWrites;
 pub(crate) use memory::usage;
@@ -39,6 +41,7 @@ use quorate_node::types::id::{Key, NodeId};
 use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Versions};
 use quorate_node::types::time::Now;
 use quorate_node::types::version::CausalContext;
+use read_order::ReadOrder;
 use std::collections::VecDeque;
 use std::mem;
 use std::rc::Rc;
@@ -171,6 +174,7 @@ pub(super) struct Exchange {
     /// Sequence number of the first slot.
     pub(super) first_slot: u64,
     pub(super) marks: KeyMarks,
+    pub(super) reads: ReadOrder,
     /// The key marks of the request being accepted.
     new_marks: Vec<u32>,
     /// Number of keys in the request being accepted.
@@ -209,6 +213,7 @@ impl Exchange {
             slots: VecDeque::new(),
             first_slot: 0,
             marks: KeyMarks::default(),
+            reads: ReadOrder::default(),
             new_marks: Vec::new(),
             new_keys: 0,
             calls_in_flight: 0,
@@ -258,6 +263,8 @@ impl Exchange {
                 State::Answered(..) | State::Encoded(_) => {}
             }
         }
+        let unsent = self.reads.unsent();
+        calls.retain(|call| !unsent.contains(call));
         calls
     }
 
@@ -414,12 +421,27 @@ impl Exchange {
     fn call(&mut self, slot: u64, part: usize, mut request: KeyRequest, calls: &mut Vec<HostCall>) {
         let is_read = matches!(request.command, Command::Get { .. });
         request.consistency = self.level(&request.key, request.consistency, is_read);
+        self.calls_in_flight += 1;
+        let sequence = pipeline::sequence(slot, part);
+        let sendable = if is_read { self.reads.submit(sequence, request) } else { Some(request) };
+        if let Some(request) = sendable {
+            self.send_call(sequence, request, calls);
+        }
+    }
+
+    /// Sends the read that has waited for this call, if there is one. The call must have been completed.
+    pub(super) fn send_next_read(&mut self, answered: u64, calls: &mut Vec<HostCall>) {
+        if let Some((sequence, request)) = self.reads.on_answered(answered) {
+            self.send_call(sequence, request, calls);
+        }
+    }
+
+    fn send_call(&mut self, sequence: u64, mut request: KeyRequest, calls: &mut Vec<HostCall>) {
         if self.contexts.is_session {
             self.attach_session_context(&mut request);
         }
-        self.calls_in_flight += 1;
         self.endpoint.room.set(self.endpoint.room.get().saturating_sub(1));
-        calls.push(HostCall { sequence: pipeline::sequence(slot, part), request: HostRequest::Node(request.into()) });
+        calls.push(HostCall { sequence, request: HostRequest::Node(request.into()) });
     }
 
     /// Sends the host a request that it answers itself.

@@ -23,6 +23,7 @@ mod conditional;
 mod limits;
 mod memory;
 mod multi_key;
+mod read_order;
 mod siblings;
 
 pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
@@ -508,7 +509,9 @@ fn replies_are_written_in_request_order() {
     test.session.exchange.read_bytes_estimate = 10;
     test.store.insert(Bytes::from_static(b"a"), Bytes::from_static(b"1"));
     test.store.insert(Bytes::from_static(b"b"), Bytes::from_static(b"2"));
-    test.feed(b"get a\r\nping\r\nget b\r\nmget a b\r\nbad\r\nset c 3\r\n");
+    test.store.insert(Bytes::from_static(b"x"), Bytes::from_static(b"1"));
+    test.store.insert(Bytes::from_static(b"y"), Bytes::from_static(b"2"));
+    test.feed(b"get a\r\nping\r\nget b\r\nmget x y\r\nbad\r\nset c 3\r\n");
     assert_eq!(test.in_flight.len(), 5);
     for index in [4, 3, 2, 1] {
         test.answer_one(index);
@@ -532,7 +535,7 @@ fn request_never_overtakes_earlier_one_on_same_key() {
         ("set k 1\r\nset k 2\r\n", 2),
         ("set reg/k 1\r\nset reg/k 2\r\n", 1),
         ("watch cas/k\r\nget cas/k\r\n", 1),
-        ("get k\r\nget k\r\n", 2),
+        ("get k\r\nget k\r\n", 1),
         ("set k 1\r\nget j\r\n", 2),
         // `DEL` both reads and writes, so it is ordered against earlier and later requests.
         ("set k 1\r\ndel k\r\n", 1),
