@@ -7,16 +7,19 @@
 //! A *session* remembers the contexts of keys in all keyspaces, and its reads never return anything older than what it
 //! has seen. `Q.SESSION` returns a token with which another connection, to any node, can resume the session.
 //!
+//! The least recently used key is evicted first. The connection then treats it as a key that it has never used.
+//!
 //! The contexts belong to one user. A token holds key names, so it has only keys to which that user has a right.
 
 use crate::security::{Right, User};
 use crate::service::token::{NotAToken, Tokens};
-use quick_cache::unsync::Cache;
+use bytes::Bytes;
 use quorate_node::types::id::Key;
 use quorate_node::types::version::CausalContext;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Approximate number of keys remembered. A `SET` of an evicted key creates a sibling.
+/// The number of keys remembered. A `SET` of an evicted key creates a sibling.
 const KEYS_MAX: usize = 1_024;
 
 /// Maximum bytes of keys and contexts in a session token. The newest writes take priority.
@@ -29,16 +32,24 @@ const SESSION_TOKEN_KEY: &[u8] = b"";
 /// documentation.
 #[derive(Default)]
 pub(super) struct ContextCache {
-    known: Option<Box<Cache<Key, CausalContext>>>,
+    known: BTreeMap<Key, Known>,
+    /// The keys of `known`, by their latest use.
+    by_use: BTreeMap<u64, Key>,
     /// The user of the latest command, with the rights that it had then.
     user: Option<Arc<User>>,
     /// Whether session mode is on: contexts of all keys are remembered, and reads pass them along.
     pub(super) is_session: bool,
 }
 
+struct Known {
+    context: CausalContext,
+    /// The key's position in `by_use`.
+    last_use: u64,
+}
+
 impl std::fmt::Debug for ContextCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Contexts({})", self.known.as_ref().map_or(0, |known| known.len()))
+        write!(f, "Contexts({})", self.known.len())
     }
 }
 
@@ -48,23 +59,43 @@ impl ContextCache {
         if !self.user.as_ref().is_some_and(|current| Arc::ptr_eq(current, user))
             && self.user.replace(Arc::clone(user)).is_some_and(|previous| previous.name != user.name)
         {
-            self.known = None;
+            self.known.clear();
+            self.by_use.clear();
         }
     }
 
-    /// Stores the context that a response returned for `key`.
-    pub(super) fn remember(&mut self, key: Key, context: CausalContext) {
-        self.known.get_or_insert_with(|| Box::new(Cache::new(KEYS_MAX))).insert(key, context);
+    /// Stores the context that a response returned for `key`, unless the stored one covers it.
+    pub(super) fn remember(&mut self, key: &Key, context: CausalContext) {
+        let last_use = self.by_use.last_key_value().map_or(0, |(latest, _)| latest + 1);
+        if let Some(known) = self.known.get_mut(key) {
+            // Pipelined writes can be answered out of order, and a token can be older than what the connection has seen.
+            if !known.context.summary().covers(context.summary()) {
+                known.context = context;
+            }
+            let key = self.by_use.remove(&known.last_use).expect("every known key has a position");
+            self.by_use.insert(last_use, key);
+            known.last_use = last_use;
+            return;
+        }
+
+        if self.known.len() == KEYS_MAX {
+            let (_, oldest) = self.by_use.pop_first().expect("every known key has a position");
+            self.known.remove(&oldest);
+        }
+        // The key may be a slice of a large request, which it must not keep in memory.
+        let key = Key::new(Bytes::copy_from_slice(key.bytes())).expect("a copy of a key is valid");
+        self.by_use.insert(last_use, key.clone());
+        self.known.insert(key, Known { context, last_use });
     }
 
     /// Returns the latest context seen for `key`.
     pub(super) fn get(&self, key: &Key) -> Option<CausalContext> {
-        self.known.as_ref()?.get(key).cloned()
+        self.known.get(key).map(|known| known.context.clone())
     }
 
     /// Encodes the session as a token.
     pub(super) fn token(&self, tokens: &Tokens) -> String {
-        let mut known: Vec<_> = self.known.iter().flat_map(|known| known.iter()).collect();
+        let mut known: Vec<_> = self.known.iter().map(|(key, known)| (key, &known.context)).collect();
         if let Some(user) = &self.user {
             known.retain(|(key, _)| user.has(Right::Read(key.bytes())) || user.has(Right::Write(key.bytes())));
         }
@@ -98,7 +129,7 @@ impl ContextCache {
             let key = Key::new(key.to_vec().into()).map_err(|_| NotAToken)?;
             known.push((key, CausalContext::from_bytes(context).map_err(|_| NotAToken)?));
         }
-        known.into_iter().rev().for_each(|(key, context)| self.remember(key, context));
+        known.into_iter().rev().for_each(|(key, context)| self.remember(&key, context));
         self.is_session = true;
         Ok(())
     }
@@ -117,18 +148,48 @@ mod tests {
     use super::*;
     use quorate_node::types::version::{Summary, Version};
 
+    fn context(at: u64) -> CausalContext {
+        CausalContext::of(Summary::of(format!("{at}.n1.i1.{at}").parse::<Version>().unwrap()))
+    }
+
+    fn key(at: u64) -> Key {
+        Key::new(format!("{at:0>500}").into()).unwrap()
+    }
+
+    #[test]
+    fn least_recently_used_key_is_evicted() {
+        let (mut session, last) = (ContextCache::default(), 3 * KEYS_MAX as u64);
+        for at in 2..=last {
+            session.remember(&key(at), context(at));
+            session.remember(&key(1), context(1));
+        }
+        let known: Vec<u64> = (1..=last).filter(|at| session.get(&key(*at)) == Some(context(*at))).collect();
+        assert_eq!(known, Vec::from_iter([1].into_iter().chain(last + 2 - KEYS_MAX as u64..=last)));
+        assert_eq!((session.known.len(), session.by_use.len()), (KEYS_MAX, KEYS_MAX));
+    }
+
+    #[test]
+    fn late_response_or_old_token_does_not_replace_a_newer_context() {
+        let (tokens, mut session) = (Tokens::of("fruit", None), ContextCache::default());
+        session.remember(&key(1), context(1));
+        let token = session.token(&tokens);
+        session.remember(&key(1), context(3));
+        session.remember(&key(1), context(2));
+        session.resume(&tokens, token.as_bytes()).unwrap();
+        assert_eq!(session.get(&key(1)), Some(context(3)));
+    }
+
     #[test]
     fn resumed_session_keeps_newest_keys() {
         let tokens = Tokens::of("fruit", None);
-        let context = |at: u64| CausalContext::of(Summary::of(format!("{at}.n1.i1.{at}").parse::<Version>().unwrap()));
-        let key = |at: u64| Key::new(format!("{at:0>500}").into()).unwrap();
         let mut session = ContextCache::default();
-        (1..=100).for_each(|at| session.remember(key(at), context(at)));
+        (1..=3_000).for_each(|at| session.remember(&key(at), context(at)));
         let token = session.token(&tokens);
         assert!(token.len() < 2 * TOKEN_BYTES_MAX + 100);
         let mut other = ContextCache::default();
         other.resume(&tokens, token.as_bytes()).unwrap();
-        assert!(other.is_session && other.get(&key(100)) == Some(context(100)) && other.get(&key(1)).is_none());
+        assert!(other.is_session && other.get(&key(2_900)).is_none());
+        assert!((2_980..=3_000).all(|at| other.get(&key(at)) == Some(context(at))));
         for wrong in ["", "q3", &token[..token.len() - 2], &tokens.encode(b"k", &context(1))] {
             assert_eq!(ContextCache::default().resume(&tokens, wrong.as_bytes()), Err(NotAToken), "{wrong}");
         }

@@ -533,7 +533,7 @@ impl Exchange {
             self.call(number, part + SECOND_STEP, request, turn.calls);
         }
         if let Some((key, context)) = seen.filter(|(_, context)| *context != CausalContext::EMPTY) {
-            self.contexts.remember(key, context);
+            self.contexts.remember(&key, context);
         }
         self.write_finished();
         self.update_buffer_usage();
