@@ -32,6 +32,8 @@ pub enum Cause {
     Denied,
     /// The request breaks a limit, or the key's keyspace does not support it.
     Invalid,
+    /// The chain key has changed since it was read, or the lock was no longer held. Read the key again.
+    Conflict,
 }
 
 impl Error {

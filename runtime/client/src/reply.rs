@@ -2,6 +2,8 @@
 
 use crate::internal::connection::Reply;
 
+pub(crate) const UNEXPECTED_REPLY: &str = "the reply has an unexpected form";
+
 /// Returns a field of a map, which RESP2 sends as an array of names and values.
 pub(crate) fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
     items(map)?.chunks_exact(2).find(|pair| bytes(&pair[0]) == Some(name.as_bytes())).map(|pair| &pair[1])

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::error::{Cause, Error};
 use crate::internal::connection::Reply;
 use crate::pool::lock;
-use crate::reply::bytes;
+use crate::reply::{UNEXPECTED_REPLY, bytes, flag};
 use crate::topology::Mode;
 
 /// The longest wait for one node. It is above the default `timeouts.request`, after which the node itself answers.
@@ -32,12 +32,23 @@ pub(crate) enum Kind {
     Write,
 }
 
+/// The result of a conditional delete, which has no request ID.
+pub(crate) enum Deletion {
+    Applied,
+    Unmet,
+    /// The condition did not hold, possibly because the attempt with this error was applied.
+    UnmetOnRetry(Error),
+}
+
+/// A client id and a sequence number.
+type RequestId = (Vec<u8>, u64);
+
 pub(crate) struct Sender {
     pub(crate) cluster: Arc<Cluster>,
     timeout: Duration,
-    /// Client ids that no request is using, with their last sequence numbers. A chain remembers only the latest writes
+    /// Client ids that no request is using, with their next sequence numbers. A chain remembers only the latest writes
     /// of an id, so each has one in flight.
-    idle_ids: Mutex<Vec<(Vec<u8>, u64)>>,
+    idle_ids: Mutex<Vec<RequestId>>,
 }
 
 impl Sender {
@@ -54,39 +65,89 @@ impl Sender {
     ) -> Result<T, Error> {
         let deadline = Instant::now() + self.timeout;
         let reply = if kind == Kind::Write && self.is_chain(key) {
-            let (id, sequence) = self.take_id(deadline).await?;
-            let number = (sequence + 1).to_string();
-            let result = self.repeat((kind, key), request, &[b"ID", &id, number.as_bytes()], deadline).await;
-            // An id is refused after the cluster secret has changed.
-            if !result.as_ref().is_err_and(|error| error.to_string().contains("Q.REGISTER")) {
-                lock(&self.idle_ids).push((id, sequence + 1));
-            }
+            let id = self.take_id(deadline).await?;
+            let result = self.repeat_with_id(key, request, &id, deadline).await;
+            self.return_id(id, &result);
             result?
         } else {
-            self.repeat((kind, key), request, &[], deadline).await?
+            self.repeat((kind, key), request, &[], deadline).await?.0
         };
-        parse(&reply).ok_or_else(|| open_outcome(kind, "the reply has an unexpected form".to_owned()))
+        parse(&reply).ok_or_else(|| open_outcome(kind, UNEXPECTED_REPLY.to_owned()))
     }
 
-    fn is_chain(&self, key: Option<&[u8]>) -> bool {
+    /// Sends a `Q.CAS`. If it is applied, returns the reply to `put`, a `Q.PUT` of the same value, which says more.
+    ///
+    /// Both have one request ID, so the chain takes `put` for a retry, and answers it from the recorded result.
+    pub(crate) async fn swap(&self, key: &[u8], swap: &[&[u8]], put: &[&[u8]]) -> Result<Option<Reply>, Error> {
+        let deadline = Instant::now() + self.timeout;
+        let id = self.take_id(deadline).await?;
+        let result = async {
+            match flag(&self.repeat_with_id(Some(key), swap, &id, deadline).await?) {
+                None => Err(open_outcome(Kind::Write, UNEXPECTED_REPLY.to_owned())),
+                Some(false) => Ok(None),
+                Some(true) => {
+                    let deadline = Instant::now() + self.timeout;
+                    self.repeat_with_id(Some(key), put, &id, deadline).await.map(Some).map_err(|error| {
+                        let message = format!("the write was applied, but its version could not be read: {error}");
+                        Error::Indeterminate { message }
+                    })
+                }
+            }
+        }
+        .await;
+        self.return_id(id, &result);
+        result
+    }
+
+    /// Sends a `DELEX` with a condition that cannot hold again once the key is deleted.
+    pub(crate) async fn delete_if(&self, key: &[u8], [name, operand]: [&[u8]; 2]) -> Result<Deletion, Error> {
+        let (request, deadline) = ([b"DELEX", key, name, operand], Instant::now() + self.timeout);
+        let (reply, open) = self.repeat((Kind::Idempotent, Some(key)), &request, &[], deadline).await?;
+        match flag(&reply) {
+            None => Err(open_outcome(Kind::Idempotent, UNEXPECTED_REPLY.to_owned())),
+            Some(true) => Ok(Deletion::Applied),
+            Some(false) => Ok(open.map_or(Deletion::Unmet, Deletion::UnmetOnRetry)),
+        }
+    }
+
+    pub(crate) fn is_chain(&self, key: Option<&[u8]>) -> bool {
         key.and_then(|key| self.cluster.mode(key)) == Some(Mode::Chain)
     }
 
-    async fn take_id(&self, deadline: Instant) -> Result<(Vec<u8>, u64), Error> {
+    async fn take_id(&self, deadline: Instant) -> Result<RequestId, Error> {
         if let Some(idle) = lock(&self.idle_ids).pop() {
             return Ok(idle);
         }
-        let reply = self.repeat((Kind::Read, None), &[b"Q.REGISTER"], &[], deadline).await?;
-        Ok((bytes(&reply).unwrap_or_default().to_vec(), 0))
+        let (reply, _) = self.repeat((Kind::Read, None), &[b"Q.REGISTER"], &[], deadline).await?;
+        Ok((bytes(&reply).unwrap_or_default().to_vec(), 1))
     }
 
+    fn return_id<T>(&self, (client, sequence): RequestId, result: &Result<T, Error>) {
+        // An id is refused after the cluster secret has changed.
+        if !result.as_ref().is_err_and(|error| error.to_string().contains("Q.REGISTER")) {
+            lock(&self.idle_ids).push((client, sequence + 1));
+        }
+    }
+
+    async fn repeat_with_id(
+        &self,
+        key: Option<&[u8]>,
+        request: &[&[u8]],
+        (client, sequence): &RequestId,
+        deadline: Instant,
+    ) -> Result<Reply, Error> {
+        let sequence = sequence.to_string();
+        Ok(self.repeat((Kind::Write, key), request, &[b"ID", client, sequence.as_bytes()], deadline).await?.0)
+    }
+
+    /// Returns the reply, and the error of an earlier attempt that may have been applied.
     async fn repeat(
         &self,
         (kind, key): (Kind, Option<&[u8]>),
         request: &[&[u8]],
         id: &[&[u8]],
         deadline: Instant,
-    ) -> Result<Reply, Error> {
+    ) -> Result<(Reply, Option<Error>), Error> {
         // Once an attempt is indeterminate, the refusal of a later one says nothing about it.
         let (mut open, mut token) = (None, None::<String>);
         let (mut untried, mut backoff) = (Vec::new(), BACKOFF_MIN);
@@ -99,7 +160,7 @@ impl Sender {
             let words: Vec<&[u8]> = request.iter().chain(id).copied().chain(version).collect();
             let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT.max(self.timeout / 3));
             let (error, may_repeat) = match self.cluster.pool.send(&address, &words, attempt_deadline).await {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => return Ok((reply, open)),
                 Err(Error::Indeterminate { message }) => {
                     if id.is_empty() && kind == Kind::Write {
                         token = token.or_else(|| retry_token(&message));

@@ -36,13 +36,16 @@ pub struct Entry {
     /// The remaining TTL of the newest value.
     pub ttl: Option<Duration>,
     pub(crate) context: Vec<u8>,
+    /// Whether the read found a value. The caller may have taken the values out since.
+    pub(crate) has_value: bool,
 }
 
 /// A durable write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Written {
-    /// The version of the write.
+    /// The version of the write. A chain does not report that of a delete with [`replacing`](crate::Write::replacing),
+    /// which therefore gets the key's version afterwards if it is still missing, and otherwise the replaced one.
     pub version: String,
 }
 
@@ -56,6 +59,24 @@ pub enum Expected<'a> {
     Value(&'a [u8]),
     /// The key has this version, from an [`Entry`] or a [`Written`].
     Version(&'a str),
+}
+
+/// The end of a value that is being written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Expiry {
+    After(Duration),
+    /// The time since the Unix epoch, on the cluster's clocks.
+    At(Duration),
+}
+
+impl Expiry {
+    /// Returns the name and the argument of the option of `Q.PUT`.
+    pub(crate) fn option(self) -> (&'static str, String) {
+        match self {
+            Self::After(ttl) => ("TTL", millis(ttl)),
+            Self::At(time) => ("PXAT", millis(time)),
+        }
+    }
 }
 
 impl Level {

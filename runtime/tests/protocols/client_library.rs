@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_client::{Cause, Client, Error, Expected, Level};
 
@@ -27,6 +27,10 @@ fn with_client<T>(
 
 fn is_invalid<T>(result: Result<T, Error>) -> bool {
     matches!(result, Err(Error::NotApplied { cause: Cause::Invalid, .. }))
+}
+
+fn is_conflict<T>(result: &Result<T, Error>) -> bool {
+    matches!(result, Err(Error::NotApplied { cause: Cause::Conflict, .. }))
 }
 
 #[test]
@@ -91,6 +95,75 @@ fn update_merges_siblings_and_lock_has_one_holder_with_rising_tokens() {
         assert!(client.try_lock("cas:lock", HOUR).await?.is_none());
         second.release().await?;
         assert!(client.try_lock("cas:lock", HOUR).await?.is_some());
+        Ok(())
+    };
+    with_client(cluster.first().client, TIMEOUT, work).unwrap();
+}
+
+#[test]
+fn concurrent_updates_of_a_chain_key_are_applied_once_or_refused() {
+    let (cluster, _) = start(Setup::THREE);
+    let add_one = |values: &[Vec<u8>]| {
+        let count = values.first().map_or(0, |count| str::from_utf8(count).unwrap().parse().unwrap());
+        (count + 1u32).to_string().into_bytes()
+    };
+    let user = async |client: &Client| {
+        let mut versions = Vec::new();
+        while versions.len() < 5 {
+            let result = client.update("cas:n", add_one).await;
+            if !is_conflict(&result) {
+                versions.push(result?.version);
+            }
+        }
+        Ok::<_, Error>(versions)
+    };
+    let work = async |client: Client| {
+        let versions = futures::future::try_join_all((0..4).map(|_| user(&client))).await?;
+        let (versions, entry) = (BTreeSet::from_iter(versions.concat()), client.get("cas:n").await?);
+        assert_eq!((entry.value(), versions.len()), (Some(&b"20"[..]), 20));
+        assert!(versions.contains(&entry.version));
+        Ok(())
+    };
+    with_client(cluster.first().client, TIMEOUT, work).unwrap();
+}
+
+#[test]
+fn replacing_keeps_later_writes_and_update_keeps_the_ttl_and_release_reports_a_lost_lock() {
+    let (cluster, _) = start(Setup::THREE);
+    let work = async |client: Client| {
+        let missing = client.get("cas:k").await?;
+        client.delete("cas:k").replacing(&missing).await?;
+        client.put("cas:k", "1").replacing(&missing).await?;
+        let old = client.get("cas:k").await?;
+        // The same value with another version is a later write too.
+        client.put("cas:k", "1").await?;
+        for stale in [&missing, &old] {
+            assert!(is_conflict(&client.put("cas:k", "2").replacing(stale).await));
+            assert!(is_conflict(&client.delete("cas:k").replacing(stale).await));
+        }
+        let mut current = client.get("cas:k").await?;
+        assert_eq!(current.values.pop().unwrap(), b"1");
+        let written = client.put("cas:k", "3").expires_at(SystemTime::now() + HOUR).replacing(&current).await?;
+        let current = client.get("cas:k").await?;
+        assert!(current.version == written.version && current.ttl.is_some_and(|ttl| ttl.abs_diff(HOUR) < HOUR / 2));
+        let deleted = client.delete("cas:k").replacing(&current).await?;
+        let current = client.get("cas:k").await?;
+        assert_eq!((current.value(), &current.version), (None, &deleted.version));
+
+        for key in ["t", "sib:t", "cas:t"] {
+            client.update(key, |_| b"a".to_vec()).await?;
+            let entry = client.get(key).await?;
+            assert_eq!(entry.ttl, None, "{key}");
+            client.put(key, "b").ttl(HOUR).replacing(&entry).await?;
+            client.update(key, |_| b"c".to_vec()).await?;
+            let entry = client.get(key).await?;
+            assert!(entry.values == [b"c"] && entry.ttl.is_some_and(|ttl| ttl.abs_diff(HOUR) < HOUR / 2), "{entry:?}");
+        }
+
+        let mut first = client.try_lock("cas:lock", HOUR).await?.unwrap();
+        assert!(first.renew(Duration::from_millis(1)).await?);
+        while client.try_lock("cas:lock", HOUR).await?.is_none() {}
+        assert!(is_conflict(&first.release().await) && client.try_lock("cas:lock", HOUR).await?.is_none());
         Ok(())
     };
     with_client(cluster.first().client, TIMEOUT, work).unwrap();

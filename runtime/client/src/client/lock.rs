@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Client;
 use crate::error::{Cause, Error};
-use crate::reply::flag;
-use crate::retry::Kind;
+use crate::retry::Deletion;
 use crate::types::Expected;
 
 /// A lock that was taken with [`Client::try_lock`]. If it is dropped, it stays taken until its TTL ends.
@@ -18,6 +17,8 @@ pub struct Lock {
     fencing_token: u64,
     /// When the request that set the TTL was sent, and that TTL.
     lease: (Instant, Duration),
+    /// Whether [`Self::renew`] has reported that the lock was lost.
+    is_known_lost: bool,
 }
 
 impl Lock {
@@ -39,6 +40,7 @@ impl Lock {
             owner,
             fencing_token,
             lease: (sent, ttl),
+            is_known_lost: false,
         }))
     }
 
@@ -61,12 +63,22 @@ impl Lock {
         let is_held =
             self.client.compare_and_set(&self.key, Expected::Value(&self.owner), &self.owner, Some(ttl)).await?;
         self.lease.1 = if is_held { ttl } else { Duration::ZERO };
+        self.is_known_lost = !is_held;
         Ok(is_held)
     }
 
-    /// Releases the lock, unless it has expired.
+    /// Releases the lock. Fails with [`Cause::Conflict`] if it was no longer held, so that another holder may have
+    /// overlapped with this one, unless [`Self::renew`] has already reported that.
     pub async fn release(self) -> Result<(), Error> {
-        let request: [&[u8]; 4] = [b"DELEX", &self.key, b"IFEQ", &self.owner];
-        self.client.sender.send((Kind::Idempotent, Some(&self.key)), &request, flag).await.map(drop)
+        if self.is_known_lost {
+            return Ok(());
+        }
+        match self.client.sender.delete_if(&self.key, [b"IFEQ", &self.owner]).await? {
+            Deletion::Applied => Ok(()),
+            Deletion::Unmet => Err(Error::not_applied(Cause::Conflict, "the lock had expired or been deleted")),
+            // The lock cannot have expired yet, so the earlier attempt has released it.
+            Deletion::UnmetOnRetry(_) if !self.remaining().is_zero() => Ok(()),
+            Deletion::UnmetOnRetry(error) => Err(error),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The client and its operations on keys.
 
 mod builder;
+mod conditional;
 mod lock;
 mod scan;
 mod write;
@@ -13,7 +14,7 @@ pub use write::Write;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::error::Error;
 use crate::pool;
@@ -60,8 +61,10 @@ impl Client {
         let options = self.options(key, None);
         let request: Vec<&[u8]> = [&b"Q.GET"[..], key].into_iter().chain(options.iter().map(Vec::as_slice)).collect();
         let parse = |reply: &_| {
+            let values = strings(field(reply, "values")?)?;
             Some(Entry {
-                values: strings(field(reply, "values")?)?,
+                has_value: !values.is_empty(),
+                values,
                 version: text_field(reply, "version")?,
                 ttl: number_field(reply, "ttl").map(Duration::from_millis),
                 context: bytes(field(reply, "ctx")?)?.to_vec(),
@@ -83,17 +86,22 @@ impl Client {
         Write::new(self, key.as_ref(), None)
     }
 
-    /// Reads a key, and replaces its values with the one that `merge` makes of them.
+    /// Reads a key, and replaces its values with the one that `merge` makes of them. [`Write::replacing`] says what
+    /// happens to a concurrent write. On a chain, call this again after [`Cause::Conflict`](crate::Cause::Conflict).
     ///
-    /// In a siblings keyspace, a concurrent write becomes a sibling, and the next update merges it. In other keyspaces
-    /// it can be lost; use [`Self::compare_and_set`] on a chain.
+    /// The new value keeps the remaining TTL of the newest one, which the time of the two requests can extend.
     pub async fn update(
         &self,
         key: impl AsRef<[u8]>,
         merge: impl FnOnce(&[Vec<u8>]) -> Vec<u8>,
     ) -> Result<Written, Error> {
         let entry = self.get(key.as_ref()).await?;
-        self.put(key, merge(&entry.values)).replacing(&entry).await
+        let read_at = Instant::now();
+        let write = self.put(key, merge(&entry.values)).replacing(&entry);
+        match entry.ttl {
+            Some(ttl) => write.ttl(ttl.saturating_sub(read_at.elapsed()).max(Duration::from_millis(1))).await,
+            None => write.await,
+        }
     }
 
     /// Writes a value, with an optional TTL, if a key of a chain keyspace is as expected. Returns whether it was.
@@ -105,13 +113,7 @@ impl Client {
         ttl: Option<Duration>,
     ) -> Result<bool, Error> {
         let (key, ttl) = (key.as_ref(), ttl.map(millis));
-        let mut request: Vec<&[u8]> = match expected {
-            Expected::Missing => vec![b"Q.CAS", key, b"NIL"],
-            Expected::Value(value) => vec![b"Q.CAS", key, b"VALUE", value],
-            Expected::Version(version) => vec![b"Q.CAS", key, b"VERSION", version.as_bytes()],
-        };
-        request.push(value.as_ref());
-        request.extend(ttl.iter().flat_map(|ttl| [&b"TTL"[..], ttl.as_bytes()]));
+        let request = conditional::swap_request(key, expected, value.as_ref(), ttl.as_deref());
         self.sender.send((Kind::Write, Some(key)), &request, flag).await
     }
 
