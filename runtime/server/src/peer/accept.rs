@@ -118,7 +118,12 @@ async fn handshake<H: PeerHost>(host: &H, socket: TcpStream) -> Result<Accepted,
             Some(_) => !peers.is_connected(hello.from),
             None => is_out_of_turn(peers, &greeting) && !peers.is_out_of_reach(hello.from),
         });
-    let check = |credentials: &_| host.peers(|peers| peers.check_credentials(credentials, peer, &names.node));
+    let check = |credentials: &_| {
+        host.peers(|peers| {
+            peers.check_credentials(credentials, peer, &names.node)?;
+            peers.check_dialer(credentials)
+        })
+    };
     let connection = match handshake.finish(&greeting, refusal, check).await {
         Err(_) if is_harmless => return Ok(Accepted::Nothing),
         finished => finished?,

@@ -1,7 +1,9 @@
-//! The versions, the changed address, the port for cluster clients and the cluster identity that a node announces in its hello.
+//! The versions, the changed address, the port for cluster clients, the cluster identity and the DNS name that a node
+//! announces in its hello.
 
 use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
 
+use super::dns_name::DnsNameHash;
 use crate::cluster_identity::ClusterIdentity;
 
 /// A node's description of itself at the time of a handshake.
@@ -15,6 +17,8 @@ pub(super) struct Announcement {
     /// The port of its listener for cluster clients, if it has one.
     pub(super) cluster_port: Option<u16>,
     pub(super) cluster_identity: ClusterIdentity,
+    /// `None` without `cluster.dns_name`, and from release 0.3.0 or earlier.
+    pub(super) dns_name: Option<DnsNameHash>,
 }
 
 impl Announcement {
@@ -25,6 +29,7 @@ impl Announcement {
         moved_to: None,
         cluster_port: None,
         cluster_identity: ClusterIdentity::UNKNOWN,
+        dns_name: None,
     };
     /// The announcement of this release on an empty data directory.
     pub(super) const EMPTY_NODE: Self = Self {
@@ -33,5 +38,6 @@ impl Announcement {
         moved_to: None,
         cluster_port: None,
         cluster_identity: ClusterIdentity::UNKNOWN,
+        dns_name: None,
     };
 }

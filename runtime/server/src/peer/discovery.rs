@@ -23,6 +23,8 @@ use quorate_node::types::id::{ClusterId, NodeId};
 use quorate_node::wire::{Hello, HelloError, Names};
 use serde_json::{Value, json};
 
+use super::announcement::Announcement;
+use super::dns_name::DnsNameHash;
 use super::handshake::{Established, Handshake, HandshakeError, Side};
 use super::socket;
 use crate::security::Security;
@@ -126,19 +128,21 @@ impl Invitation {
     /// # Errors
     /// Returns [`InvitationError`] if the node is unreachable, belongs to a different cluster or sends invalid data.
     pub async fn ask(address: &str, cluster: ClusterId, names: &Names) -> Result<Self, InvitationError> {
-        Self::ask_with(&Security::with_password(None), address, cluster, names).await
+        Self::ask_with(&Security::with_password(None), address, cluster, (names, None)).await
     }
 
-    /// Like [`Self::ask`], with this node's certificate and cluster secret.
+    /// Like [`Self::ask`], with this node's certificate, cluster secret and DNS name.
     pub(crate) async fn ask_with(
         security: &Arc<Security>,
         address: &str,
         cluster: ClusterId,
-        names: &Names,
+        (names, dns_name): (&Names, Option<DnsNameHash>),
     ) -> Result<Self, InvitationError> {
         let attempts = (0..).zip(socket::resolve(address).await?).map(|(number, address)| async move {
             tokio::time::sleep(ATTEMPT_DELAY * number).await;
-            Self::ask_at(security, address, cluster, names).await.map(|reply| (reply.name, reply.invitation))
+            Self::ask_at(security, address, cluster, (names, dns_name))
+                .await
+                .map(|reply| (reply.name, reply.invitation))
         });
         first_from_other_node(attempts, &names.node).await
     }
@@ -147,12 +151,13 @@ impl Invitation {
         security: &Arc<Security>,
         address: SocketAddr,
         cluster: ClusterId,
-        names: &Names,
+        (names, dns_name): (&Names, Option<DnsNameHash>),
     ) -> Result<SeedReply, InvitationError> {
         let socket = socket::connect_to(address, TIMEOUT).await?;
         let fetch = async {
             let mut handshake =
-                Handshake::new(Side::Dialer, Arc::clone(security), security.connect_to_peer(socket).await?);
+                Handshake::new(Side::Dialer, Arc::clone(security), security.connect_to_peer(socket).await?)
+                    .with_announcement(Announcement { dns_name, ..Announcement::EMPTY_NODE });
             handshake.send_hello(Hello::anonymous(cluster), names).await?;
             let greeting = handshake.read_hello().await?;
             if greeting.hello.cluster != cluster {
@@ -182,7 +187,7 @@ impl SeedReply {
         security: &Arc<Security>,
         name: &str,
         cluster: ClusterId,
-        names: &Names,
+        names: (&Names, Option<DnsNameHash>),
     ) -> Vec<Result<Self, String>> {
         let ask = async |address: SocketAddr| {
             let reply = Invitation::ask_at(security, address, cluster, names).await;

@@ -23,6 +23,7 @@ use quorate_node::wire::{FrameError, Hello, Names};
 use tokio::time::{Instant, timeout_at};
 
 use super::announcement::Announcement;
+use super::dns_name::DnsNameHash;
 use super::trust::{PeerCredentials, Proof};
 use crate::cluster_identity::ClusterIdentity;
 use crate::security::{Remote, Security};
@@ -59,6 +60,8 @@ struct Offer {
     cluster_port: Option<u32>,
     #[prost(string, tag = "9")]
     cluster_identity: String,
+    #[prost(fixed64, optional, tag = "10")]
+    dns_name: Option<u64>,
 }
 
 /// A message after the hellos. On the wire, it follows its length as two little-endian bytes.
@@ -143,6 +146,7 @@ impl Greeting {
             cluster_port: offer.cluster_port.and_then(|port| port.try_into().ok()),
             // An identity in a later format proves nothing to this release.
             cluster_identity: ClusterIdentity::parse(&offer.cluster_identity).unwrap_or_default(),
+            dns_name: offer.dns_name.map(DnsNameHash),
         })
     }
 }
@@ -197,6 +201,7 @@ impl Handshake {
             moved_to: self.announcement.moved_to.clone(),
             cluster_port: self.announcement.cluster_port.map(u32::from),
             cluster_identity: self.announcement.cluster_identity.to_string(),
+            dns_name: self.announcement.dns_name.map(|DnsNameHash(hash)| hash),
         };
         self.sent_hello = hello.encode_with_extension(names, offer.encode_to_vec());
         self.write(&self.sent_hello).await

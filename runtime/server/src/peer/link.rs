@@ -34,6 +34,7 @@ use quorate_node::types::time::{Duration, Instant, WallTime};
 use quorate_node::wire::{Decoder, FrameError, Heartbeat, Limits, Names};
 use tokio::sync::Notify;
 
+use super::dns_name::DnsNameHash;
 use super::handshake::Established;
 use super::liveness::{ConnectionLiveness, PeerLinkStats, PeerState, SILENT_AFTER};
 use super::queue_budget::QueueBudget;
@@ -72,6 +73,7 @@ pub struct Peers {
     me: NodeId,
     bootstrap: BootstrapConfig,
     cluster_identity: ClusterIdentity,
+    dns_name: Option<DnsNameHash>,
     names: Names,
     security: AssertUnwindSafe<Arc<Security>>,
     /// The name of each member, which its certificate must bear.
@@ -170,6 +172,7 @@ impl Peers {
             me,
             bootstrap,
             cluster_identity: ClusterIdentity::UNKNOWN,
+            dns_name: None,
             names: Names::default(),
             security: AssertUnwindSafe(Security::with_password(None)),
             member_names: BTreeMap::new(),

@@ -13,6 +13,7 @@
 //! | `socket`       | name resolution, connecting, and socket options                        |
 //! | `handshake`    | the hellos, and the proof of the cluster secret                        |
 //! | `announcement` | the versions, the changed address and the cluster identity in a hello  |
+//! | `dns_name`     | the hash of `cluster.dns_name` in a hello                              |
 //! | `trust`        | whether a peer's certificate and proof allow it to connect             |
 //! | `dial`         | outgoing connections: backoff with jitter, and renewal                 |
 //! | `accept`       | incoming connections: listener, and the limit on unknown peers         |
@@ -34,6 +35,7 @@ mod announcement;
 mod counters;
 mod dial;
 mod discovery;
+mod dns_name;
 mod handshake;
 mod link;
 mod liveness;
@@ -47,6 +49,7 @@ pub use counters::PeerCounters;
 pub use dial::call;
 pub(crate) use discovery::SeedReply;
 pub use discovery::{Invitation, InvitationError};
+pub(crate) use dns_name::DnsNameHash;
 pub use link::{PeerHost, Peers};
 pub use liveness::{PeerLinkStats, PeerState, SILENT_AFTER};
 use outbox::Outbox;

@@ -24,6 +24,7 @@ use crate::security::Security;
 use crate::stream::Stream;
 
 mod authentication;
+mod replica_sets;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -92,6 +93,10 @@ impl Host {
         let mut peers = self.peers.borrow_mut();
         peers.send(to, &message(boot));
         peers.flush();
+    }
+
+    fn has_problem(&self, text: &str) -> bool {
+        self.peers.borrow().authentication_problems().iter().any(|problem| problem.contains(text))
     }
 
     fn is_connected(&self, to: &Host) -> bool {

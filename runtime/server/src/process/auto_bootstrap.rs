@@ -104,7 +104,7 @@ pub(super) async fn until_restart(
 
 /// Asks the other initial members by name, and every address of `all_replicas`.
 async fn ask_replicas(settings: &Settings, security: &Arc<Security>, all_replicas: &str) -> Vec<Response> {
-    let names = &join::own_names(settings);
+    let names = (&join::own_names(settings), join::own_dns_name(settings));
     let others = settings.members.iter().filter(|member| member.id != settings.me).map(|member| member.peer.as_str());
     let ask = |address| async move {
         let replies = SeedReply::ask_all(security, address, settings.founding.cluster(), names).await;

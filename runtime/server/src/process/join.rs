@@ -26,7 +26,7 @@ use tokio::task::spawn_local;
 
 use crate::config::Settings;
 use crate::driver::Host;
-use crate::peer::Invitation;
+use crate::peer::{DnsNameHash, Invitation};
 use crate::security::Security;
 use crate::tls::Port;
 use crate::view::{Cluster, ClusterView, MemberView};
@@ -95,13 +95,13 @@ pub(super) async fn until_id_is_taken(settings: &Settings, security: &Arc<Securi
 /// Asks the seeds for the members whenever this node reaches no majority, because those that it knows may be gone. A
 /// node that awaits admission asks whenever it misses one, which may have moved.
 pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, settings: Settings) {
-    let names = own_names(&settings);
+    let names = (&own_names(&settings), own_dns_name(&settings));
     let seeds = settings.sections.replicas_address().map_or_else(|| settings.seeds.clone(), |all| vec![all]);
     // Each seed gets a turn: the first may be this node, or another that is behind.
     for seed in seeds.iter().cycle() {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         if (host.lacks_majority() || host.lacks_invited_member())
-            && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), &names).await
+            && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), names).await
             && invitation.founding == settings.founding
         {
             let members = members_of(&invitation);
@@ -119,6 +119,10 @@ pub(super) fn members_of(invitation: &Invitation) -> Vec<MemberView> {
 
 pub(super) fn own_names(settings: &Settings) -> Names {
     Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), applicant: String::new() }
+}
+
+pub(super) fn own_dns_name(settings: &Settings) -> Option<DnsNameHash> {
+    DnsNameHash::of(&settings.sections.cluster.dns_name)
 }
 
 /// Returns the id of the member with this name, or else a free id.
@@ -144,11 +148,11 @@ fn saved_member_list(settings: &Settings) -> Option<Invitation> {
 }
 
 async fn ask_seeds(settings: &Settings, security: &Arc<Security>) -> Invitation {
-    let names = own_names(settings);
+    let names = (&own_names(settings), own_dns_name(settings));
     let mut logged_reasons = String::new();
     loop {
         for seed in &settings.seeds {
-            match Invitation::ask_with(security, seed, settings.founding.cluster(), &names).await {
+            match Invitation::ask_with(security, seed, settings.founding.cluster(), names).await {
                 Ok(invitation) => return invitation,
                 Err(error) => {
                     let reason = format!("{seed}: {error}");

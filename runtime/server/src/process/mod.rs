@@ -372,6 +372,7 @@ fn create_host(
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
     let peers = Peers::new(settings.me, settings.founding.clone(), settings.sections.limits.peer_buffer.bytes());
     let mut peers = peers.with_names(names).with_security(Arc::clone(security));
+    peers.set_dns_name(join::own_dns_name(settings));
     let listed = settings.members.iter().map(|member| (member.id, member.peer.clone()));
     peers.set_configured_addresses(listed.collect(), settings.seeds.clone());
     cluster.set_standing(node.standing());

@@ -44,6 +44,7 @@ impl Peers {
     ) -> Result<(), String> {
         let verdict = credentials.check(&self.security, &self.member_names, (peer, name));
         let verdict = verdict.and_then(|()| self.check_cluster_identity(credentials));
+        let verdict = verdict.and_then(|()| self.check_dns_name(credentials));
         let verdict = verdict.and_then(|()| self.check_version(credentials, peer));
         if let (Err(reason), Some(link)) = (&verdict, peer.and_then(|peer| self.links.get_mut(&peer))) {
             link.refusal = Some(reason.clone());

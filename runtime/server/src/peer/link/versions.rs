@@ -99,6 +99,7 @@ impl Peers {
             moved_to: self.own_moved_to().cloned(),
             cluster_port: self.cluster_port,
             cluster_identity: self.cluster_identity.clone(),
+            dns_name: self.dns_name,
         }
     }
 

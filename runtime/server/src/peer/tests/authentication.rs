@@ -36,10 +36,6 @@ fn introduce(hosts: [&Host; 2]) {
     }
 }
 
-fn has_problem(host: &Host, text: &str) -> bool {
-    host.peers(|peers| peers.authentication_problems()).iter().any(|problem| problem.contains(text))
-}
-
 #[test]
 fn dialer_refuses_the_certificate_of_another_node() {
     run(async {
@@ -47,8 +43,7 @@ fn dialer_refuses_the_certificate_of_another_node() {
         let (one, two) =
             (start_with(1, with_certificate(&ca, "n1")).await, start_with(2, with_certificate(&ca, "n3")).await);
         introduce([&one, &two]);
-        until("the name is refused", || has_problem(&one, "quorate://shop/node/n3 has the wrong name for node n2"))
-            .await;
+        until("the name is refused", || one.has_problem("quorate://shop/node/n3 has the wrong name for node n2")).await;
         assert_eq!([&one, &two].map(|host| host.peers(|peers| peers.counters().connected)), [0, 0]);
         let two = start_with(2, with_certificate(&ca, "n2")).await;
         introduce([&one, &two]);
@@ -82,7 +77,7 @@ fn replayed_handshake_is_refused() {
         until("the relayed connection is closed", || !two.is_connected(&one)).await;
         let replay = Stream::plain(TcpStream::connect(&two.address).await.unwrap()).unwrap();
         replay.write_all(&recorded).await.unwrap();
-        until("the replay is refused", || has_problem(&two, "has a different cluster secret")).await;
+        until("the replay is refused", || two.has_problem("has a different cluster secret")).await;
         assert_eq!(two.peers(|peers| peers.counters().connected), 1);
     });
 }
@@ -99,7 +94,7 @@ fn member_of_release_0_1_0_is_accepted_only_while_no_proof_is_required() {
             let is_noted = || {
                 two.peers(|peers| peers.authentication_notes().len() == 1 && peers.authentication_problems().is_empty())
             };
-            let is_refused = || has_problem(&two, "cannot prove the cluster secret");
+            let is_refused = || two.has_problem("cannot prove the cluster secret");
             until("the member is named", || if is_accepted { is_noted() } else { is_refused() }).await;
             assert_eq!(two.peers(|peers| peers.is_connected(NodeId(1))), is_accepted);
         }
