@@ -9,9 +9,11 @@ use super::stats::Stats;
 use crate::observe::process::ProcessUsage;
 use crate::service::memory::MemoryBudget;
 use quorate_node::types::config::Config;
+use quorate_node::types::id::Incarnation;
 use quorate_node::types::time::{ClockStatus, Duration};
 use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
@@ -22,6 +24,8 @@ pub(crate) struct SharedState {
     pub(crate) slowlog: Slowlog,
     pub(crate) registry: Registry,
     pub(crate) restored_puts: RestoredPuts,
+    /// The incarnations that the host knows to have been members. Empty until this node is one.
+    pub(crate) incarnations: RefCell<BTreeSet<Incarnation>>,
     pub(super) bookmarks: RefCell<Bookmarks>,
     /// `None` under a host that runs no scripts.
     pub(super) scripts: Option<RefCell<ScriptCache>>,

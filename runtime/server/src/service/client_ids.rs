@@ -12,7 +12,8 @@
 //! A partition keeps one eviction watermark for each incarnation, and each user has incarnations of its own. No id can
 //! therefore raise another user's watermark, unless its MAC is forged. That takes the cluster's secret, if there is one.
 //!
-//! Release 0.2.0 issued unsigned ids, under the node's own incarnation. Any user may use those.
+//! Release 0.2.0 issued unsigned ids, under the node's own incarnation. Any user may use those. They are accepted only
+//! under an incarnation that the cluster has had, because a watermark is kept for good, in every checkpoint of its partition.
 
 use quorate_node::io::effect::RequestRefusal;
 use quorate_node::types::id::{ClientId, Incarnation, OperationId};
@@ -35,11 +36,18 @@ pub(crate) fn issue(tokens: &Tokens, user: &str, serial: ClientId) -> ClientId {
     sign(tokens, user, ClientId { incarnation, boot: serial.boot, number: serial.number << MAC_BITS })
 }
 
-/// Fails if the id of a chain write has the form of a signed id, but was not issued to `user`. The node checks the
-/// other forms.
-pub(crate) fn verify(tokens: &Tokens, user: &str, id: &OperationId) -> Result<(), ServiceError> {
-    let signed = ClientId::parse(&id.client).filter(|client| client.incarnation.0 >> ISSUER_BITS == SIGNED_PREFIX);
-    match signed.is_none_or(|client| client == sign(tokens, user, client)) {
+/// Fails unless the id of a chain write was signed for `user`, or is unsigned and may have been issued by a member.
+pub(crate) fn verify(
+    tokens: &Tokens,
+    user: &str,
+    id: &OperationId,
+    was_member: impl Fn(Incarnation) -> bool,
+) -> Result<(), ServiceError> {
+    let is_issued = |client: ClientId| match client.incarnation.0 >> ISSUER_BITS {
+        SIGNED_PREFIX => client == sign(tokens, user, client),
+        _ => was_member(client.incarnation),
+    };
+    match ClientId::parse(&id.client).is_some_and(is_issued) {
         true => Ok(()),
         false => Err(outcome::refused(&RequestRefusal::NotRegistered, "")),
     }
@@ -81,7 +89,8 @@ mod tests {
         ClientId { incarnation: Incarnation(7), boot: Boot(1), number }
     }
     fn is_accepted(tokens: &Tokens, user: &str, client: ClientId) -> bool {
-        verify(tokens, user, &OperationId { client: client.to_string().into(), sequence: 1 }).is_ok()
+        let id = OperationId { client: client.to_string().into(), sequence: 1 };
+        verify(tokens, user, &id, |incarnation| incarnation == serial(0).incarnation).is_ok()
     }
 
     #[test]
@@ -98,7 +107,12 @@ mod tests {
         ] {
             assert!(!is_accepted(&tokens(), "app", changed), "{changed}");
         }
-        assert!(is_accepted(&tokens(), "app", serial(5)), "an unsigned id has no owner");
+    }
+
+    #[test]
+    fn unsigned_id_is_valid_for_any_user_but_only_under_the_incarnation_of_a_member() {
+        assert!(is_accepted(&tokens(), "app", serial(5)) && is_accepted(&tokens(), "root", serial(5)));
+        assert!(!is_accepted(&tokens(), "app", ClientId { incarnation: Incarnation(8), ..serial(5) }));
     }
 
     #[test]

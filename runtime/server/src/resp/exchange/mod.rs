@@ -37,7 +37,7 @@ use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_node::io::input;
 use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::config::Config;
-use quorate_node::types::id::{Key, NodeId};
+use quorate_node::types::id::{Incarnation, Key, NodeId};
 use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Versions};
 use quorate_node::types::time::Now;
 use quorate_node::types::version::CausalContext;
@@ -332,6 +332,15 @@ impl Exchange {
     /// Returns whether a key is in a chain keyspace.
     pub(super) fn is_chain(&self, key: &[u8]) -> bool {
         self.endpoint.cluster.view().keyspace(key).is_some_and(|(_, keyspace)| keyspace.mode == Mode::Chain)
+    }
+
+    /// Returns whether an incarnation may have been a member of this cluster.
+    pub(super) fn was_member(&self, incarnation: Incarnation) -> bool {
+        let (known, view) = (self.shared.incarnations.borrow(), self.endpoint.cluster.view());
+        // A node knows none until it is a member, and refuses the request with a better reason.
+        known.is_empty()
+            || known.contains(&incarnation)
+            || view.state().member_rows().any(|row| view.state().was_admitted(row.member.id, incarnation))
     }
 
     fn reset_new_marks(&mut self) {
