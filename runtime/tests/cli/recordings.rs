@@ -14,15 +14,19 @@ use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RELEASES: [&str; 3] = ["303aaef", "c59d46f", "8616ce8"];
+const RELEASES: [&str; 4] = ["303aaef", "c59d46f", "8616ce8", "753466d5"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
 const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
-const RECORDINGS: [(&str, &str); 5] = [
+const RECORDINGS: [(&str, &str); 9] = [
     ("303aaef", "simulated.node.jsonl"),
     ("c59d46f", "simulated.node.jsonl"),
     ("c59d46f", "served.node.jsonl"),
     ("8616ce8", "simulated.node.jsonl"),
     ("8616ce8", "served.node.jsonl"),
+    ("8616ce8", "mid-run.node.jsonl"),
+    ("753466d5", "simulated.node.jsonl"),
+    ("753466d5", "served.node.jsonl"),
+    ("753466d5", "mid-run.node.jsonl"),
 ];
 
 /// Recordings that a fix has made diverge: the release, the file, and the first step with other effects. Add an entry,
@@ -201,7 +205,9 @@ fn replay_compares_every_effect_except_coverage_points() {
             step.effects.insert(0, Effect::Notice(Notice::Mark("a point of another build".into())));
         }
         assert_eq!(diverges_at(&trace), before, "{commit}/{name}");
-        trace.steps[0].effects.pop().filter(|effect| !is_point(effect)).expect("a node stores its identity first");
-        assert_eq!(diverges_at(&trace), Some(0), "{commit}/{name}");
+
+        let first = trace.steps.iter().position(|step| !step.effects.iter().all(is_point)).unwrap();
+        trace.steps[first].effects.pop();
+        assert_eq!(diverges_at(&trace), Some(first), "{commit}/{name}");
     }
 }

@@ -31,3 +31,15 @@ mod r8616ce8_server;
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/8616ce8-storage/mod.rs"]
 mod r8616ce8_storage;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/753466d5-client/mod.rs"]
+mod r753466d5_client;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/753466d5-server/mod.rs"]
+mod r753466d5_server;

@@ -1,5 +1,5 @@
-//! Wire compatibility with released binaries: frames of c59d46f and 8616ce8 are still read and written, and a 303aaef
-//! peer is rejected with upgrade advice.
+//! Wire compatibility with released binaries: frames from c59d46f on are still read and written, and a 303aaef peer
+//! is rejected with upgrade advice.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +17,7 @@ use super::client::poll;
 use super::expected::from_hex;
 use super::fixture::{Fixture, fixtures_dir};
 
-/// The fields that 8616ce8 always has in the extension of a hello.
+/// The fields that releases from 8616ce8 on always have in the extension of a hello.
 #[derive(Clone, PartialEq, Message)]
 struct Offer {
     #[prost(bytes = "vec", tag = "1")]
@@ -65,8 +65,18 @@ fn hello_of_c59d46f_is_decoded() {
 
 #[test]
 fn hello_has_the_fields_of_8616ce8() {
-    let released = Hello::take_with_extension(&mut BytesMut::from(&hello_of("8616ce8")[..])).unwrap().unwrap();
-    let fixture = Fixture::unpack("8616ce8", "cluster");
+    assert_hello_has_the_fields_of("8616ce8", 2);
+}
+
+#[test]
+fn hello_has_the_fields_of_753466d5() {
+    assert_hello_has_the_fields_of("753466d5", 3);
+}
+
+/// `version` is the latest cluster version of that release.
+fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
+    let released = Hello::take_with_extension(&mut BytesMut::from(&hello_of(commit)[..])).unwrap().unwrap();
+    let fixture = Fixture::unpack(commit, "cluster");
     let listener = TcpListener::bind(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
     let _node = fixture.start("n1");
     let (mut stream, mut input) = (listener.accept().unwrap().0, BytesMut::new());
@@ -78,8 +88,10 @@ fn hello_has_the_fields_of_8616ce8() {
     });
     assert_eq!((Hello { founding: released.0.founding, ..hello }, names), (released.0, released.1));
     let [ours, theirs] = [extension, released.2].map(|bytes| Offer::decode(&bytes[..]).unwrap());
-    assert_eq!((theirs.supported_version, theirs.disk_version), (2, 2));
-    assert!(ours.supported_version >= 2 && ours.disk_version == 2 && ours.nonce.len() == theirs.nonce.len());
+    assert_eq!((theirs.supported_version, theirs.disk_version), (version, version));
+    assert!(
+        ours.supported_version >= version && ours.disk_version == version && ours.nonce.len() == theirs.nonce.len()
+    );
 }
 
 /// The golden tests in core tie each line to a message or a row.
@@ -92,7 +104,7 @@ fn golden_bytes_of_each_release_are_unchanged() {
 }
 
 #[test]
-fn grpc_schema_keeps_every_declaration_of_8616ce8() {
+fn grpc_schema_keeps_every_released_declaration() {
     let declarations = |path: PathBuf| {
         let (schema, mut scope) = (fs::read_to_string(path).unwrap(), String::new());
         let lines = schema.lines().map(|line| line.split("//").next().unwrap().trim_end());
@@ -104,9 +116,11 @@ fn grpc_schema_keeps_every_declaration_of_8616ce8() {
         });
         scoped.collect::<BTreeSet<_>>()
     };
-    let released = declarations(fixtures_dir("8616ce8").join("kv.proto"));
     let current = declarations(concat!(env!("CARGO_MANIFEST_DIR"), "/server/proto/quorate/v1/kv.proto").into());
-    assert_eq!(Vec::from_iter(released.difference(&current)), [""; 0]);
+    for commit in ["8616ce8", "753466d5"] {
+        let released = declarations(fixtures_dir(commit).join("kv.proto"));
+        assert_eq!(Vec::from_iter(released.difference(&current)), [""; 0], "{commit}");
+    }
 }
 
 #[test]

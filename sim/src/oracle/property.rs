@@ -185,7 +185,7 @@ guarantees! {
     /// A phase ends only with a quorum of each replica set. For a register, that is a majority of each.
     JointQuorum "joint-quorum" QuorumsMeet ["O06"],
     /// A partition drops a replica only after the others hold its data.
-    SafeShrink "safe-shrink" WholeCopies ["O07"],
+    SafeShrink "safe-shrink" WholeCopies ["O07", "DA01"],
     /// The rebalancer takes no member over its limit on concurrent moves.
     MoveLimit "move-limit" NoStorm ["RU05"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
@@ -250,7 +250,7 @@ guarantees! {
     /// A merge results in exactly the versions and events of its two inputs.
     ExactMerge "exact-merge" NothingVanishes ["RU11"],
     /// A replay of the WAL restores every row that the tree had before the crash, or reports it as lost.
-    ExactReplay "exact-replay" HonestLog ["RU12"],
+    ExactReplay "exact-replay" HonestLog ["RU12", "WR1", "WR2"],
     /// A replay deletes only the hints that it has read, reuses no number, and retries a stuck partition last.
     HintReplay "hint-replay" HintsArrive ["N08", "N17", "N26"],
 
