@@ -59,6 +59,10 @@ impl Hosts {
             if last == 0 || !is_serving() || !cx.oracles.chains.is_latest(info.partition, epoch()) {
                 continue;
             }
+            // Replay cannot update a row that is lost, and no read returns what is left of it.
+            if tree.is_damaged(&info.row()) {
+                continue;
+            }
             let record = cx.oracles.purges.restore_record(node, key, tree.record(&info.row()));
             let data = record.map_or(0, |record| record.summary().newest().hlc.as_ticks());
             if data < last {
