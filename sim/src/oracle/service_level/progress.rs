@@ -93,9 +93,11 @@ impl Progress {
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
             Work::Hints { target, .. } => {
-                // The backlog of a finished rebuild stays until anti-entropy has found the two nodes equal.
-                let rounds =
-                    if conditions.replicas_since > conditions.since { 2 * conditions.timeouts.repair } else { 0 };
+                // The backlog of a finished rebuild stays until anti-entropy has found the two nodes equal. Those
+                // rounds count from the change of the replicas, even if a fault has begun or ended since.
+                let compared_by = conditions.replicas_since + 2 * conditions.timeouts.repair;
+                let waiting_since = conditions.since.max(conditions.replicas_since);
+                let rounds = if conditions.replicas_since > 0 { compared_by.saturating_sub(waiting_since) } else { 0 };
                 let patience = if conditions.were_slow.contains(&target) { 2 * SLOW_ACK_TIME_MAX } else { 0 };
                 QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + rounds + patience
             }
