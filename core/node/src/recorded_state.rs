@@ -21,6 +21,8 @@ struct Reader<'de> {
     input: &'de [u8],
     /// Whether the next value is an option that was recorded as its content alone.
     is_some_implied: bool,
+    /// Whether the next value is an enum that was recorded as the content of its first variant alone.
+    is_first_variant_implied: bool,
 }
 
 /// The elements of a sequence, a tuple or a map.
@@ -40,7 +42,7 @@ struct Fields<'a, 'de> {
 /// Returns the node that `bytes` encode, or `None` if they are corrupt or have a layout that this build does not know.
 pub fn decode(bytes: &[u8]) -> Option<Node> {
     // A later state is longer than that of 0.2.0, so it leaves bytes over here.
-    let mut reader = Reader { input: bytes, is_some_implied: false };
+    let mut reader = Reader { input: bytes, is_some_implied: false, is_first_variant_implied: false };
     if let Ok(mut node) = Node::deserialize(&mut reader)
         && reader.input.is_empty()
     {
@@ -59,6 +61,11 @@ impl<'de> Reader<'de> {
         match (container, name) {
             ("Contact", "silence") | ("Flow", "successor_lag") => {
                 self.is_some_implied = true;
+                seed.deserialize(self)
+            }
+            ("UnconfirmedRead", "result") => {
+                let _key: Bytes = self.take()?;
+                self.is_first_variant_implied = true;
                 seed.deserialize(self)
             }
             ("InFlightRecord", "is_stale") => {
@@ -182,8 +189,8 @@ impl<'de> EnumAccess<'de> for &mut Reader<'de> {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let index = U32Deserializer::<Error>::new(self.take()?);
-        Ok((seed.deserialize(index)?, self))
+        let index = if core::mem::take(&mut self.is_first_variant_implied) { 0 } else { self.take()? };
+        Ok((seed.deserialize(U32Deserializer::<Error>::new(index))?, self))
     }
 }
 
