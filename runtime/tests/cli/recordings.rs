@@ -17,13 +17,15 @@ use tempfile::TempDir;
 const RELEASES: [&str; 4] = ["303aaef", "c59d46f", "8616ce8", "753466d5"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
 const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
-const RECORDINGS: [(&str, &str); 9] = [
+const RECORDINGS: [(&str, &str); 10] = [
     ("303aaef", "simulated.node.jsonl"),
     ("c59d46f", "simulated.node.jsonl"),
     ("c59d46f", "served.node.jsonl"),
     ("8616ce8", "simulated.node.jsonl"),
     ("8616ce8", "served.node.jsonl"),
+    // Seeds 8502 and 34 of that release, on n2. Their states hold structs whose layout has changed since.
     ("8616ce8", "mid-run.node.jsonl"),
+    ("8616ce8", "chain-read.node.jsonl"),
     ("753466d5", "simulated.node.jsonl"),
     ("753466d5", "served.node.jsonl"),
     ("753466d5", "mid-run.node.jsonl"),
@@ -31,7 +33,10 @@ const RECORDINGS: [(&str, &str); 9] = [
 
 /// Recordings that a fix has made diverge: the release, the file, and the first step with other effects. Add an entry,
 /// with a comment that names the fix, only if the recorded effects are wrong. All earlier steps must still replay.
-const CORRECTED: &[(&str, &str, usize)] = &[];
+const CORRECTED: &[(&str, &str, usize)] = &[
+    // A chain member that reads without a lease now asks for one.
+    ("8616ce8", "mid-run.node.jsonl", 3),
+];
 
 /// The files of one release, decompressed into a working directory.
 struct Release(TempDir);
