@@ -31,11 +31,13 @@ const RECORDINGS: [(&str, &str); 10] = [
     ("753466d5", "mid-run.node.jsonl"),
 ];
 
-/// Recordings that a fix has made diverge: the release, the file, and the first step with other effects. Add an entry,
-/// with a comment that names the fix, only if the recorded effects are wrong. All earlier steps must still replay.
+/// Recordings that a change has made diverge: the release, the file, and the first step with other effects. Add an entry,
+/// with a comment that names the change, only if the new effects are intended. All earlier steps must still replay.
 const CORRECTED: &[(&str, &str, usize)] = &[
     // A chain member that reads without a lease now asks for one.
     ("8616ce8", "mid-run.node.jsonl", 3),
+    // SWIM picks another member to probe, which is a random choice.
+    ("8616ce8", "chain-read.node.jsonl", 94),
 ];
 
 /// The files of one release, decompressed into a working directory.

@@ -97,7 +97,7 @@ fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
 /// The golden tests in core tie each line to a message or a row.
 #[test]
 fn golden_bytes_of_each_release_are_unchanged() {
-    for (commit, checksum) in [("8616ce8", 0xa357_b3f0_9a44_cfb7), ("753466d5", 0)] {
+    for (commit, checksum) in [("8616ce8", 0xa357_b3f0_9a44_cfb7), ("753466d5", 0x0d53_5a21_73fd_f427)] {
         let golden = fs::read(format!("{}/../core/tests/golden/{commit}.txt", env!("CARGO_MANIFEST_DIR"))).unwrap();
         assert_eq!(xxh3_64(&golden), checksum, "the bytes of {commit} must never be regenerated");
     }

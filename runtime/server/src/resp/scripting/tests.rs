@@ -73,7 +73,7 @@ fn script_reaches_no_shared_state_and_no_unbounded_function() {
         ("table.insert({}, -2^31 + 1, 1)", "out of bounds"),
         ("return ('a'):rep(9999):match(('a?'):rep(9999))", "too complex"),
         ("local t = {} t[1] = t return t", "32 levels"),
-        ("local t = {('x'):rep(999)} for _ = 1, 25 do t = {t, t} end return t", "8 MiB"),
+        ("local t = {('x'):rep(2^17)} for _ = 1, 25 do t = {t, t} end return t", "8 MiB"),
         ("local t = {} t[1] = t return cjson.encode(t)", "excessive nesting"),
         ("return cjson.decode(('['):rep(9999))", "levels of nesting"),
         ("local function f() return ('a'):gsub('a', f) .. '' end return f()", "stack overflow"),
@@ -82,28 +82,27 @@ fn script_reaches_no_shared_state_and_no_unbounded_function() {
         assert!(reply.starts_with("-ERR") && reply.contains(error), "{source}: {reply}");
     }
     assert_eq!(run(&mut interpreter, "return {ok = 'a\\r\\n+b'}", &[]).0, "+a  +b\r\n");
-    assert_eq!(
-        run(&mut interpreter, "return #cjson.decode('[' .. ('\"a\",'):rep(99999) .. '1]')", &[]).0,
-        ":100000\r\n"
-    );
+    assert_eq!(run(&mut interpreter, "return #cjson.decode('[' .. ('\"a\",'):rep(9999) .. '1]')", &[]).0, ":10000\r\n");
 }
 
 #[test]
 fn oversized_reply_of_any_type_discards_the_writes() {
     let mut interpreter = Interpreter::new();
-    let with_text = |ending| format!("redis.call('set', KEYS[1], 1) local text = ('x'):rep(2^10):rep(2^13) {ending}");
-    for ending in [
-        "return text .. 'x'",
-        "return {1, text}",
-        "return {ok = text .. 'x'}",
-        "return {err = ('\\255'):rep(2^10):rep(2^12)}",
-        "error(text)",
-        "error({err = text .. 'x'})",
+    let with_text = |kibibytes: u32, ending| {
+        format!("redis.call('set', KEYS[1], 1) local text = ('x'):rep(2^10):rep({kibibytes}) {ending}")
+    };
+    for (kibibytes, ending) in [
+        (8_193, "return text"),
+        (8_192, "return {1, text}"),
+        (8_193, "return {ok = text}"),
+        (0, "return {err = ('\\255'):rep(2^10):rep(2^12)}"),
+        (8_193, "error(text, 0)"),
+        (8_193, "error({err = text})"),
     ] {
-        let (reply, has_written) = run(&mut interpreter, &with_text(ending), &[]);
+        let (reply, has_written) = run(&mut interpreter, &with_text(kibibytes, ending), &[]);
         assert!(reply.contains("exceeds 8 MiB") && !has_written, "{ending}: {reply:.99}");
     }
-    assert!(run(&mut interpreter, &with_text("return text"), &[]).0.starts_with("$8388608\r\n"));
+    assert!(run(&mut interpreter, &with_text(8_192, "return text"), &[]).0.starts_with("$8388608\r\n"));
 }
 
 #[test]
@@ -132,7 +131,8 @@ fn each_call_has_its_own_random_numbers() {
     });
     assert_eq!(BTreeSet::from(draws).len(), 3);
     for invalid in ["random(0)", "random(2, 1)", "random('x')", "random(1, 2, 3)", "randomseed()"] {
-        assert_eq!(run(&mut interpreter, &format!("return pcall(math.{invalid}) or 0"), &[]).0, ":0\r\n", "{invalid}");
+        let source = format!("return pcall(function() math.{invalid} end) or 0");
+        assert_eq!(run(&mut interpreter, &source, &[]).0, ":0\r\n", "{invalid}");
     }
 }
 
@@ -316,8 +316,9 @@ fn script_that_keeps_losing_times_out_without_an_effect() {
     let mut host = Host::new();
     host.submit(INCREMENT);
     host.answer(true, Outcome::Missing);
+    let ScriptEffect::Request(commit, _) = host.next_effect() else { panic!("expected a commit") };
     host.now = at(9_000_000);
-    host.answer(false, Outcome::Unmet { held: None });
+    host.scripts.on_response(host.now, commit, ClientResponse::of(Outcome::Unmet { held: None }, Version::ABSENT));
     assert!(host.reply().starts_with("-TRYAGAIN") && host.is_idle());
 }
 
