@@ -38,7 +38,7 @@ fn serving(cluster: &TestCluster, on: u32) -> Vec<u32> {
 }
 
 /// Crashes a node and notifies the others that it is unreachable.
-fn crash(cluster: &mut TestCluster, id: u32) {
+pub(super) fn crash(cluster: &mut TestCluster, id: u32) {
     cluster.crash(id);
     let others: Vec<u32> = cluster.ids().into_iter().filter(|other| *other != id).collect();
     others.into_iter().for_each(|other| cluster.lose_connection(other, id));

@@ -1,5 +1,6 @@
 //! `down_after`: the replicas of a member that stays down are restored, and a second fault meanwhile costs nothing.
 
+use super::chain;
 use super::harness::{TestCluster, get, key, put, value};
 use super::region_faults::{finalized, replace_disk, run};
 use bytes::Bytes;
@@ -223,7 +224,8 @@ fn restores_count_against_the_limit_on_moves() {
 fn every_mode_is_restored_unless_a_fallback_may_have_the_second_copy() {
     for (mode, sloppy) in [(Mode::Register, false), (Mode::Chain, false), (Mode::Lww, true)] {
         let mut scene = Scene::with(vec![Keyspace { sloppy, ..keyspace("", mode) }], Config::default());
-        scene.cluster.crash(scene.down);
+        // An idle chain learns of a crash from the transport.
+        chain::crash(&mut scene.cluster, scene.down);
         scene.wait(ABANDONED + 5);
         assert_eq!((scene.in_sync().len(), scene.in_sync().contains(&scene.down)), (3, sloppy), "{mode:?}");
     }
