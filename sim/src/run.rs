@@ -1,6 +1,6 @@
 //! Runs one plan and produces its report.
 
-use crate::oracle::{Property, Violation};
+use crate::oracle::{Observation, Property, Violation};
 use crate::report::{Report, key_names};
 use crate::world::{Phase, World};
 use quorate_node::types::id::NodeId;
@@ -97,9 +97,15 @@ pub(crate) fn catch_panic<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Bo
 
 pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
     if world.events >= EVENTS_MAX && !world.is_over() {
-        let (words, at) =
-            (format!("the run did not finish within {EVENTS_MAX} events: probable livelock"), world.cx.now);
-        world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
+        let words = format!("the run did not finish within {EVENTS_MAX} events: probable livelock");
+        if world.phase.is_healed() && world.cx.oracles.has_undetected_rollback() {
+            // A lying disk can cost a quorum for good. The run ends as at its deadline, which a long one cannot reach.
+            world.phase = Phase::Over { complete: false };
+            world.cx.observe(Observation::TimedOut { invariant: Property::Liveness.into(), reason: words });
+        } else {
+            let at = world.cx.now;
+            world.cx.violations.push(Violation { property: Property::Liveness, key: None, words, at, ops: vec![] });
+        }
     }
     if let Err(violation) = catch_panic(plan.shape.seed, || world.run_final_checks()) {
         world.cx.violations.push(*violation);
