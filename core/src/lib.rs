@@ -51,6 +51,6 @@ pub mod coverage_points {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::logged_store::released_opened;
-    pub use crate::node::internal::{replay_input, unwrap_node, wrap_node};
+    pub use crate::node::internal::{inner_node, replay_input, unwrap_node, wrap_node};
     pub use crate::tree::internal_batch;
 }

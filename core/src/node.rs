@@ -39,6 +39,11 @@ pub(crate) mod internal {
         Node { inner }
     }
 
+    /// Borrows the node inside.
+    pub const fn inner_node(node: &Node) -> &quorate_node::Node {
+        &node.inner
+    }
+
     /// Returns the node inside.
     pub fn unwrap_node(node: Node) -> quorate_node::Node {
         node.inner

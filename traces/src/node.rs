@@ -14,11 +14,11 @@
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
-use quorate_core::internal::{replay_input, wrap_node};
+use quorate_core::internal::{inner_node, replay_input, wrap_node};
 use quorate_core::io::effect::Notice;
 use quorate_core::types::time::Now;
 use quorate_core::{Effect, Effects, Input, Node};
-use quorate_node::recorded_state;
+use quorate_node::node::saved;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -108,7 +108,7 @@ impl NodeTrace {
     /// Returns the first line of a trace file, for callers that write the steps incrementally.
     pub fn head(node: &Node, core: &str) -> String {
         let mut text = String::new();
-        let node = base64(&postcard::to_allocvec(node).expect("a node can be serialized"));
+        let node = base64(&saved::encode(inner_node(node), Vec::new()));
         push_line(&mut text, &Header { quorate_node: VERSION, core: core.to_owned(), node });
         text
     }
@@ -126,7 +126,7 @@ impl NodeTrace {
     /// Returns the first invalid line.
     pub fn read(text: &str) -> Result<Self, LineError> {
         let decode = |bytes: &[u8]| {
-            let node = recorded_state::decode(bytes).map(wrap_node);
+            let node = saved::decode_recorded(bytes).map(wrap_node);
             node.ok_or("the node's state is corrupt, or was written by a build with different node types")
         };
         let (core, start, steps) = read_lines(text, decode)?;

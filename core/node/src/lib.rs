@@ -26,8 +26,7 @@
 //! | [`storage`] | the write-ahead log and the store built on it; used by hosts |
 //! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
 //! | `protocol` | Raft, SWIM, quorum reads and writes, chain replication, hinted handoff, anti-entropy, rebuild |
-//! | `router`, [`node`] | dispatch of each input to its protocol, and the public [`Node`] |
-//! | [`recorded_state`] | the state in a node recording, of this build or a release |
+//! | `router`, [`node`] | dispatch of each input to its protocol, the public [`Node`], and its [saved form](node::saved) |
 //! | [`memory_host`] | a node with a store in memory, for benchmarks |
 //! | [`operator`] | operator commands and status advice, as state machines; used by tools and hosts |
 //!
@@ -46,7 +45,6 @@ pub mod memory_host;
 pub mod node;
 pub mod operator;
 mod protocol;
-pub mod recorded_state;
 mod router;
 mod state;
 pub mod storage;

@@ -1,6 +1,7 @@
 //! The host's interface to a node: constructors, settings and read-only queries. `inputs` has the input handlers.
 
 mod inputs;
+pub mod saved;
 
 use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
@@ -49,7 +50,6 @@ use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::state::window::StreamWindows;
 use crate::types::chain_position::ChainPosition;
-use crate::types::codec;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{
     Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
@@ -67,7 +67,7 @@ use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 /// A cluster node, which may be serving, joining or fenced. It changes only through its inputs; see [`Node::handle`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Node {
     now: Instant,
     role: Role,
@@ -81,31 +81,18 @@ enum Role {
     Initialized(Box<InitializedNode>),
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 struct InitializedNode {
     shared: NodeState,
     protocols: Protocols,
-    /// Last, so that node recordings without it still open.
-    #[serde(default, deserialize_with = "codec::if_present")]
-    lease_guard: LeaseGuard,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    rebuilds: Rebuilds,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    recoveries: Recoveries,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    lease_renewals: LeaseRenewals,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    round_trips: RoundTrips,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    restart: Restart,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    down_after: Duration,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    stream_windows: StreamWindows,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    full_disks: FullDisks,
-    #[serde(default, deserialize_with = "codec::if_present")]
-    outages: Outages,
+}
+
+// A derived implementation is inline, and so is compiled again in every crate that clones a node.
+impl Clone for Node {
+    #[inline(never)]
+    fn clone(&self) -> Self {
+        Self { now: self.now, role: self.role.clone() }
+    }
 }
 
 impl Node {
@@ -175,6 +162,7 @@ impl Node {
         if record.stage != IdentityStage::Joining {
             cluster.offset_epochs(config.epochs_from);
         }
+        let recoveries = Recoveries::recover(durable, &config);
         let mut shared = NodeState {
             me: record.me,
             sender: Sender { incarnation, boot, position },
@@ -198,6 +186,16 @@ impl Node {
             next_expiry: NextExpiry::default(),
             to_self: VecDeque::new(),
             local_partitions: LocalPartitions::default(),
+            lease_guard: LeaseGuard::new(),
+            lease_renewals: LeaseRenewals::default(),
+            rebuilds: Rebuilds::default(),
+            recoveries,
+            round_trips: RoundTrips::default(),
+            restart: Restart::recover(durable),
+            down_after: Duration::ZERO,
+            stream_windows: StreamWindows::new(),
+            full_disks: FullDisks::default(),
+            outages: Outages::default(),
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -233,11 +231,10 @@ impl Node {
             shared.timers.set(ChainTimer::Look, Instant::ZERO);
         }
         let expiry = Expiry::recover(shared.cluster.each_partition().filter(|_| !is_new));
-        let recoveries = Recoveries::recover(durable, &shared.config);
         let protocols = Protocols {
             identity: Identity::recover(durable, recovered),
             configuration: Configuration::default(),
-            config_log: Raft::recover(durable, shared.cluster.last_applied(), &recoveries),
+            config_log: Raft::recover(durable, shared.cluster.last_applied(), &shared.recoveries),
             membership: Membership::default(),
             coordinator: Coordinator::new(counters_from),
             replica: Replica::default(),
@@ -258,23 +255,7 @@ impl Node {
             streams: Streams::recover(&shared),
         };
         protocols.update_timers(&mut shared);
-        Self {
-            now: Instant::ZERO,
-            role: Role::Initialized(Box::new(InitializedNode {
-                shared,
-                protocols,
-                lease_guard: LeaseGuard::new(),
-                rebuilds: Rebuilds::default(),
-                recoveries,
-                lease_renewals: LeaseRenewals::default(),
-                round_trips: RoundTrips::default(),
-                restart: Restart::recover(durable),
-                down_after: Duration::ZERO,
-                stream_windows: StreamWindows::new(),
-                full_disks: FullDisks::default(),
-                outages: Outages::default(),
-            })),
-        }
+        Self { now: Instant::ZERO, role: Role::Initialized(Box::new(InitializedNode { shared, protocols })) }
     }
 
     /// Sets the cluster version that the disk's format allows. Report a later raise with [`crate::Input::DiskVersionRaised`].
@@ -299,13 +280,6 @@ impl Node {
         match &self.role {
             Role::Initialized(node) => node.protocols.version_gate.wanted_disk_version(),
             Role::Fenced { .. } => None,
-        }
-    }
-
-    /// Ends the hint handoffs that have begun to transfer a partition. The next periodic check starts them again.
-    pub(crate) fn abandon_hint_transfers(&mut self) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.protocols.hints.abandon_transfers();
         }
     }
 
@@ -348,7 +322,7 @@ impl Node {
     pub fn service(&self) -> Service {
         match (&self.role, self.standing()) {
             (_, IdentityStatus::Member) => Service::Full,
-            (Role::Initialized(node), IdentityStatus::Returning) => node.restart.limited,
+            (Role::Initialized(node), IdentityStatus::Returning) => node.shared.restart.limited,
             _ => Service::None,
         }
     }
@@ -364,7 +338,7 @@ impl Node {
     /// Returns the members that are known to have a full disk, including this node.
     pub fn full_disks(&self) -> Vec<NodeId> {
         match &self.role {
-            Role::Initialized(node) => node.full_disks.members().collect(),
+            Role::Initialized(node) => node.shared.full_disks.members().collect(),
             Role::Fenced { .. } => Vec::new(),
         }
     }
@@ -447,7 +421,7 @@ impl Node {
     pub fn members_with_other_lease_settings(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Initialized(node) => {
-                node.lease_guard.mismatched().filter(|peer| node.shared.cluster.is_member(*peer)).collect()
+                node.shared.lease_guard.mismatched().filter(|peer| node.shared.cluster.is_member(*peer)).collect()
             }
             Role::Fenced { .. } => Vec::new(),
         }
@@ -485,14 +459,14 @@ impl Node {
     /// starts the moves, and their targets do without that member. Zero, the default, leaves that to an operator.
     pub fn set_down_after(&mut self, down_after: Duration) {
         if let Role::Initialized(node) = &mut self.role {
-            node.down_after = down_after;
+            node.shared.down_after = down_after;
         }
     }
 
     /// Limits the bytes per second that this node pulls for rebuilds and moves. Zero, the default, means no limit.
     pub fn set_rebuild_rate(&mut self, bytes_per_second: u64) {
         if let Role::Initialized(node) = &mut self.role {
-            node.rebuilds.rate = bytes_per_second;
+            node.shared.rebuilds.rate = bytes_per_second;
         }
     }
 
@@ -578,7 +552,7 @@ impl Node {
     #[doc(hidden)]
     pub fn clock_status(&self, now: Now) -> ClockStatus {
         let Role::Initialized(node) = &self.role else { return ClockStatus::Unconfirmed };
-        node.shared.clock_status(now, node.restart.regional_clock)
+        node.shared.clock_status(now, node.shared.restart.regional_clock)
     }
 
     /// Returns how far the chain of `key` is known here to have committed, or `None` if it is not a chain key.

@@ -34,14 +34,13 @@ use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::version_gate::VersionGate;
 use crate::state::context::{Context, NodeState, ToSelf};
-use crate::types::codec;
 use crate::types::id::{EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionRef, StoreToken, Term};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
-use serde::{Deserialize, Serialize};
 
-/// All protocols of a node. A new protocol needs a field here and an arm in each match that can address it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// All protocols of a node. A new protocol needs a field here and in `node/saved`, and an arm in each match that can
+/// address it.
+#[derive(Clone, Debug)]
 pub(crate) struct Protocols {
     pub(crate) identity: Identity,
     pub(crate) configuration: Configuration,
@@ -56,21 +55,13 @@ pub(crate) struct Protocols {
     pub(crate) expiry: Expiry,
     pub(crate) chain: Chain,
     pub(crate) data_loss: DataLoss,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) version_gate: VersionGate,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) prefix_check: PrefixCheck,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) join_contacts: JoinContacts,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) scan_coordinator: ScanCoordinator,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) scan_replica: ScanReplica,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) backfill: IndexBackfill,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) gc: Gc,
-    #[serde(default, deserialize_with = "codec::if_present")]
     pub(crate) streams: Streams,
 }
 
@@ -144,7 +135,7 @@ impl Protocols {
                 self.join_contacts.on_connected(&cx.shared.cluster, peer, self.identity.is_joining());
             }
             Input::PeerWallClock { peer, within, wall: wall_clock } => {
-                cx.round_trips.on_sample(peer, within.min(cx.shared.config.request_timeout));
+                cx.shared.round_trips.on_sample(peer, within.min(cx.shared.config.request_timeout));
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
                     self.coordinator.retry_waiting_writes(cx, true);
                 }
@@ -557,7 +548,7 @@ impl Protocols {
 fn is_from_other_history(cx: &Context<'_>, message: &Message) -> bool {
     let is_valid_join_request = || {
         matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }))
-            && cx.recoveries.includes(cx.shared.cluster.epoch(), message.epoch, &cx.shared.config)
+            && cx.shared.recoveries.includes(cx.shared.cluster.epoch(), message.epoch, &cx.shared.config)
     };
     !cx.shared.is_own_history(message.epoch) && !is_valid_join_request()
 }

@@ -71,11 +71,11 @@ pub(crate) struct Layout {
     /// The last reserved prefix that turned out to hold keys, and the epoch that cancelled its reservation.
     pub(super) occupied_prefix: Option<(Bytes, Epoch)>,
     /// The GC floor with which each added chain group started.
-    #[serde(default, deserialize_with = "codec::if_present")]
+    #[serde(skip_deserializing)]
     pub(super) initial_floors: BTreeMap<GroupId, Hlc>,
     /// The generation of each replica that is in sync for its region. It is last, and left out while it is empty, because
     /// the layout of version 2 ends before it.
-    #[serde(default, deserialize_with = "codec::if_present", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_deserializing, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) region_synced: BTreeMap<(PartitionRef, NodeId), Epoch>,
 }
 
@@ -87,8 +87,14 @@ pub struct LayoutRow {
 }
 
 impl LayoutRow {
-    /// Returns the row of a decoded layout, if that is safe to use.
-    pub(crate) fn validated(epoch: Epoch, layout: Layout) -> Option<Self> {
+    /// Returns the row of an encoded layout, if that is intact and safe to use.
+    pub(crate) fn decode(epoch: Epoch, bytes: &[u8]) -> Option<Self> {
+        let (head, rest): (Layout, _) = postcard::take_from_bytes(bytes).ok()?;
+        let (initial_floors, rest) = codec::take_if_present(rest)?;
+        // What follows was appended by a later version.
+        let (region_synced, _) = codec::take_if_present(rest)?;
+
+        let layout = Layout { initial_floors, region_synced, ..head };
         layout.is_well_formed().then(|| Self { epoch, layout: Box::new(layout) })
     }
 

@@ -104,43 +104,15 @@ impl Node {
 
 impl InitializedNode {
     fn begin_inputs<'a>(&'a mut self, now: Now, effects: &'a mut Effects) -> (&'a mut Protocols, Context<'a>) {
-        let Self {
-            shared,
-            protocols,
-            lease_guard,
-            rebuilds,
-            recoveries,
-            lease_renewals,
-            round_trips,
-            restart,
-            down_after,
-            stream_windows,
-            full_disks,
-            outages,
-        } = self;
+        let Self { shared, protocols } = self;
         shared.timestamps.init_hold(now, &shared.config);
         shared.clock_skew.mark_started(now);
         shared.local_partitions.load(&shared.cluster, shared.me);
-        let cx = Context {
-            now,
-            shared,
-            lease_guard,
-            rebuilds,
-            recoveries,
-            lease_renewals,
-            round_trips,
-            restart,
-            down_after: *down_after,
-            stream_windows,
-            full_disks,
-            outages,
-            effects,
-        };
-        (protocols, cx)
+        (protocols, Context { now, shared, effects })
     }
 
     fn end_batch(&mut self) {
-        let Self { shared, protocols, .. } = self;
+        let Self { shared, protocols } = self;
         protocols.update_timers(shared);
         protocols.configuration.check_invariants(shared);
         protocols.config_log.check_invariants();

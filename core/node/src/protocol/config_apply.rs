@@ -193,7 +193,7 @@ impl Configuration {
                 Entry::Snapshot { up_to, rows } => {
                     sometimes!(cx, "configuration: the cluster state is installed from a snapshot");
                     // Stored in the same write, so that a node can always tell others where its history forked.
-                    let known = cx.recoveries.leading_to(up_to.epoch, &cx.shared.config);
+                    let known = cx.shared.recoveries.leading_to(up_to.epoch, &cx.shared.config);
                     recoveries.extend(known.map(|(epoch, entry)| Fact::Entry { epoch, entry: entry.clone() }));
                     rows.clone()
                 }

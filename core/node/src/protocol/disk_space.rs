@@ -20,9 +20,9 @@ const REPORT_PROBE_INTERVALS: u64 = 3;
 /// Records the state of a member's disk, which may be the local one.
 pub(crate) fn on_report(cx: &mut Context<'_>, member: NodeId, is_full: bool) {
     if is_full {
-        cx.full_disks.reported_at.insert(member, cx.instant());
+        cx.shared.full_disks.reported_at.insert(member, cx.instant());
     } else {
-        cx.full_disks.reported_at.remove(&member);
+        cx.shared.full_disks.reported_at.remove(&member);
     }
     if member == cx.shared.me && cx.shared.cluster.version() >= ClusterVersion(3) {
         let peers: Vec<NodeId> = cx.shared.accepted_peers.keys().copied().collect();
@@ -33,8 +33,11 @@ pub(crate) fn on_report(cx: &mut Context<'_>, member: NodeId, is_full: bool) {
 /// Repeats this node's report if that is due, and drops those that have expired.
 pub(crate) fn refresh(cx: &mut Context<'_>) {
     let (now, me, interval) = (cx.instant(), cx.shared.me, cx.shared.config.probe_interval);
-    cx.full_disks.reported_at.retain(|member, at| *member == me || now < *at + interval.times(REPORT_PROBE_INTERVALS));
-    if cx.full_disks.reported_at.get(&me).is_some_and(|at| now >= *at + interval) {
+    cx.shared
+        .full_disks
+        .reported_at
+        .retain(|member, at| *member == me || now < *at + interval.times(REPORT_PROBE_INTERVALS));
+    if cx.shared.full_disks.reported_at.get(&me).is_some_and(|at| now >= *at + interval) {
         on_report(cx, me, true);
     }
 }

@@ -178,7 +178,7 @@ impl Replica {
                 if WriteId::of(from, round).is_some_and(|id| !self.writes.insert(id)) && more.is_empty() {
                     return sometimes!(cx, "replica: a resent write joins the one that waits for the disk");
                 }
-                cx.restart.on_write();
+                cx.shared.restart.on_write();
                 let sent = record.summary();
                 let steps = NonEmpty { first: Step::Merge { row: row(key), record }, more };
                 (StoreOp::Apply { steps }, bytes, PendingKind::Store { sent })
@@ -239,7 +239,7 @@ impl Replica {
             }
             (kind, outcome) => unreachable!("{kind:?} cannot have the outcome {outcome:?}"),
         };
-        let is_regional = cx.restart.limited == Service::Region;
+        let is_regional = cx.shared.restart.limited == Service::Region;
         cx.send(from, if is_regional { Body::regional(reply) } else { Body::ReplicaReply(reply) });
     }
 

@@ -21,8 +21,8 @@ use crate::types::version::Hlc;
 impl Context<'_> {
     /// Returns whether this node's wall clock may timestamp new writes, and emits a notice when that changes.
     pub(crate) fn wall_clock_trust(&mut self) -> Trust {
-        let NodeState { clock_skew, me, cluster, config, timestamps, .. } = &mut *self.shared;
-        let regional = &mut self.restart.regional_clock;
+        let NodeState { clock_skew, me, cluster, config, timestamps, restart, .. } = &mut *self.shared;
+        let regional = &mut restart.regional_clock;
         let wall_clock_trust = decide_trust(self.now, clock_skew, regional, timestamps, *me, cluster, config);
         let (is_trusted, ahead_micros) = match wall_clock_trust {
             Trust::Trusted => (true, None),
@@ -42,7 +42,8 @@ impl Context<'_> {
     /// Returns whether expired or deleted values may be removed by this node's wall clock. That cannot be undone, so a
     /// majority must have agreed with the clock.
     pub(crate) fn may_remove_by_wall_clock(&mut self) -> bool {
-        self.wall_clock_trust() == Trust::Trusted && !matches!(self.restart.regional_clock, RegionalClock::Agreed(_))
+        self.wall_clock_trust() == Trust::Trusted
+            && !matches!(self.shared.restart.regional_clock, RegionalClock::Agreed(_))
     }
 
     /// Records a reading of a peer's wall clock, taken at some point in the last `within`. Returns true if writes that

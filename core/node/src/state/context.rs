@@ -38,7 +38,7 @@ use rand_core::Rng;
 use serde::{Deserialize, Serialize};
 
 /// Shared state that persists between inputs. Every protocol borrows it through [`Context`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct NodeState {
     pub(crate) me: NodeId,
     pub(crate) sender: Sender,
@@ -75,8 +75,18 @@ pub(crate) struct NodeState {
     pub(crate) next_expiry: NextExpiry,
     /// Messages from this node to itself. They are handled within the current input and never reach the network.
     pub(crate) to_self: VecDeque<ToSelf>,
-    #[serde(skip)]
     pub(crate) local_partitions: LocalPartitions,
+    pub(crate) lease_guard: LeaseGuard,
+    pub(crate) lease_renewals: LeaseRenewals,
+    pub(crate) rebuilds: Rebuilds,
+    pub(crate) recoveries: Recoveries,
+    pub(crate) round_trips: RoundTrips,
+    pub(crate) restart: Restart,
+    /// See [`crate::Node::set_down_after`].
+    pub(crate) down_after: Duration,
+    pub(crate) stream_windows: StreamWindows,
+    pub(crate) full_disks: FullDisks,
+    pub(crate) outages: Outages,
 }
 
 impl NodeState {
@@ -134,24 +144,16 @@ pub(crate) struct FallbackRecord {
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) shared: &'a mut NodeState,
-    pub(crate) lease_guard: &'a mut LeaseGuard,
-    pub(crate) rebuilds: &'a mut Rebuilds,
-    pub(crate) recoveries: &'a mut Recoveries,
-    pub(crate) lease_renewals: &'a mut LeaseRenewals,
-    pub(crate) round_trips: &'a mut RoundTrips,
-    pub(crate) restart: &'a mut Restart,
-    /// See [`crate::Node::set_down_after`].
-    pub(crate) down_after: Duration,
-    pub(crate) stream_windows: &'a mut StreamWindows,
-    pub(crate) full_disks: &'a mut FullDisks,
-    pub(crate) outages: &'a mut Outages,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl Context<'_> {
     /// Returns the members that this node has seen down for `down_after`.
     pub(crate) fn abandoned_members(&self) -> impl Iterator<Item = NodeId> {
-        self.outages.abandoned(self.down_after, self.instant()).filter(|node| self.shared.cluster.is_member(*node))
+        self.shared
+            .outages
+            .abandoned(self.shared.down_after, self.instant())
+            .filter(|node| self.shared.cluster.is_member(*node))
     }
 
     /// Returns the monotonic clock reading.
@@ -163,7 +165,7 @@ impl Context<'_> {
     pub(crate) fn is_screened(&self, partition: PartitionRef) -> bool {
         self.shared
             .generation_to_screen(partition)
-            .is_none_or(|generation| self.rebuilds.screened.get(&partition) == Some(&generation))
+            .is_none_or(|generation| self.shared.rebuilds.screened.get(&partition) == Some(&generation))
     }
 
     /// Returns the actor id for write events created on this node.
@@ -172,7 +174,7 @@ impl Context<'_> {
     }
 
     pub(crate) fn link(&self, peer: NodeId) -> Link {
-        Link::new(self.round_trips, &self.shared.config, peer)
+        Link::new(&self.shared.round_trips, &self.shared.config, peer)
     }
 
     /// Sends a message to a peer. A message to this node itself is handled within the current input.
@@ -183,7 +185,7 @@ impl Context<'_> {
         }
         let NodeState { sender, cluster, timestamps, .. } = &*self.shared;
         let (clock, epoch) = (timestamps.reading_for_peers(self.now.monotonic), cluster.epoch());
-        let sender = match self.restart.unconfirmed_position {
+        let sender = match self.shared.restart.unconfirmed_position {
             Some(position) if !self.shared.is_in_region(to) => Sender { position, ..*sender },
             Some(_) | None => *sender,
         };

@@ -3,7 +3,8 @@
 use alloc::vec;
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Returns the encoded size of a value in bytes.
 pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
@@ -18,9 +19,10 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
-/// Reads a field at the end of a serialized node or payload. In that of an earlier release the input ends before it.
-pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
-    Ok(T::deserialize(from).unwrap_or_default())
+/// Decodes a field that an earlier release did not write, and returns it with the bytes that follow it. It is the default
+/// only if no bytes remain.
+pub(crate) fn take_if_present<T: DeserializeOwned + Default>(bytes: &[u8]) -> Option<(T, &[u8])> {
+    if bytes.is_empty() { Some((T::default(), bytes)) } else { postcard::take_from_bytes(bytes).ok() }
 }
 
 /// Stores a value as an option that is `None` for its default.

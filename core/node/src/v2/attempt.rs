@@ -10,8 +10,8 @@ use crate::types::id::Key;
 use crate::types::transaction::{ChainWrite, Observation, OperationResult, Transaction};
 use crate::types::version::{Dot, Hlc, Version};
 use bytes::Bytes;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 /// The kind of an envelope. The numbers are transmitted and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +38,12 @@ impl Envelope {
 
     /// Returns the payload. Returns `None` if the attempt is not an envelope of this kind, or is malformed.
     pub(super) fn open<T: DeserializeOwned>(self, attempt: &Attempt) -> Option<T> {
+        postcard::from_bytes(self.payload(attempt)?).ok()
+    }
+
+    fn payload(self, attempt: &Attempt) -> Option<&Bytes> {
         match &attempt.then {
-            Edit::Put(payload) if self.is(attempt) => postcard::from_bytes(payload).ok(),
+            Edit::Put(payload) if self.is(attempt) => Some(payload),
             Edit::Put(_) | Edit::Delete | Edit::Add(_) | Edit::Append(_) => None,
         }
     }
@@ -50,14 +54,18 @@ pub(super) fn placeholder_key() -> Key {
     Key::new(Bytes::from_static(b"scan")).expect("the key has a valid length")
 }
 
-/// The content of a transaction's envelope. Release 0.2.0 neither sends nor reads the second field.
-#[derive(Deserialize)]
-struct Payload(Transaction, #[serde(deserialize_with = "codec::if_present")] Option<ChainPosition>);
+/// Returns the transaction in an envelope. Release 0.2.0 neither sends nor reads the position that may follow it.
+fn open_transaction(attempt: &Attempt) -> Option<Transaction> {
+    let (transaction, rest): (Transaction, _) =
+        postcard::take_from_bytes(Envelope::Transaction.payload(attempt)?).ok()?;
+    let (missing_since, _) = codec::take_if_present::<Option<ChainPosition>>(rest)?;
+    Some(transaction.with_missing_since(missing_since))
+}
 
 impl From<Attempt> for ChainWrite {
     fn from(attempt: Attempt) -> Self {
-        match Envelope::Transaction.open(&attempt) {
-            Some(Payload(transaction, missing_since)) => Self::of(transaction.with_missing_since(missing_since)),
+        match open_transaction(&attempt) {
+            Some(transaction) => Self::of(transaction),
             None => Self::Attempt(attempt),
         }
     }
@@ -106,5 +114,26 @@ impl Transaction {
             None => Observation::decode(&reported?)?,
         };
         self.evaluate(observation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::id::{Epoch, GroupId};
+    use alloc::vec::Vec;
+
+    #[test]
+    fn transaction_may_end_before_its_position_but_not_within_it() {
+        let since = ChainPosition { group: GroupId(1), epoch: Epoch(300), sequence: 70_000 };
+        let whole = Transaction::new(Vec::new()).watching_missing(Version::ABSENT, since);
+        let without_position = whole.clone().with_missing_since(None);
+        let attempt = whole.to_attempt();
+        let bytes = Envelope::Transaction.payload(&attempt).unwrap();
+
+        let open = |length| open_transaction(&Attempt { then: Edit::Put(bytes.slice(..length)), ..attempt.clone() });
+        let opened: Vec<_> = (0..=bytes.len()).filter_map(|length| Some((length, open(length)?))).collect();
+
+        assert_eq!(opened, [(codec::encoded_size(&without_position), without_position), (bytes.len(), whole)]);
     }
 }

@@ -356,7 +356,7 @@ fn open_layout(row: &MemberRow) -> Option<LayoutRow> {
     let (pairs, _) = is_layout(row).then_some(row.address.as_bytes().as_chunks::<2>())?;
     let bytes: Option<Vec<u8>> =
         pairs.iter().map(|&[high, low]| Some((digit(high)? << 4 | digit(low)?) as u8)).collect();
-    LayoutRow::validated(row.life.admitted, postcard::from_bytes(&bytes?).ok()?)
+    LayoutRow::decode(row.life.admitted, &bytes?)
 }
 
 fn seal_layout(row: &LayoutRow) -> MemberRow {

@@ -8,11 +8,13 @@ use crate::io::message::ForwardMessage;
 use crate::io::message::{Body, ConfigLogMessage, ConfigurationMessage};
 use crate::io::storage_op::Fact;
 use crate::tests::*;
+use crate::types::codec;
 use crate::types::id::{Boot, RequestId};
 use crate::types::keyspace::{Mode, Need, Regional};
 use crate::types::version::{Content, Hlc, Summary};
 use alloc::string::String;
 use alloc::vec;
+use alloc::vec::Vec;
 use bytes::Bytes;
 
 fn regions() -> BTreeMap<String, u8> {
@@ -143,4 +145,20 @@ fn layout_of_version_3_has_golden_bytes() {
     let read = crate::types::id::EntryId { term: Term(4), epoch: Epoch(300) };
     let state = ConfigLogMessage::State { read, rows: vec![row] };
     assert_golden("row3", [("layout", frame(Body::ConfigLog(state)))]);
+}
+
+#[test]
+fn layout_may_end_before_an_appended_field_but_not_within_one() {
+    let region_synced = [((PARTITION, NodeId(2)), Epoch(7))].into();
+    let whole = Layout { version: ClusterVersion(3), region_synced, ..layout() };
+    let without_sync = Layout { region_synced: BTreeMap::new(), ..whole.clone() };
+    let without_floors = Layout { initial_floors: BTreeMap::new(), ..without_sync.clone() };
+    let bytes = codec::encode(&whole);
+
+    let decode = |length| Some((length, *LayoutRow::decode(Epoch(300), &bytes[..length])?.layout));
+    let decoded: Vec<_> = (0..=bytes.len()).filter_map(decode).collect();
+
+    // An empty map is one byte.
+    let lengths = [codec::encoded_size(&without_floors) - 1, codec::encoded_size(&without_sync), bytes.len()];
+    assert_eq!(decoded, lengths.into_iter().zip([without_floors, without_sync, whole]).collect::<Vec<_>>());
 }

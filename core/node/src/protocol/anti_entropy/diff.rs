@@ -208,7 +208,8 @@ impl Repair {
             Stage::FirstPass => {
                 partition.stage = Stage::Paused(differences);
                 // Each reply moves the end of the pause, so that it is long enough for every partition.
-                let second_pass_at = cx.instant() + cx.round_trips.timeout(from, cx.shared.config.resend_interval);
+                let second_pass_at =
+                    cx.instant() + cx.shared.round_trips.timeout(from, cx.shared.config.resend_interval);
                 cx.shared.timers.set(RepairTimer::LookAgain, second_pass_at);
             }
             Stage::SecondPass(before) => {

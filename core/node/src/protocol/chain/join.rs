@@ -323,7 +323,7 @@ impl Chain {
         let merge =
             |(key, record): (Key, Record)| Step::Merge { row: Row::data(partition.group, partition.id, key), record };
         let bytes = rows.iter().map(|(key, record)| key.bytes().len() + record.encoded_bytes()).sum();
-        cx.rebuilds.on_received(cx.now.monotonic, bytes);
+        cx.shared.rebuilds.on_received(cx.now.monotonic, bytes);
         steps.extend(rows.into_iter().map(merge));
         let resume = joining.end_of_chunk(resume);
         if !steps.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {
@@ -437,7 +437,7 @@ impl Chain {
                     && !joining.has_all_rows
                     && !joining.is_writing
                     // Updates wait until the joiner has its base, so the first chunk is exempt from the rate limit.
-                    && (!joining.has_base || now >= cx.rebuilds.next_request_at())
+                    && (!joining.has_base || now >= cx.shared.rebuilds.next_request_at())
                     && joining.requested_at.is_none_or(|requested_at| now >= requested_at + joining.backoff) =>
             {
                 let max_backoff = cx.shared.config.request_timeout.max(resend);
@@ -469,7 +469,7 @@ impl Chain {
             return resend;
         };
         let bytes = if joining.resume_after.is_some() { self.join_page_bytes(cx, source) * self.joins() } else { 0 };
-        cx.round_trips.timeout(source, resend) + transit(cx, source, bytes)
+        cx.shared.round_trips.timeout(source, resend) + transit(cx, source, bytes)
     }
 
     /// Persists that a joining member has caught up, if it has.

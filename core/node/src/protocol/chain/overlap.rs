@@ -163,7 +163,7 @@ impl Chain {
             return false;
         }
         let (of, member, first) = (link.chain, id_of(cx, link), link.last_sequence() + 1 - digests.len() as u64);
-        link.resend_at = cx.instant() + cx.round_trips.timeout(predecessor, cx.shared.config.resend_interval);
+        link.resend_at = cx.instant() + cx.shared.round_trips.timeout(predecessor, cx.shared.config.resend_interval);
         cx.send(predecessor, Body::Overlap(OverlapMessage::Verify { of, member, first, digests }));
         true
     }

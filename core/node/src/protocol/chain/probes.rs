@@ -83,7 +83,7 @@ impl Chain {
             };
             contact.transit = contact.transit.max(transit(cx, peer, bytes));
             contact.is_suspected |= now >= first + reply_timeout(cx, peer) + contact.transit;
-            if now >= last + cx.round_trips.timeout(peer, resend) + resend {
+            if now >= last + cx.shared.round_trips.timeout(peer, resend) + resend {
                 contact.silence = None;
             }
         }

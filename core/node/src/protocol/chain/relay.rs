@@ -39,7 +39,7 @@ impl Chain {
         relays.sort_by_key(|&node| {
             let is_detour = region(node) != region(cx.shared.me) && region(node) != region(target);
 
-            (self.is_suspected(cx, node), is_detour, !serving.contains(&node), cx.round_trips.to(node))
+            (self.is_suspected(cx, node), is_detour, !serving.contains(&node), cx.shared.round_trips.to(node))
         });
         relays.truncate(RELAYS_MAX);
         // The first try goes through a relay only if the direct link is suspected already.

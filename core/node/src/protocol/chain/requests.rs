@@ -221,7 +221,7 @@ impl Chain {
                 (ChainMessage::Order { of: chain, request_id, named, within, key, write }, timeout)
             }
             None => {
-                let timeout = target.map_or(resend, |member| cx.round_trips.timeout(member, resend));
+                let timeout = target.map_or(resend, |member| cx.shared.round_trips.timeout(member, resend));
                 (ChainMessage::Read { of: chain, request: request_id, key }, timeout)
             }
         };
@@ -277,7 +277,7 @@ impl Chain {
         // A request that passes another region has time for few tries, and cannot wait until the link is suspected.
         let is_urgent =
             tries > 0 && serving.iter().any(|node| is_remote(cx, *node)) && (is_write || serving.len() == 1);
-        let is_quiet = || !self.has_answered(cx, target, cx.round_trips.timeout(target, check_interval(cx)));
+        let is_quiet = || !self.has_answered(cx, target, cx.shared.round_trips.timeout(target, check_interval(cx)));
         let needs_relay = is_suspected || (is_urgent || tries > 1) && is_quiet();
         let relay = needs_relay.then(|| self.pick_relay(cx, serving, target, tries)).flatten();
         // The head knows a write's previous value only until its first answer, which must take a way that works.

@@ -49,7 +49,7 @@ impl Coordinator {
             }
         }?;
         // Another region may know that this disk has forgotten dots that it had assigned.
-        let salt = if cx.restart.limited == Service::Region { cx.restart.boot_nonce } else { 0 };
+        let salt = if cx.shared.restart.limited == Service::Region { cx.shared.restart.boot_nonce } else { 0 };
         Some(Actor { incarnation: Incarnation(actor.incarnation.0 ^ salt), ..actor })
     }
 

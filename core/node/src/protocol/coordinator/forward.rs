@@ -132,7 +132,7 @@ impl Coordinator {
         // Prefer a responsive delegate, since no other may be tried while it is silent; then one with space; then the
         // local region.
         let rank = |&Delegate { replica, .. }: &Delegate| {
-            (cx.shared.reachability.suspicion(replica), cx.full_disks.contains(replica), !is_local(&replica))
+            (cx.shared.reachability.suspicion(replica), cx.shared.full_disks.contains(replica), !is_local(&replica))
         };
         delegates.min_by_key(rank)
     }

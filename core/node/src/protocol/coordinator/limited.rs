@@ -29,7 +29,7 @@ impl Coordinator {
 pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
     let (group, partition) = (admitted.group, admitted.partition);
     let replicas = || cx.shared.cluster.replicas(group, partition);
-    let is_served = match cx.restart.limited {
+    let is_served = match cx.shared.restart.limited {
         Service::None | Service::Full => return true,
         Service::Region => is_regional_level(admitted.need, admitted.scaling, replicas()),
         Service::LocalReads => {

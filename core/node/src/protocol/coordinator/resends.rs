@@ -56,7 +56,7 @@ pub(super) fn reply_timeout(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId
     let timeout = |node: NodeId| {
         let is_remote = cx.shared.cluster.has_regions() && !cx.shared.is_in_region(node);
         let transfer = Duration::from_micros(if is_remote { bytes as u64 * 1_000_000 / REMOTE_RATE_MIN } else { 0 });
-        cx.round_trips.timeout(node, Duration::ZERO) + transfer
+        cx.shared.round_trips.timeout(node, Duration::ZERO) + transfer
     };
     nodes.filter(|node| cx.shared.reachability.is_reachable(*node)).map(timeout).fold(minimum, Duration::max)
 }

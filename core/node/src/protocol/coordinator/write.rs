@@ -246,7 +246,7 @@ impl Coordinator {
             let response = ClientResponse::of(Outcome::Stored, version);
             (PhaseKind::Store, ClientResponse { context, acks, hints, superseded, ..response })
         };
-        cx.restart.on_write();
+        cx.shared.restart.on_write();
         Self::emit_phase_done(cx, pending, tally, kind, sent.clone());
         self.answer(cx, request, response);
         match kind {

@@ -141,7 +141,7 @@ impl Rounds {
             return None;
         };
         let resend = cx.shared.config.resend_interval;
-        let replies = attempt.awaited.iter().map(|node| cx.round_trips.timeout(*node, resend));
+        let replies = attempt.awaited.iter().map(|node| cx.shared.round_trips.timeout(*node, resend));
         self.wake_at = Some(now + replies.fold(resend, Duration::max));
         match task {
             Task::Ask(partition, question) => {

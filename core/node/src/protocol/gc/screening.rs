@@ -63,9 +63,10 @@ impl Screening {
     }
 
     pub(super) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
-        cx.rebuilds
-            .screened
-            .retain(|partition, generation| cx.shared.generation_to_screen(*partition) == Some(*generation));
+        let mut screened = core::mem::take(&mut cx.shared.rebuilds.screened);
+        screened.retain(|partition, generation| cx.shared.generation_to_screen(*partition) == Some(*generation));
+        cx.shared.rebuilds.screened = screened;
+
         self.waiting.retain(|partition| !partitions.contains(partition));
         self.waiting.extend(partitions.iter().filter(|partition| !cx.is_screened(**partition)));
     }
@@ -113,7 +114,7 @@ impl Screening {
                 Next::Record => (StoreOp::step(Step::Put { row, value: marker }), Next::Finish),
                 Next::Finish => {
                     sometimes!(cx, "gc: a new generation of a replica is screened");
-                    cx.rebuilds.screened.insert(partition, job.generation);
+                    cx.shared.rebuilds.screened.insert(partition, job.generation);
                     return;
                 }
                 Next::Retry => {

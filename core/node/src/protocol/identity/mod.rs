@@ -151,7 +151,7 @@ impl Identity {
     /// durable.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
         let random = cx.random_u64();
-        self.nonce = cx.lease_guard.boot_nonce(random, &cx.shared.config);
+        self.nonce = cx.shared.lease_guard.boot_nonce(random, &cx.shared.config);
         if self.lineage.needs_renewal() {
             self.lineage = Lineage { mark: self.nonce, since: self.recovered, has_counted: false };
         }
@@ -212,14 +212,14 @@ impl Identity {
                 if self.status != IdentityStatus::Returning => {}
             PendingWrite::RegionalReturn if durable => {
                 sometimes!(cx, "identity: restarted node serves its region");
-                cx.restart.limited = Service::Region;
-                cx.restart.boot_nonce = self.nonce;
-                cx.restart.regional_clock = RegionalClock::Awaited;
+                cx.shared.restart.limited = Service::Region;
+                cx.shared.restart.boot_nonce = self.nonce;
+                cx.shared.restart.regional_clock = RegionalClock::Awaited;
             }
             // After a failure, the next introduction round or the next write repeats these.
             PendingWrite::RegionalReturn | PendingWrite::Positions => {}
             PendingWrite::Return | PendingWrite::ForcedReturn(_) => {
-                (cx.restart.limited, cx.restart.unconfirmed_position) = (Service::None, None);
+                (cx.shared.restart.limited, cx.shared.restart.unconfirmed_position) = (Service::None, None);
                 self.status = IdentityStatus::Member;
                 cx.notice(IdentityNotice::Ready);
             }
@@ -239,7 +239,7 @@ impl Identity {
                 if was_joining {
                     sometimes!(cx, "identity: joining node is admitted");
                     // The voters that have admitted it need not be a majority of the members.
-                    cx.restart.regional_clock = RegionalClock::Awaited;
+                    cx.shared.restart.regional_clock = RegionalClock::Awaited;
                     self.rounds = 0;
                     self.introduce(cx);
                 }
@@ -343,7 +343,7 @@ impl Identity {
     /// to be compared with them.
     fn persist_return(&mut self, cx: &mut Context<'_>, purpose: PendingWrite) {
         let lineage = Fact::Lineage(Lineage { has_counted: true, ..self.lineage });
-        let confirmed = cx.restart.unconfirmed.map(|_| Fact::UnconfirmedLineage(None));
+        let confirmed = cx.shared.restart.unconfirmed.map(|_| Fact::UnconfirmedLineage(None));
         let token = cx.persist_all(Owner::Identity, [lineage].into_iter().chain(confirmed));
         self.pending.insert(token, purpose);
     }
@@ -393,7 +393,7 @@ impl Identity {
 
     fn introduce_to(&self, cx: &mut Context<'_>, peer: NodeId) {
         let fingerprint = cx.shared.fingerprint;
-        let shown = cx.restart.unconfirmed.filter(|_| !cx.shared.is_in_region(peer)).unwrap_or(self.lineage);
+        let shown = cx.shared.restart.unconfirmed.filter(|_| !cx.shared.is_in_region(peer)).unwrap_or(self.lineage);
         let (nonce, Lineage { mark: lineage, since: recovered, .. }) = (self.nonce, shown);
         let introduce = IdentityMessage::Introduce { nonce, lineage, recovered, bootstrap: fingerprint };
         cx.send(peer, Body::Identity(introduce));
@@ -506,7 +506,7 @@ impl Identity {
 
     /// Like [`Self::admits_clients`], for the coordinator, which knows the levels that a restarted node may serve.
     pub(crate) fn admits_quorum_clients(&self, cx: &mut Context<'_>) -> Result<(), Unavailable> {
-        let is_limited = self.status == IdentityStatus::Returning && cx.restart.limited != Service::None;
+        let is_limited = self.status == IdentityStatus::Returning && cx.shared.restart.limited != Service::None;
         if is_limited { Ok(()) } else { self.admits_clients(cx) }
     }
 

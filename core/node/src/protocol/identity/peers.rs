@@ -312,7 +312,7 @@ impl Identity {
             return;
         }
         self.recorded_peers.insert(peer, known);
-        cx.lease_guard.on_accept(peer, nonce, &cx.shared.config);
+        cx.shared.lease_guard.on_accept(peer, nonce, &cx.shared.config);
         let before = cx.shared.accepted_peers.insert(peer, (incarnation, boot));
         cx.send(peer, Body::Identity(IdentityMessage::Known { boot, nonce }));
         if before == Some((incarnation, boot)) {

@@ -34,7 +34,7 @@ const SAVE_REQUEST_TIMEOUTS: u64 = 2;
 impl Identity {
     /// Returns whether this node serves its region while it waits for a majority.
     pub(crate) fn serves_region(&self, cx: &Context<'_>) -> bool {
-        self.status == IdentityStatus::Returning && cx.restart.limited == Service::Region
+        self.status == IdentityStatus::Returning && cx.shared.restart.limited == Service::Region
     }
 
     /// Returns whether this node may coordinate a write for a peer.
@@ -56,16 +56,16 @@ impl Identity {
     pub(super) fn serve_without_majority(&mut self, cx: &mut Context<'_>) {
         let (waited, timeout) = (cx.instant().since(self.wait_for_all_until), cx.shared.config.request_timeout);
         let is_pending = self.pending.values().any(|purpose| matches!(purpose, PendingWrite::RegionalReturn));
-        if waited < timeout || cx.restart.limited == Service::Region || is_pending {
+        if waited < timeout || cx.shared.restart.limited == Service::Region || is_pending {
             return;
         }
-        if waited >= timeout.times(LOCAL_READS_REQUEST_TIMEOUTS) && cx.restart.limited == Service::None {
+        if waited >= timeout.times(LOCAL_READS_REQUEST_TIMEOUTS) && cx.shared.restart.limited == Service::None {
             sometimes!(cx, "identity: restarted node answers reads alone");
-            cx.restart.limited = Service::LocalReads;
+            cx.shared.restart.limited = Service::LocalReads;
         }
         if self.is_confirmed_by_region(cx.shared) && self.catch_up_source(cx).is_none() {
-            let unconfirmed = *cx.restart.unconfirmed.get_or_insert(self.lineage);
-            cx.restart.unconfirmed_position = Some(unconfirmed.since);
+            let unconfirmed = *cx.shared.restart.unconfirmed.get_or_insert(self.lineage);
+            cx.shared.restart.unconfirmed_position = Some(unconfirmed.since);
             let lineage = Lineage { has_counted: true, ..self.lineage };
             let facts = [Fact::Lineage(lineage), Fact::UnconfirmedLineage(Some(unconfirmed))];
             let token = cx.persist_all(Owner::Identity, facts.into_iter());
@@ -109,12 +109,12 @@ impl Identity {
     /// Saves the log positions of the region's other members, if there have been writes and a save is due.
     pub(crate) fn save_positions(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
-        let is_due = cx.restart.saves_due > 0 && cx.instant() >= cx.restart.next_save_at;
+        let is_due = cx.shared.restart.saves_due > 0 && cx.instant() >= cx.shared.restart.next_save_at;
         if !is_due || !cluster.has_regions() || cluster.version() < ClusterVersion(3) {
             return;
         }
-        cx.restart.saves_due -= 1;
-        cx.restart.next_save_at = cx.instant() + cx.shared.config.request_timeout.times(SAVE_REQUEST_TIMEOUTS);
+        cx.shared.restart.saves_due -= 1;
+        cx.shared.restart.next_save_at = cx.instant() + cx.shared.config.request_timeout.times(SAVE_REQUEST_TIMEOUTS);
         let positions = self.peer_positions().filter(|known| cx.shared.is_in_region(known.peer)).collect();
         let token = cx.persist(Owner::Identity, Fact::PeerPositions(positions));
         self.pending.insert(token, PendingWrite::Positions);

@@ -41,7 +41,7 @@ impl BalanceCheck {
         let awaited: BTreeMap<_, _> = down.map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
         let may_return = |node| awaited.get(&node).is_some_and(|since| now < *since + grace);
         let abandoned: Vec<NodeId> = cx.abandoned_members().collect();
-        let full: Vec<NodeId> = cx.full_disks.members().collect();
+        let full: Vec<NodeId> = cx.shared.full_disks.members().collect();
         let change =
             cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &abandoned, &full);
         let change = change.or_else(|| cluster.plan_chain_order(is_up));

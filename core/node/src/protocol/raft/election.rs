@@ -98,7 +98,7 @@ impl Raft {
         (is_pre_vote, is_transfer): (bool, bool),
     ) {
         // A leader transfers leadership only when that is safe.
-        if !is_transfer && cx.lease_guard.is_unsafe_leader(from, cx.instant()) {
+        if !is_transfer && cx.shared.lease_guard.is_unsafe_leader(from, cx.instant()) {
             return;
         }
         let shortest = cx.shared.config.election_timeout;

@@ -27,7 +27,7 @@ impl Raft {
         if !matches!(self.role, Role::Follower { leader: Some(leader) } if leader == from) {
             self.become_follower(Some(from));
         }
-        if !cx.lease_guard.is_mismatched(from) {
+        if !cx.shared.lease_guard.is_mismatched(from) {
             Self::expect_leases(cx);
         }
         self.leader_contact_at = Some(cx.instant());

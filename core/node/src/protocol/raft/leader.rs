@@ -306,7 +306,7 @@ impl Raft {
         let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
         let last = self.log.last().epoch;
         let can_lead = |(node, state): &(&NodeId, &Progress)| {
-            let is_safe = !cx.lease_guard.is_unsafe_leader(**node, cx.instant());
+            let is_safe = !cx.shared.lease_guard.is_unsafe_leader(**node, cx.instant());
             is_safe && state.matched >= last && !cx.shared.cluster.is_leaving(**node) && self.is_up(cx, **node)
         };
         let candidates: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();

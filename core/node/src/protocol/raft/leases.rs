@@ -50,7 +50,7 @@ impl Raft {
             return;
         }
         let (now, request_id) = (cx.instant(), cx.random_u64());
-        cx.shared.lease.on_requested(cx.lease_renewals, now, request_id, &cx.shared.config);
+        cx.shared.lease.on_requested(&mut cx.shared.lease_renewals, now, request_id, &cx.shared.config);
         for node in candidates {
             cx.send(node, Body::ConfigLog(ConfigLogMessage::AskLease { name: request_id }));
         }
@@ -63,7 +63,7 @@ impl Raft {
             let (_, leader) = self.leader(cx.shared);
             return leader.into_iter().collect();
         }
-        match cx.lease_renewals.grantor {
+        match cx.shared.lease_renewals.grantor {
             Some(grantor) if !cx.shared.lease.has_expired(cx.instant()) => Vec::from([grantor]),
             Some(_) | None => self.voters(cx.shared).iter().map(|voter| voter.node).collect(),
         }
@@ -74,8 +74,8 @@ impl Raft {
         let min_epoch = self.log.last().epoch;
         let is_leadership_confirmed =
             self.majority_heartbeat_time(cx).is_some_and(|sent| now + timeout.clock_drift() < sent + timeout);
-        let is_mismatched = cx.lease_guard.is_mismatched(from)
-            || self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_mismatched(voter.node));
+        let is_mismatched = cx.shared.lease_guard.is_mismatched(from)
+            || self.voters(cx.shared).iter().any(|voter| cx.shared.lease_guard.is_mismatched(voter.node));
         let Role::Leader(leader) = &mut self.role else { return };
         let LeaseGrants { expiry: until, blocked_until, is_transferring, .. } = &mut leader.granted;
         if !is_leadership_confirmed
@@ -86,28 +86,28 @@ impl Raft {
             return sometimes!(cx, "leases: a lease request is denied");
         }
         until.insert(from, now + lease + lease.clock_drift());
-        cx.lease_guard.extend(now + lease + lease.clock_drift());
+        cx.shared.lease_guard.extend(now + lease + lease.clock_drift());
         cx.send(from, Body::ConfigLog(ConfigLogMessage::Lease { name: request_id, since: min_epoch }));
     }
 
     pub(super) fn on_lease(cx: &mut Context<'_>, from: NodeId, request_id: u64, min_epoch: Epoch) {
         // A leader of release 0.1.0 grants without comparing settings.
-        if !cx.lease_guard.is_mismatched(from)
-            && cx.shared.lease.on_granted(cx.lease_renewals, request_id, min_epoch, &cx.shared.config)
+        if !cx.shared.lease_guard.is_mismatched(from)
+            && cx.shared.lease.on_granted(&mut cx.shared.lease_renewals, request_id, min_epoch, &cx.shared.config)
         {
-            cx.lease_renewals.grantor = Some(from);
+            cx.shared.lease_renewals.grantor = Some(from);
         }
     }
 
     /// Assumes that a lease granted with this node's support may be valid for a full lease horizon from now.
     pub(super) fn expect_leases(cx: &mut Context<'_>) {
-        cx.lease_guard.extend(cx.instant() + cx.shared.config.lease_horizon());
+        cx.shared.lease_guard.extend(cx.instant() + cx.shared.config.lease_horizon());
     }
 
     /// Returns whether a change of the voter set could leave a majority that knows nothing of an outstanding lease. One
     /// change cannot, since adjacent majorities intersect, so it is enough to check the current voters before each.
     pub(super) fn must_keep_voters(&self, cx: &Context<'_>) -> bool {
-        self.voters(cx.shared).iter().any(|voter| cx.lease_guard.is_unsafe_leader(voter.node, cx.instant()))
+        self.voters(cx.shared).iter().any(|voter| cx.shared.lease_guard.is_unsafe_leader(voter.node, cx.instant()))
     }
 
     /// Returns whether the leases of all members that a change would exclude from a chain have expired. If not, none

@@ -51,7 +51,7 @@ impl Raft {
         let recovery = Entry { term, known: fork, change };
         state.merge_row(ClusterRow::Applied(EntryId { term, epoch: Epoch(first.0 - 1) }));
         apply_next(&mut state, &recovery);
-        cx.recoveries.learn(first, &recovery, config);
+        cx.shared.recoveries.learn(first, &recovery, config);
         // A majority may have committed the remaining entries, so they are repeated under new epochs.
         for entry in self.entries_after(fork) {
             let known = if entry.known > fork { Epoch(first.0 + entry.known.0 - fork.0) } else { entry.known };
@@ -77,7 +77,7 @@ impl Raft {
             self.become_follower(None);
             // The leader of the new history does not know of this lease.
             cx.shared.lease = ReadLease::default();
-            *cx.lease_renewals = LeaseRenewals::default();
+            cx.shared.lease_renewals = LeaseRenewals::default();
         }
         self.flush(cx);
     }
@@ -98,12 +98,13 @@ impl Raft {
     /// Sends a node of an earlier history the recoveries since, and a snapshot if they have kept its log up to `epoch`.
     pub(super) fn answer_earlier_history(&self, cx: &mut Context<'_>, to: NodeId, epoch: Epoch) {
         let (applied, config) = (cx.shared.cluster.epoch(), &cx.shared.config);
-        let is_included = cx.recoveries.includes(applied, epoch, config);
+        let is_included = cx.shared.recoveries.includes(applied, epoch, config);
         let to_message = |(first, entry): (Epoch, &Entry)| ConfigLogMessage::Entries {
             after: Epoch(first.0 - 1),
             entries: [entry.clone()].into(),
         };
-        let recoveries: Vec<ConfigLogMessage> = cx.recoveries.leading_to(applied, config).map(to_message).collect();
+        let recoveries: Vec<ConfigLogMessage> =
+            cx.shared.recoveries.leading_to(applied, config).map(to_message).collect();
         recoveries.into_iter().for_each(|message| cx.send(to, Body::ConfigLog(message)));
         if is_included {
             self.send_snapshot(cx, to);
@@ -115,17 +116,17 @@ impl Raft {
     pub(crate) fn on_later_history(&mut self, cx: &mut Context<'_>, message: ConfigLogMessage, learned: Epoch) -> bool {
         let latest = self.committed.max(learned);
         if let ConfigLogMessage::Entries { after, entries } = &message {
-            entries.iter().take(1).for_each(|entry| cx.recoveries.learn(after.next(), entry, &cx.shared.config));
+            entries.iter().take(1).for_each(|entry| cx.shared.recoveries.learn(after.next(), entry, &cx.shared.config));
         }
-        if cx.recoveries.is_given_up(latest, &cx.shared.config) {
+        if cx.shared.recoveries.is_given_up(latest, &cx.shared.config) {
             sometimes!(cx, "recovery: a node has changes that a forced recovery gave up");
             return true;
         }
         // If the recoveries were lost or overtaken, the next fetch repeats them. An empty node needs them too: it may be
         // the one that a member of an earlier history asks.
         if let ConfigLogMessage::State { read: applied, rows } = message
-            && cx.recoveries.is_complete(applied.epoch, &cx.shared.config)
-            && cx.recoveries.includes(applied.epoch, latest, &cx.shared.config)
+            && cx.shared.recoveries.is_complete(applied.epoch, &cx.shared.config)
+            && cx.shared.recoveries.includes(applied.epoch, latest, &cx.shared.config)
         {
             sometimes!(cx, "recovery: a node follows the history of a forced recovery");
             self.change_history(cx, applied, rows);

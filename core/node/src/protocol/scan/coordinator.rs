@@ -204,7 +204,7 @@ impl Scan {
         let (recipients, resend) = (self.recipients(cx, self.round.sends), cx.shared.config.resend_interval);
         recipients.iter().for_each(|node| cx.send(*node, request.clone()));
         let reply_time =
-            recipients.iter().map(|node| cx.round_trips.timeout(*node, resend)).fold(resend, Duration::max);
+            recipients.iter().map(|node| cx.shared.round_trips.timeout(*node, resend)).fold(resend, Duration::max);
         let interval = reply_time.as_micros() << self.round.sends.min(BACKOFF_STEPS);
         self.resend_at = cx.instant() + Duration::from_micros(interval);
         self.round.sends += 1;

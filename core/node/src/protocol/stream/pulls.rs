@@ -37,13 +37,14 @@ pub(super) struct SourceLoad {
 impl SentPull {
     pub(super) fn new(cx: &mut Context<'_>, source: NodeId) -> Self {
         let now = cx.instant();
-        let window = cx.stream_windows.entry(source).or_default();
+        let window = cx.shared.stream_windows.entry(source).or_default();
         Self { source, byte_departure: window.bytes.departure(now), pull_departure: window.pulls.departure(now) }
     }
 
     pub(super) fn on_answered(self, cx: &mut Context<'_>, bytes: usize) {
         let (link, now) = (cx.link(self.source), cx.instant());
-        let window = cx.stream_windows.get_mut(&self.source).expect("a window outlives the pulls that it counts");
+        let window =
+            cx.shared.stream_windows.get_mut(&self.source).expect("a window outlives the pulls that it counts");
         window.bytes.on_ack(link, now, self.byte_departure, bytes);
         window.pulls.on_ack(link, now, self.pull_departure, 1);
     }
@@ -61,7 +62,7 @@ impl SentPull {
             return cx.instant() + backoff.min(link.timeout());
         }
         // A batch takes an unknown time to cross a thin link, and a second copy would delay it further.
-        cx.instant() + cx.stream_windows[&self.source].bytes.timeout(link)
+        cx.instant() + cx.shared.stream_windows[&self.source].bytes.timeout(link)
     }
 }
 
@@ -80,13 +81,13 @@ pub(super) fn batch_bytes(cx: &Context<'_>, source: NodeId, load: SourceLoad) ->
     if !link.is_distant() {
         return Some(if config.refill_share < 100 { smallest } else { base });
     }
-    let window = cx.stream_windows.get(&source).cloned().unwrap_or_default();
+    let window = cx.shared.stream_windows.get(&source).cloned().unwrap_or_default();
     let mut bytes = window.bytes.size(link, config.hint_window_bytes as usize) as u64;
     let mut pulls = window.pulls.size(link, BASE_STREAMS) as u64;
-    if cx.rebuilds.rate > 0 {
+    if cx.shared.rebuilds.rate > 0 {
         // The rate limit is charged when a batch arrives. Half a second of it bounds the burst until then.
-        bytes = bytes.min(cx.rebuilds.rate / 2);
-        pulls = pulls.min(cx.rebuilds.rate / 2 / u64::from(smallest.max(1))).max(1);
+        bytes = bytes.min(cx.shared.rebuilds.rate / 2);
+        pulls = pulls.min(cx.shared.rebuilds.rate / 2 / u64::from(smallest.max(1))).max(1);
     }
     let share = bytes / pulls.min(load.streams as u64);
     ((load.unanswered_pulls as u64) < pulls).then_some(share.clamp(smallest.into(), largest.into()) as u32)

@@ -124,13 +124,13 @@ impl StreamTarget {
             next = due.filter(|at| *at > now).fold(next, Instant::min);
         }
         if self.streams.is_empty() && self.waiting.is_empty() {
-            cx.stream_windows.clear();
+            cx.shared.stream_windows.clear();
         }
         self.wake_at = (!self.streams.is_empty() || !self.waiting.is_empty()).then_some(next);
     }
 
     fn next_pull_at(&self, cx: &Context<'_>) -> Instant {
-        self.pause_until.max(cx.rebuilds.next_request_at())
+        self.pause_until.max(cx.shared.rebuilds.next_request_at())
     }
 
     fn is_current(&self, stream: &Stream) -> bool {
@@ -251,7 +251,7 @@ impl StreamTarget {
             return;
         };
         let cursor = Cursor { after: Some(last.clone()), is_complete: batch.is_last, ..stream.cursor };
-        cx.rebuilds.on_received(cx.now.monotonic, batch.rows.len());
+        cx.shared.rebuilds.on_received(cx.now.monotonic, batch.rows.len());
         self.received_bytes +=
             rows.iter().map(|(key, record)| (key.bytes().len() + record.value_bytes()) as u64).sum::<u64>();
         let merges =

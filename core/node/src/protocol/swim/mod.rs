@@ -322,7 +322,7 @@ impl Membership {
             MemberState::Alive if before == MemberState::Alive => {}
             MemberState::Alive => {
                 cx.shared.reachability.on_member_state(of, false);
-                cx.outages.on_alive(of);
+                cx.shared.outages.on_alive(of);
                 cx.notice(MembershipNotice::Alive { node: of });
             }
             MemberState::Suspect => {
@@ -332,7 +332,7 @@ impl Membership {
             }
             MemberState::Down => {
                 cx.shared.reachability.on_member_state(of, true);
-                cx.outages.on_down(of, cx.instant());
+                cx.shared.outages.on_down(of, cx.instant());
                 cx.notice(MembershipNotice::Down { node: of });
             }
         }

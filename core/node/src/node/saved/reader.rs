@@ -1,9 +1,8 @@
-//! Decodes the node state with which a node recording begins, as written by this build or by a release.
+//! A postcard deserializer that reads today's types from a node's saved form, also as an earlier release has written it.
 //!
-//! The state is the postcard encoding of [`Node`], which names no fields. A node that has just started has empty
-//! collections, so its encoding hardly depends on the release. A recording can also begin in the middle of a run, and then
-//! holds structs that have changed since release 0.2.0. [`Reader`] reads today's types from those bytes, and
-//! [`Reader::field`] lists the differences.
+//! A node that has just started has empty collections, so its saved form hardly depends on the release. A recording can also
+//! begin in the middle of a run, and then holds structs that have changed since. [`Reader::begin_field`] lists the
+//! differences.
 
 use crate::node::Node;
 use alloc::vec::Vec;
@@ -13,15 +12,32 @@ use serde::de::value::U32Deserializer;
 use serde::de::{DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// The field before which the state of release 0.2.0 ends.
-const END: (&str, &str) = ("InitializedNode", "recoveries");
+/// The encoding of a field that was not saved: zero, `false`, `None` or empty.
+const ZEROS: &[u8] = &[0; 16];
 
-/// A postcard deserializer for the layout of release 0.2.0.
-struct Reader<'de> {
+/// The release that has written the input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Release {
+    /// Release 0.2.0, or an earlier one.
+    UpTo020,
+    /// Release 0.3.0, or a later one. They differ only in the parts at the end.
+    Later,
+}
+
+/// What the input holds for a field of today's struct.
+enum Field {
+    Saved,
+    Missing,
+    /// The struct ends before this field.
+    End,
+}
+
+pub(super) struct Reader<'de> {
     input: &'de [u8],
-    /// Whether the next value is an option that was recorded as its content alone.
+    release: Release,
+    /// Whether the next value is an option that was saved as its content alone.
     is_some_implied: bool,
-    /// Whether the next value is an enum that was recorded as the content of its first variant alone.
+    /// Whether the next value is an enum that was saved as the content of its first variant alone.
     is_first_variant_implied: bool,
 }
 
@@ -36,46 +52,44 @@ struct Fields<'a, 'de> {
     reader: &'a mut Reader<'de>,
     container: &'static str,
     names: core::slice::Iter<'static, &'static str>,
-    has_ended: bool,
-}
-
-/// Returns the node that `bytes` encode, or `None` if they are corrupt or have a layout that this build does not know.
-pub fn decode(bytes: &[u8]) -> Option<Node> {
-    // A later state is longer than that of 0.2.0, so it leaves bytes over here.
-    let mut reader = Reader { input: bytes, is_some_implied: false, is_first_variant_implied: false };
-    if let Ok(mut node) = Node::deserialize(&mut reader)
-        && reader.input.is_empty()
-    {
-        // That release did not record which transfer a record in flight belongs to. The hints remain, and are sent again.
-        node.abandon_hint_transfers();
-        return Some(node);
-    }
-
-    let (node, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(node)
 }
 
 impl<'de> Reader<'de> {
-    /// Reads a field of one of today's structs.
-    fn field<S: DeserializeSeed<'de>>(&mut self, container: &str, name: &str, seed: S) -> Result<S::Value, Error> {
-        match (container, name) {
+    /// Returns the node that `input` encodes, if it leaves no byte over.
+    pub(super) fn read_all(input: &'de [u8], release: Release) -> Option<Node> {
+        let mut reader = Self::new(input, release);
+        let node = Node::deserialize(&mut reader).ok()?;
+        reader.input.is_empty().then_some(node)
+    }
+
+    fn new(input: &'de [u8], release: Release) -> Self {
+        Self { input, release, is_some_implied: false, is_first_variant_implied: false }
+    }
+
+    /// Prepares to read a field of one of today's structs, and skips the removed fields that came before it.
+    fn begin_field(&mut self, container: &str, name: &str) -> Result<Field, Error> {
+        if self.release == Release::Later {
+            return Ok(Field::Saved);
+        }
+        Ok(match (container, name) {
+            ("SavedNode", "recoveries") => Field::End,
             ("Contact", "silence") | ("Flow", "successor_lag") => {
                 self.is_some_implied = true;
-                seed.deserialize(self)
+                Field::Saved
             }
             ("UnconfirmedRead", "result") => {
                 let _key: Bytes = self.take()?;
                 self.is_first_variant_implied = true;
-                seed.deserialize(self)
+                Field::Saved
             }
             ("InFlightRecord", "is_stale") => {
                 let _bytes: usize = self.take()?;
-                seed.deserialize(self)
+                Field::Saved
             }
             ("MerkleDiff", "window") => {
                 // The comparison of the first differing partition starts again.
                 let _progress: (Option<Vec<u64>>, [u64; 4], Option<Bytes>) = self.take()?;
-                added(seed)
+                Field::Missing
             }
             ("Backoff", "length")
             | ("Contact" | "Flow", _)
@@ -86,9 +100,9 @@ impl<'de> Reader<'de> {
             | ("Page", "chain" | "rows" | "scans")
             | ("PartitionTransfer", "compared_at" | "unacknowledged")
             | ("PendingUpdate", "sent_at")
-            | ("Stream", "source" | "sent") => added(seed),
-            _ => seed.deserialize(self),
-        }
+            | ("Stream", "source" | "sent") => Field::Missing,
+            _ => Field::Saved,
+        })
     }
 
     fn take<T: Deserialize<'de>>(&mut self) -> Result<T, Error> {
@@ -96,11 +110,6 @@ impl<'de> Reader<'de> {
         self.input = rest;
         Ok(value)
     }
-}
-
-/// Returns the value of a field that was not recorded: zero, `false`, `None` or empty.
-fn added<'de, S: DeserializeSeed<'de>>(seed: S) -> Result<S::Value, Error> {
-    seed.deserialize(&mut postcard::Deserializer::from_bytes(&[0; 16]))
 }
 
 /// Leaves values without parts to postcard.
@@ -171,7 +180,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(Fields { reader: self, container, names: names.iter(), has_ended: false })
+        visitor.visit_seq(Fields { reader: self, container, names: names.iter() })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -222,6 +231,11 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
         self.remaining = remaining;
         seed.deserialize(&mut *self.reader).map(Some)
     }
+
+    /// As in postcard, the length is unknown if fewer bytes than elements remain.
+    fn size_hint(&self) -> Option<usize> {
+        (self.remaining <= self.reader.input.len()).then_some(self.remaining)
+    }
 }
 
 impl<'de> MapAccess<'de> for Elements<'_, 'de> {
@@ -241,10 +255,15 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some(&name) = self.names.next() else { return Ok(None) };
-        self.has_ended |= (self.container, name) == END;
-        if self.has_ended {
-            return Ok(None);
-        }
-        self.reader.field(self.container, name, seed).map(Some)
+        let mut zeros = Reader::new(ZEROS, Release::Later);
+        let reader = match self.reader.begin_field(self.container, name)? {
+            Field::Saved => &mut *self.reader,
+            Field::Missing => &mut zeros,
+            Field::End => {
+                self.names = [].iter();
+                return Ok(None);
+            }
+        };
+        seed.deserialize(reader).map(Some)
     }
 }
