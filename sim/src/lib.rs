@@ -28,7 +28,7 @@
 //! | `debug/`, `action.rs` | the time-travel debugger (snapshots, breakpoints, branches) and its event descriptions |
 //! | `exhaustive/` | bounded model checking of one key and of Raft elections |
 //! | `rng.rs`, `digest.rs`, `audit.rs` | random streams, determinism digests, and counts of faults and coverage points |
-//! | `table.rs`, `as_json.rs` | copy-on-write tables for cloned worlds, and the JSON encoding of plans in snapshots |
+//! | `table.rs`, `as_json.rs`, `saved_node.rs` | copy-on-write tables for cloned worlds; plans and nodes in snapshots |
 //! | `compat.rs` | aliases for the names of release 0.1.0 |
 #![forbid(unsafe_code)]
 
@@ -53,6 +53,7 @@ mod pairs;
 mod report;
 mod rng;
 mod run;
+mod saved_node;
 mod sweep;
 mod table;
 mod world;

@@ -76,11 +76,14 @@ pub(crate) enum Purpose {
 }
 
 /// An independent stream of random numbers.
+///
+/// The draws are not inlined: the generators make hundreds of them, and each would get its own copy of ChaCha.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Stream(ChaCha8Rng);
 
 impl Stream {
     /// Creates the stream for `seed` and `purpose`. `index` distinguishes links, disks and clients.
+    #[inline(never)]
     pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> Self {
         let mut key = [0; 32];
         let mut mixer = SplitMix(seed);
@@ -94,11 +97,13 @@ impl Stream {
     }
 
     /// Returns 64 random bits.
+    #[inline(never)]
     pub(crate) fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     /// Returns 32 random bits.
+    #[inline(never)]
     pub(crate) fn next_u32(&mut self) -> u32 {
         self.0.next_u32()
     }
@@ -107,6 +112,7 @@ impl Stream {
     ///
     /// # Panics
     /// If `n` is 0.
+    #[inline(never)]
     pub(crate) fn below(&mut self, n: u64) -> u64 {
         assert!(n > 0, "the upper bound must be positive");
         // Lemire 2019: multiply, and reject the few words that would bias the result.

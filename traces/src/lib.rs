@@ -26,6 +26,7 @@ pub mod corpus;
 mod directive;
 mod environment;
 mod fault;
+mod json;
 mod kind;
 mod lines;
 pub mod names;
@@ -62,6 +63,7 @@ pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadSte
 #[doc(hidden)]
 pub mod internal {
     pub use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
+    pub use crate::json::Json;
     pub use crate::step_encoding::PlanSteps;
     pub use crate::workload::RealisticPlan;
 

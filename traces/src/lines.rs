@@ -1,5 +1,6 @@
 //! A strict JSON Lines reader with size limits. Every error names the file and the line.
 
+use crate::json::{to_text, to_tree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -66,12 +67,21 @@ impl Line<'_> {
     /// Deserializes the line. An unknown field is an error.
     pub(crate) fn parse<T: DeserializeOwned + Serialize>(&self) -> Result<T, LineError> {
         let parsed: T = serde_json::from_str(&self.text).map_err(|error| self.error(format_parse_error(&error)))?;
-        let known = serde_json::to_value(&parsed).expect("a deserialized value can be serialized");
+        self.check_fields(&to_text(&parsed), |text| serde_json::from_str::<T>(text).is_ok())?;
+        Ok(parsed)
+    }
+
+    /// Refuses a field that the line's type ignores. `known` is the parsed line, written again.
+    fn check_fields(&self, known: &str, is_valid: fn(&str) -> bool) -> Result<(), LineError> {
+        if known == self.text {
+            return Ok(());
+        }
+
         let mut read = Value::Object(self.fields.clone());
         let mut dropped = Vec::new();
-        find_dropped_fields(&read, &known, "", &mut dropped);
-        match dropped.iter().find(|(pointer, _)| is_ignored::<T>(&mut read, pointer)) {
-            None => Ok(parsed),
+        find_dropped_fields(&read, &to_tree(known), "", &mut dropped);
+        match dropped.iter().find(|(pointer, _)| is_ignored(&mut read, pointer, is_valid)) {
+            None => Ok(()),
             Some((_, name)) => Err(self.error(format!("unknown field `{name}`"))),
         }
     }
@@ -104,12 +114,12 @@ fn find_dropped_fields(read: &Value, known: &Value, at: &str, dropped: &mut Vec<
     }
 }
 
-/// Returns whether `T` accepts a line whatever the value of one field. No field of a trace takes a fraction.
-fn is_ignored<T: DeserializeOwned>(line: &mut Value, pointer: &str) -> bool {
+/// Returns whether a line is valid whatever the value of one field. No field of a trace takes a fraction.
+fn is_ignored(line: &mut Value, pointer: &str, is_valid: fn(&str) -> bool) -> bool {
     let replace =
         |line: &mut Value, value| std::mem::replace(line.pointer_mut(pointer).expect("the field was found"), value);
     let original = replace(line, Value::from(0.5));
-    let is_accepted = T::deserialize(&*line).is_ok();
+    let is_accepted = is_valid(&line.to_string());
     replace(line, original);
     is_accepted
 }
@@ -171,6 +181,6 @@ pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
 
 /// Appends a value as one line.
 pub(crate) fn push_line<T: Serialize>(text: &mut String, value: &T) {
-    text.push_str(&serde_json::to_string(value).expect("trace types have only string keys"));
+    text.push_str(&to_text(value));
     text.push('\n');
 }

@@ -4,6 +4,7 @@
 //! shown as two sides, and the fields named in `DURATION_FIELDS` are shown as durations.
 
 use crate::Fault;
+use crate::json::{to_text, to_tree};
 use serde_json::{Map, Value};
 use std::fmt;
 
@@ -14,7 +15,7 @@ const TIME_FIELDS: [&str; 2] = ["taken", "until"];
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ok(Value::Object(mut fields)) = serde_json::to_value(self) else { return Err(fmt::Error) };
+        let Value::Object(mut fields) = to_tree(&to_text(self)) else { return Err(fmt::Error) };
         f.write_str(self.kind().name())?;
         fields.remove("fault");
         take_affected_nodes(&mut fields).map_or(Ok(()), |nodes| write!(f, " {nodes}"))?;

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Edit {
     Reseed(u64),
-    AddFault(FaultRecord),
-    AddDirective(Directive),
+    AddFault(#[serde(with = "crate::as_json::unquoted")] FaultRecord),
+    AddDirective(#[serde(with = "crate::as_json::unquoted")] Directive),
     /// Delays a message in flight, or drops it if there is no delay.
     Intercept {
         message: MessageName,

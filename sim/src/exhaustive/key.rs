@@ -17,6 +17,7 @@ use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::io::message::Message;
 use quorate_node::io::storage_op::StoreOp;
+use quorate_node::node::saved;
 use quorate_node::storage::store::MapTree;
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::config::{BootstrapConfig, Config, Member};
@@ -301,7 +302,8 @@ impl State {
         let order: Vec<bool> = self.calls.iter().flat_map(|a| self.calls.iter().map(move |b| before(a, b))).collect();
         let calls: Vec<_> = self.calls.iter().map(|call| (call.invoked_at.is_some(), &call.response)).collect();
         let past = (&calls, &order, self.losses, self.crashes, &self.unaware, &in_flight);
-        let present = (&self.nodes, &self.rows, &self.pending_stores);
+        let nodes: Vec<_> = self.nodes.iter().map(|node| Some(saved::encode(node.as_ref()?, Vec::new()))).collect();
+        let present = (nodes, &self.rows, &self.pending_stores);
         let bytes = postcard::to_extend(&(past, present), Vec::new()).expect("the state is serializable");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }

@@ -211,8 +211,8 @@ impl World {
         let step = self.events;
         let node = (step / checkpoint_interval(step)) as usize % self.hosts.len();
         if let Some(running) = self.hosts.all[node].running() {
-            let mut state = postcard::to_extend(&running.node, std::mem::take(&mut self.checkpoint_buffer))
-                .expect("a node is serializable");
+            let mut state =
+                quorate_node::node::saved::encode(&running.node, std::mem::take(&mut self.checkpoint_buffer));
             self.digest.fold(node as u64, xxhash_rust::xxh3::xxh3_64(&state));
             state.clear();
             self.checkpoint_buffer = state;

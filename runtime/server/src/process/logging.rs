@@ -9,10 +9,11 @@ use std::sync::OnceLock;
 use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use quorate_console::{error, warn};
 use quorate_storage::is_catching_panics;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{Handle, Layer as Reloadable};
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
+use tracing_subscriber::{Layer, Registry, fmt};
 
 use crate::config::LogSection;
 use crate::observe::log_tail::log_tail;
@@ -21,7 +22,7 @@ type FormatLayer = Box<dyn Layer<Registry> + Send + Sync>;
 type ReloadableFormat = Reloadable<FormatLayer, Registry>;
 type Filtered = tracing_subscriber::layer::Layered<ReloadableFormat, Registry>;
 
-static RELOAD_HANDLES: OnceLock<(Handle<FormatLayer, Registry>, Handle<EnvFilter, Filtered>)> = OnceLock::new();
+static RELOAD_HANDLES: OnceLock<(Handle<FormatLayer, Registry>, Handle<Targets, Filtered>)> = OnceLock::new();
 
 /// Installs the global logger with the given settings.
 pub(super) fn start(log: &LogSection) {
@@ -45,8 +46,10 @@ pub(super) fn reconfigure(log: &LogSection) {
     }
 }
 
-fn filter(log: &LogSection) -> EnvFilter {
-    EnvFilter::new(format!("quorate_runtime={0},quorate={0}", log.level))
+/// Passes the events of our own crates, whose names all begin with `quorate`.
+fn filter(log: &LogSection) -> Targets {
+    // The loader refuses an unknown level, but a program that embeds the server can set any.
+    Targets::new().with_target("quorate", log.level.parse().unwrap_or(LevelFilter::ERROR))
 }
 
 fn format_layer(log: &LogSection) -> FormatLayer {

@@ -12,6 +12,8 @@
 //! then has a different digest.
 
 use super::{Header, SnapshotError, verify_checksum};
+use quorate_traces::Plan;
+use quorate_traces::internal::Json;
 
 pub(super) const MAGIC: &[u8; 8] = b"QSNAP\x00\x00\x01";
 
@@ -25,7 +27,7 @@ pub(super) fn read_header(bytes: &[u8]) -> Result<Header, SnapshotError> {
     let (writer, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize).ok_or(SnapshotError::Damaged)?;
     let core: String = postcard::from_bytes(writer).map_err(|_| SnapshotError::Damaged)?;
     let (plan, rest) = postcard::take_from_bytes(verify_checksum(rest)?).map_err(|_| SnapshotError::Damaged)?;
-    match (serde_json::from_str(plan), read_events_and_digest(rest)) {
+    match (Plan::from_json(plan), read_events_and_digest(rest)) {
         (Ok(plan), Some((events, digest))) => Ok(Header { core, events, digest, plan, edits: Vec::new() }),
         (Err(_), _) | (_, None) => Err(SnapshotError::OtherBuild { core }),
     }

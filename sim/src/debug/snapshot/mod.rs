@@ -69,6 +69,7 @@ struct Header {
     events: u64,
     #[serde(with = "names::digest")]
     digest: u64,
+    #[serde(with = "crate::as_json::unquoted")]
     plan: Plan,
     edits: Vec<EditAt>,
 }
@@ -84,7 +85,6 @@ impl Session {
             edits: self.edits.clone(),
         };
         let header = serde_json::to_vec(&header).expect("the header is serializable");
-        // The digest also uses `to_extend`, so the serializer of a node is compiled only once.
         encode(&header, &postcard::to_extend(&*self.world, Vec::new()).expect("the world is serializable"))
     }
 

@@ -119,6 +119,7 @@ pub(crate) struct SentHashes {
 /// A running process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Running {
+    #[serde(with = "crate::saved_node")]
     pub(crate) node: Node,
     pub(crate) store: Store<SimTree>,
     /// The batch in flight, and the result of writing it.
