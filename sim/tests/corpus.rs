@@ -1,5 +1,6 @@
 //! Checks that every committed trace gives its expected result and has a description.
 
+use crate::scaled::scaled;
 use quorate_sim::failure::{FailureContext, format_failure, trace};
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, generate, run};
@@ -12,6 +13,7 @@ fn corpus_dir() -> &'static Path {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_committed_trace_gives_its_expected_result() {
     let traces = load_all(corpus_dir()).expect("the corpus is readable");
     assert!(traces.len() >= 4);
@@ -71,7 +73,7 @@ fn every_committed_trace_has_a_description() {
 fn trace_replays_independently_of_generator() {
     // Different options simulate a different version of the generator.
     let other = GenerateOptions { ops: Some(7), ..GenerateOptions::default() };
-    for seed in 0..10 {
+    for seed in 0..scaled(1, 10) {
         let plan = generate(seed, &GenerateOptions::default());
         assert_ne!(generate(seed, &other), plan);
         let report = run(&plan);

@@ -1,6 +1,7 @@
 //! Determinism tests: a seed gives the same run within one process, in another process, and after a round trip through
 //! a trace file.
 
+use crate::scaled::scaled;
 use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
 use quorate_core::{Effect, Effects};
 use quorate_sim::generate::Scenario;
@@ -13,7 +14,7 @@ const CHILD: &str = "QUORATE_DETERMINISM_CHILD";
 fn digests() -> String {
     let mut text = String::new();
     for scenario in [Scenario::Default, Scenario::Network, Scenario::Disk] {
-        for seed in 0..60 {
+        for seed in 0..scaled(1, 60) {
             let report = run(&generate(seed, &GenerateOptions::of(scenario)));
             text.push_str(&format!("{} {seed} {:016x} {}\n", scenario.name(), report.digest, report.events));
         }
@@ -37,7 +38,7 @@ fn seed_gives_same_digest_in_two_processes() {
     child.args(["determinism::child_prints_its_digests", "--exact", "--nocapture"]).env(CHILD, "1");
     let output = child.output().expect("the test binary runs");
     let child_output = String::from_utf8_lossy(&output.stdout);
-    assert!(local_output.lines().count() == 180);
+    assert_eq!(local_output.lines().count(), scaled(3, 180));
     for line in local_output.lines() {
         assert!(child_output.contains(line), "the child process did not print: {line}");
     }
@@ -45,15 +46,17 @@ fn seed_gives_same_digest_in_two_processes() {
 
 #[test]
 fn different_seeds_give_different_digests() {
-    let mut digests: Vec<u64> = (0..50).map(|seed| run(&generate(seed, &GenerateOptions::default())).digest).collect();
+    let seeds = scaled(3, 50);
+    let mut digests: Vec<u64> =
+        (0..seeds).map(|seed| run(&generate(seed, &GenerateOptions::default())).digest).collect();
     digests.sort_unstable();
     digests.dedup();
-    assert_eq!(digests.len(), 50);
+    assert_eq!(digests.len() as u64, seeds);
 }
 
 #[test]
 fn plan_runs_identically_after_trace_round_trip() {
-    for seed in 0..40 {
+    for seed in 0..scaled(2, 40) {
         let plan = generate(seed, &GenerateOptions::default());
         let report = run(&plan);
         let trace = PlanTrace {
@@ -81,7 +84,7 @@ fn disabling_tracing_effects_changes_nothing_else() {
         _ => false,
     };
     let mut omitted = 0;
-    for seed in 0..20 {
+    for seed in 0..scaled(2, 20) {
         let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let (mut node, mut effects) = (trace.start.clone(), Effects::without_tracing());
@@ -106,7 +109,7 @@ fn grouping_messages_and_completions_changes_nothing() {
     use quorate_node::Input;
 
     let (mut grouped_messages, mut grouped_completions) = (0, 0);
-    for seed in 0..40 {
+    for seed in 0..scaled(2, 40) {
         let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let [mut single, mut grouped] = [(); 2].map(|()| quorate_core::internal::unwrap_node(trace.start.clone()));
@@ -145,12 +148,12 @@ fn grouping_messages_and_completions_changes_nothing() {
         }
         assert_eq!(format!("{grouped:?}"), format!("{single:?}"), "seed {seed}");
     }
-    assert!(grouped_messages.min(grouped_completions) > 100, "{grouped_messages} and {grouped_completions}");
+    assert!(grouped_messages.min(grouped_completions) > scaled(0, 100), "{grouped_messages} and {grouped_completions}");
 }
 
 #[test]
 fn recorded_node_replays_identically() {
-    for seed in 0..20 {
+    for seed in 0..scaled(2, 20) {
         let plan = generate(seed, &GenerateOptions::default());
         let (report, trace) = record(&plan, quorate_core::types::id::NodeId(1));
         assert_eq!(report, run(&plan), "recording does not change the run");

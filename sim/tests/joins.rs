@@ -1,5 +1,6 @@
 //! Tests nodes outside the bootstrap configuration, which do not serve until they are admitted, and operator commands.
 
+use crate::scaled::scaled;
 use quorate_node::types::id::NodeId;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, Session, TimeTravel, VerdictWord, generate, run};
@@ -35,13 +36,14 @@ fn joining_node_starts_on_time_and_is_not_a_member() {
 
 #[test]
 fn run_with_unadmitted_nodes_satisfies_all_properties() {
-    for seed in 0..40 {
+    for seed in 0..scaled(2, 40) {
         let report = run(&with_joins(Scenario::Default, seed));
         assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn operator_completes_every_kind_of_command() {
     let of_members = ["add", "replace", "remove", "remove --lost", "recover", "upgrade"];
     let of_settings = ["keyspace add", "keyspace levels", "keyspace replicas", "weight", "rebalance"];
@@ -68,7 +70,7 @@ fn operator_completes_every_kind_of_command() {
 
 #[test]
 fn snapshot_resumes_the_commands_in_progress() {
-    for seed in 0..8 {
+    for seed in 0..scaled(1, 8) {
         let plan = generate::generate_with_operator(seed, &GenerateOptions::default());
         let (whole, mut session) = (run(&plan), Session::new(&plan).expect("the plan is valid"));
         for quarter in 1..4 {

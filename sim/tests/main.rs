@@ -1,4 +1,4 @@
-//! The simulator's integration tests, in one executable. `wal_model` is support code.
+//! The simulator's integration tests, in one executable. `scaled` and `wal_model` are support code.
 
 mod corpus;
 mod determinism;
@@ -11,6 +11,7 @@ mod mutants;
 mod released_api;
 mod replacement;
 mod replay;
+mod scaled;
 mod scenarios;
 mod snapshots;
 mod wal_crash;

@@ -13,6 +13,7 @@ fn reached(report: &Report, point: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replacement_under_load_and_faults_satisfies_all_properties() {
     let (mut complete, mut admitted, mut aborted) = (0, 0, 0);
     for seed in 0..200 {

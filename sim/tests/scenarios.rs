@@ -1,5 +1,6 @@
 //! Small sweeps that check that each scenario serves its purpose.
 
+use crate::scaled::scaled;
 use quorate_node::types::id::NodeId;
 use quorate_sim::generate::Scenario;
 use quorate_sim::internal::generate_realistic;
@@ -27,6 +28,7 @@ fn run_sweep_with(
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_properties_hold_in_every_scenario() {
     for scenario in Scenario::ALL.into_iter().filter(|scenario| !scenario.fails_on_purpose()) {
         let summary = run_sweep(scenario, 10_000..10_050, 2);
@@ -36,13 +38,14 @@ fn all_properties_hold_in_every_scenario() {
 
 #[test]
 fn realistic_runs_require_service_and_get_it() {
-    for seed in 0..24 {
+    for seed in 0..scaled(1, 24) {
         let report = run(&generate_realistic(seed, &GenerateOptions::default()));
         assert_eq!(report.verdict, VerdictWord::Ok, "seed {seed}: {:?}", report.violations);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn election_timeout_below_the_round_trip_is_reported() {
     let plans = (0..100).map(|seed| generate_realistic(seed, &GenerateOptions::default()));
     let mut distant = plans.filter(|plan| plan.faults.is_empty() && plan.shape.net.region_penalty > 90_000);
@@ -53,6 +56,7 @@ fn election_timeout_below_the_round_trip_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_replica_quorums_are_not_linearizable() {
     let summary = run_sweep(Scenario::UnsafeQuorum, 0..30, 2);
     assert!(summary.failures() >= 8, "{} of 30", summary.failures());
@@ -60,21 +64,24 @@ fn single_replica_quorums_are_not_linearizable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_clocks_break_lease_reads_but_not_confirmed_reads() {
-    let sweep_with_leases =
-        |leases| run_sweep_with(GenerateOptions { leases, ..GenerateOptions::of(Scenario::SlowClock) }, 0..100, 2);
+    let sweep_with_leases = |leases, seeds| {
+        run_sweep_with(GenerateOptions { leases, ..GenerateOptions::of(Scenario::SlowClock) }, seeds, 2)
+    };
     assert!(
-        sweep_with_leases(true)
+        sweep_with_leases(true, 0..100)
             .bad
             .iter()
             .any(|bad| bad.signature.as_deref().is_some_and(|signature| signature.starts_with("members-alone")))
     );
-    assert_eq!(sweep_with_leases(false).bad, vec![]);
+    assert_eq!(sweep_with_leases(false, 0..300).bad, vec![]);
 }
 
 #[test]
 fn run_stops_at_first_non_linearizable_response() {
-    let reports = (0..200).map(|seed| run(&generate(seed, &GenerateOptions::of(Scenario::UnsafeQuorum))));
+    let seeds = scaled(6, 200);
+    let reports = (0..seeds).map(|seed| run(&generate(seed, &GenerateOptions::of(Scenario::UnsafeQuorum))));
     let mut stopped = 0;
     for report in reports.filter(|report| !report.violations.is_empty()) {
         let [violation] = report.violations.as_slice() else {
@@ -89,10 +96,11 @@ fn run_stops_at_first_non_linearizable_response() {
         );
         stopped += 1;
     }
-    assert!(stopped > 50, "{stopped} of 200");
+    assert!(stopped > scaled(0, 50), "{stopped} of {seeds}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn liveness_deadline_extends_for_long_workload() {
     // These clients are slow: thousands of operations remain two minutes after the faults heal.
     let options = GenerateOptions { ops: Some(2_000), faults: vec![], ..GenerateOptions::default() };
@@ -103,18 +111,20 @@ fn liveness_deadline_extends_for_long_workload() {
 
 #[test]
 fn sweep_result_is_independent_of_threads_and_shards() {
-    let one = run_sweep(Scenario::UnsafeQuorum, 0..40, 1);
-    assert_eq!(run_sweep(Scenario::UnsafeQuorum, 0..40, 3).digest, one.digest);
+    let seeds = || 0..scaled(4, 40);
+    let one = run_sweep(Scenario::UnsafeQuorum, seeds(), 1);
+    assert_eq!(run_sweep(Scenario::UnsafeQuorum, seeds(), 3).digest, one.digest);
     let mut merged = quorate_sim::runner::Summary::default();
     for shard in 0..3 {
         let options = GenerateOptions::of(Scenario::UnsafeQuorum);
-        let part = Sweep { options, seeds: 0..40, shard: (shard, 3), threads: 1, failures_max: None, micros: || 0 };
+        let part = Sweep { options, seeds: seeds(), shard: (shard, 3), threads: 1, failures_max: None, micros: || 0 };
         merged.merge(&sweep(&part, &|| false, &|_| {}));
     }
     assert_eq!((merged.seeds, merged.digest, &merged.bad), (one.seeds, one.digest, &one.bad));
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_fault_kind_affects_a_run_within_two_thousand_seeds() {
     let mut audit = quorate_sim::Audit::default();
     for first in (0..2_000).step_by(100) {
@@ -130,7 +140,7 @@ fn every_fault_kind_affects_a_run_within_two_thousand_seeds() {
 #[test]
 fn branched_run_is_not_checked_against_original_plan_expectations() {
     for (scenario, seed) in
-        [Scenario::CutOff, Scenario::Gossip].into_iter().flat_map(|of| (0..5).map(move |seed| (of, seed)))
+        [Scenario::CutOff, Scenario::Gossip].into_iter().flat_map(|of| (0..scaled(1, 5)).map(move |seed| (of, seed)))
     {
         let mut session = Session::new(&generate(seed, &GenerateOptions::of(scenario))).expect("the plan is valid");
         while session.now() < 2_000_000 && session.step() {}
@@ -141,6 +151,7 @@ fn branched_run_is_not_checked_against_original_plan_expectations() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flood_on_slow_node_takes_bounded_events_per_input() {
     const CLIENTS: u32 = 1_500;
     let mut plan = generate(1, &GenerateOptions::of(Scenario::Quiet));
@@ -169,7 +180,7 @@ impl Stopwatch for FrozenStopwatch {
 fn failing_plans_shrink_and_still_fail() {
     let failing = (0..).map(|seed| generate(seed, &GenerateOptions::of(Scenario::UnsafeQuorum)));
     // One of these plans shrinks only to 17 records unless the shrinker also tries other random choices.
-    for plan in failing.filter(|plan| run(plan).verdict == VerdictWord::Violation).take(6) {
+    for plan in failing.filter(|plan| run(plan).verdict == VerdictWord::Violation).take(scaled(1, 6)) {
         let shrunk = shrink(&plan, &FrozenStopwatch, 1).expect("the plan fails");
         assert_eq!(shrunk.report.first().map(|violation| violation.property), Some(Property::Linearizable));
         assert_eq!(run(&shrunk.plan), shrunk.report);

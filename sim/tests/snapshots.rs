@@ -1,5 +1,6 @@
 //! Tests for session snapshots, branching, time travel, bisection and failure analysis.
 
+use crate::scaled::scaled;
 use quorate_node::types::id::NodeId;
 use quorate_sim::bisect::bisect;
 use quorate_sim::causality::analyze_causes;
@@ -29,7 +30,7 @@ fn mix(value: u64) -> u64 {
 #[allow(clippy::disallowed_methods, reason = "the number of test cases does not affect any simulated run")]
 fn resumed_run_equals_uninterrupted_run() {
     let count = std::env::var("QUORATE_SNAPSHOT_PAIRS")
-        .map_or(200, |count| count.parse().expect("QUORATE_SNAPSHOT_PAIRS must be a number"));
+        .map_or(scaled(8, 200), |count| count.parse().expect("QUORATE_SNAPSHOT_PAIRS must be a number"));
     for seed in 0..count {
         // Every eighth seed uses a cluster that violates its guarantees, because a snapshot must also preserve the
         // oracle's state.
@@ -125,7 +126,7 @@ fn time_travel_restores_earlier_states() {
     }
     let end = time_travel.session().events();
     assert_eq!((end as usize, run(&plan).digest), (digests.len() - 1, time_travel.session().digest()));
-    for round in 0..60 {
+    for round in 0..scaled(4, 60) {
         let step = mix(round) % (end + 1);
         assert_eq!(time_travel.go_to(step), Halt::There);
         assert_eq!((time_travel.session().events(), time_travel.session().digest()), (step, digests[step as usize]));
@@ -191,6 +192,7 @@ fn bisect_finds_first_divergent_event() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shrunk_failure_contains_only_necessary_causes() {
     let plans = (0..).map(|seed| generate(seed, &GenerateOptions::of(Scenario::UnsafeQuorum)));
     let failing = plans.filter(|plan| run(plan).verdict == VerdictWord::Violation).take(8);

@@ -1,6 +1,7 @@
 //! Crash tests for the write-ahead log: randomized tests against a model, and exhaustive enumeration of crashes in a
 //! small log.
 
+use crate::scaled::scaled;
 use crate::wal_model::{Step, TestDisk, World, steps};
 use proptest::prelude::*;
 use quorate_node::storage::wal::{Disk, DiskError};
@@ -42,7 +43,7 @@ impl TestDisk for SimDisk {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 10_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: scaled(100, 10_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn recovered_records_are_a_prefix_containing_all_acknowledged(steps in steps()) {
@@ -71,6 +72,7 @@ fn append(label: u32, fill: u8, bytes: usize) -> Step {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_records_survive_every_crash_and_crash_during_recovery() {
     // The steps cover three segments (the first is recycled), batches of one to four sectors, a commit marker, and
     // consecutive records with equal bytes.

@@ -109,6 +109,7 @@ fn check_recovery(case: &str, intact: &SampleLog, disk: &SimDisk) -> Recovered {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_bit_flip_is_reported_or_harmless() {
     for with_commit_marker in [true, false] {
         let intact = sample_log(with_commit_marker);

@@ -146,7 +146,7 @@ impl Header {
     }
 
     fn write(&self, meta: &[u8], value: &[u8]) -> [u8; HEADER_BYTES] {
-        debug_assert_eq!(meta.len() + value.len(), self.payload_bytes());
+        assert_eq!(meta.len() + value.len(), self.payload_bytes());
         let mut bytes = [0; HEADER_BYTES];
         let flags = if self.is_last() { FLAG_LAST } else { 0 };
         bytes[0..4].copy_from_slice(&MAGIC);
@@ -215,7 +215,7 @@ impl Header {
     /// Otherwise returns `Malformed` for an unknown priority, or `UnexpectedKind`.
     pub(super) fn verify(&self, frame: &[u8]) -> Result<FrameKind, FrameError> {
         let payload = &frame[HEADER_BYTES..];
-        debug_assert_eq!(payload.len(), self.payload_bytes());
+        assert_eq!(payload.len(), self.payload_bytes());
         if crc32c_append(crc32c(&frame[..CHECKSUM_OFFSET]), payload) != u32_at(frame, CHECKSUM_OFFSET) {
             return Err(FrameError::Checksum);
         }
