@@ -5,8 +5,8 @@
 //! cargo bench -p quorate-sim --bench speed -- shipped seeds
 //! ```
 //!
-//! Rows: shipped, idle, busy, seeds, snapshot, large, start. `bench_host` measures the core alone. Each result
-//! is the best of three rounds, since other load can only slow a round down.
+//! Rows: shipped, idle, busy, seeds, snapshot, large, start. Each result is the best of three rounds, since other load
+//! can only slow a round down.
 
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;

@@ -1,0 +1,186 @@
+//! Benchmarks Quorate against Redis, etcd and Kvrocks on this machine, in alternating rounds.
+//!
+//! ```text
+//! cargo run --release --manifest-path runtime/benches/peers/Cargo.toml -- QUORATE ETCD [ROUNDS] [SECONDS] [SUITE...]
+//! ```
+//!
+//! It needs Linux, `redis-server`, etcd 3.4 or later and, to build, `protoc`. Keys have 14 bytes and values 100,
+//! and clusters three nodes. The last two suites need `kvrocks` in the `PATH`, and run only if they are named.
+//!
+//! | suite | compares |
+//! |---|---|
+//! | `memory`, `durable` | quorum keys with Redis, which has two replicas and a `WAIT` after each pipeline of writes; durable chain keys with quorum keys |
+//! | `etcd` | durable quorum and chain keys with etcd, at 50 clients |
+//! | `chains` | chain keys with etcd at 1 and 200 clients and in an open loop; reads through one to three members |
+//! | `kvrocks` | pipelined reads on one node with Kvrocks |
+//! | `zipfian` | one node with Kvrocks, both syncing every write: `GIGABYTES` (20) of 1 kB values, from a cold page cache |
+//!
+//! Members share this machine's cores, so read scaling on separate machines is estimated from the busiest one's CPU time.
+
+mod etcd;
+mod load;
+mod resp;
+mod servers;
+mod workload;
+mod zipfian;
+
+use anyhow::{Context, Result, bail, ensure};
+use load::{Access, Load, Measurement, Target};
+use servers::{Cluster, Processes};
+use std::time::Duration;
+use workload::Kind;
+
+const SUITES: [&str; 6] = ["memory", "durable", "etcd", "chains", "kvrocks", "zipfian"];
+const DEFAULT_SUITES: usize = 4;
+const CHAIN_KINDS: [Kind; 3] = [Kind::Put, Kind::Get, Kind::Swap];
+
+struct Bench {
+    quorate: String,
+    etcd: String,
+    rounds: usize,
+    time: Duration,
+}
+
+impl Bench {
+    async fn against_redis(&self, is_durable: bool) -> Result<()> {
+        let quorate = Cluster::quorate(&self.quorate, if is_durable { "lsm" } else { "memory" }, 3)?;
+        let redis = Cluster::redis(is_durable)?;
+        let target = |cluster, access| Target { cluster, access, nodes: 1, keys: 100_000 };
+        let sides = [target(&quorate, Access::Quorum), target(&redis, Access::Redis)];
+        for side in sides {
+            side.fill().await?;
+        }
+        for (kind, clients, pipeline) in
+            [(Kind::Put, 50, 16), (Kind::Put, 50, 1), (Kind::Get, 50, 1), (Kind::Put, 1, 1)]
+        {
+            self.compare(sides, Load { pipeline, ..closed_loop(kind, clients) }).await?;
+        }
+        for clients in [50, 1].into_iter().filter(|_| is_durable) {
+            self.compare([Target { access: Access::Chain, ..sides[0] }, sides[0]], closed_loop(Kind::Put, clients))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn against_kvrocks(&self) -> Result<()> {
+        let clusters = [Cluster::quorate(&self.quorate, "lsm", 1)?, Cluster::kvrocks()?];
+        let sides =
+            clusters.each_ref().map(|cluster| Target { cluster, access: Access::Plain, nodes: 1, keys: 100_000 });
+        for side in sides {
+            side.fill().await?;
+        }
+        self.compare(sides, Load { pipeline: 16, ..closed_loop(Kind::Get, 50) }).await.map(drop)
+    }
+
+    async fn run_zipfian(&self) -> Result<()> {
+        let (mut quorate, mut kvrocks, keys) =
+            (Cluster::quorate(&self.quorate, "lsm", 1)?, Cluster::kvrocks()?, zipfian::keys()?);
+        zipfian::load("Quorate", &quorate, keys).await?;
+        zipfian::load("Kvrocks", &kvrocks, keys).await?;
+        zipfian::restart(&mut quorate, &[]).await?;
+        zipfian::restart(&mut kvrocks, &["--rocksdb.write_options.sync", "yes"]).await?;
+        let sides = [&quorate, &kvrocks].map(|cluster| zipfian::target(cluster, keys));
+        let slower = self.compare(sides, closed_loop(Kind::Zipfian, 50)).await?;
+        self.compare(sides, Load { rate: Some(slower / 2.0), ..closed_loop(Kind::Zipfian, 50) }).await?;
+        zipfian::print_timeouts();
+        for (name, Cluster { processes, .. }) in [("Quorate", &quorate), ("Kvrocks", &kvrocks)] {
+            eprintln!("{name}: peak memory {} MiB since the restart", processes.figure("status", "VmHWM")? / 1_024);
+        }
+        Ok(())
+    }
+
+    async fn against_etcd(&self, in_detail: bool) -> Result<()> {
+        let (quorate, etcd) = (Cluster::quorate(&self.quorate, "lsm", 3)?, Cluster::etcd(&self.etcd)?);
+        let target = |cluster, access| Target { cluster, access, nodes: 3, keys: 10_000 };
+        let sides @ [chain, other] = [target(&quorate, Access::Chain), target(&etcd, Access::Etcd)];
+        for side in sides {
+            side.fill().await?;
+        }
+        if !in_detail {
+            let quorum = Target { access: Access::Quorum, nodes: 1, ..chain };
+            self.compare([quorum, other], closed_loop(Kind::Put, 50)).await?;
+        }
+        for kind in CHAIN_KINDS {
+            let slower = self.compare(sides, closed_loop(kind, 50)).await?;
+            let open_loop = Load { rate: Some(slower / 2.0), ..closed_loop(kind, 50) };
+            for load in [open_loop, closed_loop(kind, 1), closed_loop(kind, 200)].into_iter().filter(|_| in_detail) {
+                self.compare(sides, load).await?;
+            }
+        }
+        if in_detail { self.measure_read_scaling(chain).await } else { Ok(()) }
+    }
+
+    /// Prints one row, and returns the rate of the slower side.
+    async fn compare(&self, sides: [Target<'_>; 2], load: Load) -> Result<f64> {
+        let _spinners = (load.clients == 1).then(Processes::spinners).transpose()?;
+        let mut rounds = [Vec::new(), Vec::new()];
+        for round in 0..self.rounds {
+            for side in [round % 2, 1 - round % 2] {
+                rounds[side].push(sides[side].run(load, self.time).await?);
+            }
+        }
+        let medians =
+            |figure: &dyn Fn(&Measurement) -> f64| rounds.each_ref().map(|side| spread(side.iter().map(figure))[1]);
+        let [p50, p99] = [0.5, 0.99].map(|share| medians(&|round| round.latencies.value_at_quantile(share) as f64));
+        let (rates, cpu) = (medians(&|round| round.rate), medians(&|round| round.cpu.iter().sum()));
+        let [least, ratio, most] = spread(rounds[0].iter().zip(&rounds[1]).map(|(ours, other)| ours.rate / other.rate));
+        let Load { kind, clients, pipeline, rate } = load;
+        let name =
+            format!("{:?} {kind:?}, {clients} x {pipeline}{}", sides[0].access, rate.map_or("", |_| ", open loop"));
+        let cells = [rates, p50, p99, cpu].map(|[ours, other]| format!("{ours:.0} / {other:.0}")).join(" | ");
+        println!("| {} | {ratio:.2}x ({least:.2}-{most:.2}) | {cells} |", name.to_lowercase());
+        Ok(rates[0].min(rates[1]))
+    }
+
+    async fn measure_read_scaling(&self, chain: Target<'_>) -> Result<()> {
+        for nodes in 1..=3 {
+            let mut rounds = Vec::new();
+            for _ in 0..self.rounds {
+                rounds.push(Target { nodes, ..chain }.run(closed_loop(Kind::Get, 16 * nodes), self.time).await?);
+            }
+            let [_, rate, _] = spread(rounds.iter().map(|round| round.rate));
+            let [_, per_core, _] = spread(rounds.iter().map(|round| 1e6 / spread(round.cpu.iter().copied())[2]));
+            println!("get at {nodes} of 3: {rate:.0}/s, {per_core:.0} per CPU second of the busiest member");
+        }
+        Ok(())
+    }
+}
+
+fn closed_loop(kind: Kind, clients: usize) -> Load {
+    Load { kind, clients, pipeline: 1, rate: None }
+}
+
+/// Returns the minimum, the median and the maximum.
+fn spread(values: impl Iterator<Item = f64>) -> [f64; 3] {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    [0, values.len() / 2, values.len() - 1].map(|at| values[at])
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let mut arguments = std::env::args().skip(1);
+    let (quorate, etcd) =
+        arguments.next().zip(arguments.next()).context("usage: peers QUORATE ETCD [ROUNDS] [SECONDS] [SUITE...]")?;
+    let rounds = arguments.next().map_or(Ok(5), |text| text.parse()).context("ROUNDS")?;
+    let time = Duration::try_from_secs_f64(arguments.next().map_or(Ok(1.0), |text| text.parse()).context("SECONDS")?)?;
+    ensure!(rounds > 0 && !time.is_zero(), "ROUNDS and SECONDS must be above 0");
+    let (bench, suites) = (Bench { quorate, etcd, rounds, time }, arguments.collect::<Vec<_>>());
+    if let Some(unknown) = suites.iter().find(|suite| !SUITES.contains(&suite.as_str())) {
+        bail!("unknown suite {unknown:?}; choose from {}", SUITES.join(", "));
+    }
+    let is_default = |suite| suites.is_empty() && SUITES[..DEFAULT_SUITES].contains(&suite);
+    for suite in SUITES.into_iter().filter(|suite| is_default(*suite) || suites.iter().any(|wanted| wanted == suite)) {
+        println!(
+            "\n| {suite}: clients x pipeline | Quorate / other | requests/s | p50, µs | p99, µs | server CPU, µs |"
+        );
+        println!("|---|--:|--:|--:|--:|--:|");
+        match suite {
+            "memory" | "durable" => bench.against_redis(suite == "durable").await?,
+            "kvrocks" => bench.against_kvrocks().await?,
+            "zipfian" => bench.run_zipfian().await?,
+            _ => bench.against_etcd(suite == "chains").await?,
+        }
+    }
+    Ok(())
+}
