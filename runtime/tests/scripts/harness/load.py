@@ -48,6 +48,11 @@ class Load(contextlib.ExitStack):
     def __enter__(self) -> None:
         self.enter_context(repeating([self._send_one] * 3, pause=0.02))
 
+    def wait_for_writes(self, count: int) -> None:
+        """Waits until this many more writes are acknowledged."""
+        goal = len(self.acknowledged) + count
+        wait_until("writes are acknowledged", lambda: len(self.acknowledged) >= goal)
+
     def check(self) -> None:
         """Checks that the history is linearizable, and that every other acknowledged write is readable and listed."""
         cluster, nodes = self.cluster, itertools.cycle(self.cluster.members)
