@@ -86,6 +86,14 @@ impl DurabilityOracle {
         assert!(log.in_flight <= log.waiting.len(), "a batch can contain only submitted operations");
     }
 
+    /// Replaces the keys that a waiting range deletion was expected to drop with those that it did drop. They differ if
+    /// rows were written, damaged or written off while it waited.
+    pub(crate) fn on_range_deleted(&mut self, node: usize, operation: usize, keys: &[u32]) {
+        let writes = &mut self.logs[node].waiting[operation];
+        writes.retain(|(_, written)| !matches!(written, KeyWrite::ReplicaDropped));
+        writes.extend(keys.iter().map(|&key| (key, KeyWrite::ReplicaDropped)));
+    }
+
     /// Records that the disk has synced the batch in flight. Returns the keys that the batch dropped from the node.
     pub(crate) fn on_synced(&mut self, node: usize) -> Vec<usize> {
         let mut dropped = Vec::new();
@@ -141,8 +149,13 @@ impl DurabilityOracle {
         fail_check(Property::DurableAck, message)
     }
 
-    /// Discards all operations that were not durable, after a crash or a full disk. Returns the keys that the node was
-    /// about to drop, since they may be gone anyway.
+    /// Discards all operations that were not durable, because a full disk refused them. None of them has an effect.
+    pub(crate) fn on_refused(&mut self, node: usize) {
+        self.logs[node] = WalState::default();
+    }
+
+    /// Discards all operations that were not durable, after a crash. Returns the keys that the node was about to drop,
+    /// since they may be gone anyway.
     pub(crate) fn discard_unsynced(&mut self, node: usize) -> Vec<usize> {
         let log = std::mem::take(&mut self.logs[node]);
         let is_cleared =
@@ -310,6 +323,34 @@ mod tests {
         );
         durable.on_synced(1);
         assert!(durable.check_acknowledged(0, stable_set(&[0, 1, 2]), &write(5), (2, 0)).is_ok());
+    }
+
+    /// Returns a node that holds two keys, and has submitted a deletion that is expected to drop the first.
+    fn with_waiting_deletion() -> DurabilityOracle {
+        let mut durable = DurabilityOracle::new(1, 2);
+        durable.on_submitted(0, vec![(0, joined(5)), (1, joined(5))]);
+        durable.on_sealed(0, 1);
+        durable.on_synced(0);
+        durable.on_submitted(0, vec![(0, KeyWrite::ReplicaDropped)]);
+        durable
+    }
+
+    #[test]
+    fn range_deletion_drops_exactly_the_keys_of_its_outcome() {
+        let mut durable = with_waiting_deletion();
+        durable.on_range_deleted(0, 0, &[1]);
+        durable.on_sealed(0, 1);
+        assert_eq!(durable.on_synced(0), [1]);
+        assert!(durable.check_reported(0, 0, &write(5)).is_ok());
+        assert!(durable.check_reported(0, 1, &write(5)).is_err());
+    }
+
+    #[test]
+    fn refused_deletion_drops_nothing() {
+        let mut durable = with_waiting_deletion();
+        durable.on_refused(0);
+        assert!(durable.check_reported(0, 0, &write(5)).is_ok());
+        assert!(durable.check_recovered(0, 0, &Summary::ABSENT, false).is_err());
     }
 
     #[test]

@@ -172,6 +172,10 @@ pub(crate) enum Observation<'a> {
     Sealed { node: usize, records: u32 },
     /// The disk has synced the batch in flight.
     Synced { node: usize },
+    /// The operation at this index in a node's queue, a range deletion, has ended with these keys dropped.
+    RangeDeleted { node: usize, operation: usize, keys: &'a [u32] },
+    /// A full disk has refused every operation that was not durable, and has written none of them.
+    UnsyncedRefused { node: usize },
     /// A node has lost everything that was not durable.
     UnsyncedLost { node: usize },
     /// A node's storage reports that it assigned a write's dot, and the versions it now holds for the key.

@@ -110,6 +110,8 @@ impl Oracles {
             | Observation::DotAssigned { .. }
             | Observation::Sealed { .. }
             | Observation::Synced { .. }
+            | Observation::RangeDeleted { .. }
+            | Observation::UnsyncedRefused { .. }
             | Observation::UnsyncedLost { .. }
             | Observation::Purging { .. }
             | Observation::RecordHeld { .. }
@@ -310,6 +312,8 @@ impl Oracles {
             Observation::Synced { node } => {
                 self.durable.on_synced(node).into_iter().for_each(|key| self.values.on_record_dropped(node, key));
             }
+            Observation::RangeDeleted { node, operation, keys } => self.durable.on_range_deleted(node, operation, keys),
+            Observation::UnsyncedRefused { node } => self.durable.on_refused(node),
             Observation::UnsyncedLost { node } => {
                 self.durable
                     .discard_unsynced(node)

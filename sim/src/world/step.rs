@@ -81,7 +81,9 @@ impl Hosts {
         let is_stored =
             matches!(&input, Input::Stored { outcome, .. } if !matches!(outcome, StoreOutcome::Failed { .. }));
         let observed_input = (!is_stored).then(|| input.clone());
+        let role = self.claimed_role(node);
         self.handle_and_record(node, read, input, &mut effects);
+        self.report_role_change(cx, node, role);
         let effects_limit = match self.all[node].pending_crash {
             Some(_) => self.all[node].effects_before_crash(effects.as_slice()),
             None => None,
@@ -582,7 +584,8 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
                 |key: &usize| cx.keys[*key].partition == PartitionRef::new(range.group, range.partition);
             (0..cx.keys.len()).filter(is_in_partition).map(|key| (key as u32, KeyWrite::HintDeleted)).collect()
         }
-        // The node is no longer a replica of the partition.
+        // The node is no longer a replica of the partition. This forecast counts only if the node crashes before the
+        // deletion completes: see `report_range_deletions`.
         Step::DeleteRange { range, after, bytes_max } if range.kind == RowKind::Data => {
             // The rows after this chunk stay, and count again if the partition moves back.
             let mut chunk = Piece::default();

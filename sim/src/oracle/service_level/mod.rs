@@ -60,6 +60,8 @@ const ROUND_TRIP_MAX: u64 = 300_000;
 pub(crate) enum ServiceEvent<'a> {
     /// The state of every machine, and the role that its node claims.
     Measured { machines: Vec<Machine>, claims: Vec<Service> },
+    /// A running node claims another role.
+    RoleChanged { node: usize, claim: Service },
     /// A periodic report of each holder of hints, with their target.
     Hints(&'a [(usize, usize)]),
     /// A call arrives at a node with this configuration.
@@ -123,6 +125,7 @@ impl Oracles {
         let Some(oracle) = self.service_level.as_mut().filter(|oracle| at < oracle.heal_at) else { return };
         match event {
             ServiceEvent::Measured { machines, claims } => oracle.on_measured(at, machines, claims),
+            ServiceEvent::RoleChanged { node, claim } => oracle.on_role_changed(node, claim),
             ServiceEvent::Hints(hints) => oracle.check_deadlines(at, hints, found),
             ServiceEvent::Arrived { call, node, need, bytes, cluster } => {
                 let op = self.answers.op_of_call(call).expect("a call that arrives was sent");
@@ -217,6 +220,13 @@ impl ServiceLevelOracle {
         self.transfers = Transfers::default();
         self.open.clear();
         self.positions.on_conditions_changed(at);
+    }
+
+    fn on_role_changed(&mut self, node: usize, claim: Service) {
+        // Nodes start before the first measurement, which includes their roles.
+        if let Some(known) = self.conditions.claims.get_mut(node) {
+            *known = claim;
+        }
     }
 
     fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), bytes: u64, cluster: &ClusterState) {

@@ -1,6 +1,7 @@
 //! A simulated machine: the host around one node, with its store, disk and clocks.
 
 pub(crate) mod clock;
+mod deletions;
 pub mod disk;
 pub(crate) mod host;
 pub(crate) mod hosts;

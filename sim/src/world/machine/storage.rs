@@ -3,6 +3,7 @@
 //!
 //! A batch is written when it is sealed, and synced some time later. A crash in between may lose or tear it.
 
+use super::deletions::{report_range_deletions, waiting_deletions};
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
 use super::replay::{check_exact_replay, check_replay_with_read_faults};
@@ -143,6 +144,7 @@ impl Hosts {
         tree.read_fault = fails.then(|| Box::new(ReadFault::Transient(host.rng.next_u64())));
         tree.changes = Some(TreeChanges::default());
         let operations: Vec<_> = running.store.waiting().take_while(|_| host.is_disk_damaged).cloned().collect();
+        let deletions = waiting_deletions(running.store.waiting());
 
         let mut completed = Vec::new();
         let committed = match batch {
@@ -156,6 +158,7 @@ impl Hosts {
         }
 
         if result == Ok(()) {
+            report_range_deletions(cx, node, &deletions, &completed);
             // Reads do not see the stalled operations, so to the oracles the others are a batch of their own.
             cx.observe(Observation::Sealed { node, records: completed.len() as u32 });
             cx.observe(Observation::Synced { node });
@@ -169,7 +172,7 @@ impl Hosts {
             // Space may have been freed since the batch was written, and that would not be signalled again.
             running.store.set_full(host.disk.is_full());
             cx.fault_had_effect(FaultKind::DiskFull);
-            cx.observe(Observation::UnsyncedLost { node });
+            cx.observe(Observation::UnsyncedRefused { node });
         }
         self.report_node_event(cx, node, NodeEvent::Wrote { records: &records, has_raft_rows });
         self.report_completed(cx, node, completed);

@@ -27,8 +27,20 @@ impl Hosts {
             links: (0..self.len()).filter(|&peer| self.are_connected(node, peer)).map(|peer| 1 << peer).sum(),
         };
         let machines = self.all.iter().enumerate().map(machine).collect();
-        let claims = self.all.iter().map(|host| host.running().map_or(Service::None, |it| it.node.service())).collect();
+        let claims = (0..self.len()).map(|node| self.claimed_role(node)).collect();
         cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Measured { machines, claims } });
+    }
+
+    pub(in crate::world) fn claimed_role(&self, node: usize) -> Service {
+        self.all[node].running().map_or(Service::None, |running| running.node.service())
+    }
+
+    /// Reports the role of a node if it is no longer `before`. Must follow each input, and precede its effects.
+    pub(in crate::world) fn report_role_change(&self, cx: &mut Context, node: usize, before: Service) {
+        let claim = self.claimed_role(node);
+        if claim != before {
+            cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::RoleChanged { node, claim } });
+        }
     }
 
     /// Reports which nodes hold hints for which, so that the oracle checks its deadlines.
