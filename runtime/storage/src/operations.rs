@@ -1,8 +1,9 @@
-//! The server's interface to an engine, in the core's internal types. `released.rs` offers the same in the released ones.
+//! The server's interface to an engine, in the core's internal types. `compat` offers the same in the released ones.
 
 use crate::alarms::Alarms;
-use crate::disk::DirectoryGuard;
-use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake, blobs};
+use crate::log::disk::DirectoryGuard;
+use crate::tree::builtin::blobs;
+use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake};
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::effect::Effect;
 use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};

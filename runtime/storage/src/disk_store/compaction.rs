@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use quorate_node::storage::wal::Disk;
 
 use super::DiskStore;
-use crate::backend::{Backend, CompactionJob, Progress};
-use crate::write_stall::{FlushBacklog, compaction_delay};
+use super::write_stall::{FlushBacklog, compaction_delay};
+use crate::tree::backend::{Backend, CompactionJob, Progress};
 
 /// The minimum pause before a survey.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 5 });

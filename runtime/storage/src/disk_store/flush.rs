@@ -8,12 +8,12 @@ use quorate_node::io::storage_op::StoreOutcome;
 use quorate_node::storage::wal::Disk;
 use quorate_node::types::id::{LogPosition, StoreToken};
 
+use super::write_stall::FlushBacklog;
 use super::{DiskStore, Failure};
-use crate::backend::Backend;
-use crate::fault::{Fault, FaultKind};
-use crate::metadata_backup::MetadataBackup;
-use crate::segments::AllocatorJob;
-use crate::write_stall::FlushBacklog;
+use crate::log::segments::AllocatorJob;
+use crate::tree::backend::Backend;
+use crate::tree::fault::{Fault, FaultKind};
+use crate::tree::metadata_backup::MetadataBackup;
 
 /// A job for the flush thread.
 pub(super) enum FlushJob {

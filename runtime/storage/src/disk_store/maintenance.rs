@@ -9,8 +9,8 @@ use quorate_node::storage::wal::{Disk, SegmentId};
 use super::DiskStore;
 use super::flush::FlushJob;
 use crate::alarms::AlarmKind;
-use crate::reserve::Space;
-use crate::segments::{AllocatorJob, ReserveState};
+use crate::log::reserve::Space;
+use crate::log::segments::{AllocatorJob, ReserveState};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the small tables that writes to damaged data cause. The damage may keep compaction from merging them.

@@ -1,0 +1,192 @@
+//! Frees the space of dead blobs by punching holes into their files, and deletes a file with its last blob.
+//!
+//! A blob is dead once the flushed tables no longer point to it, which no crash undoes. It is freed when the reads that
+//! may have seen the pointer have ended. Nothing is copied, so this needs no free space and writes no row.
+//!
+//! A sample estimates the garbage. If there is enough, a *pass* looks up every blob, a few files per step.
+//!
+//! State: the progress of the pass, and the earlier readers. A restart loses nothing but that progress.
+
+use std::fs::{self, File};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Weak};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_console::debug;
+
+use super::files::{BlobFiles, LiveBlobs, pointer_into};
+use super::format::{Index, read_index};
+use super::holes;
+use crate::tree::backend::Progress;
+use crate::tree::builtin::gradual_deletion::{READER_WAIT, STEP_BYTES};
+use crate::tree::builtin::tables::Tables;
+
+/// The number of blocks that an estimate looks at, and how many of them must be garbage for a pass.
+const SAMPLES: u64 = 128;
+const GARBAGE_SAMPLES_MIN: u64 = 8;
+/// Leveled compaction waits during a step.
+const FILES_PER_STEP: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// See the module documentation.
+pub(crate) struct BlobReclaimer {
+    files: Arc<BlobFiles>,
+    tables: Arc<dyn Tables>,
+    pass: Option<Pass>,
+    earlier_readers: Vec<Weak<()>>,
+}
+
+struct Pass {
+    /// The files that remain, last first.
+    files: Vec<u64>,
+    has_freed: bool,
+}
+
+impl BlobReclaimer {
+    pub(crate) fn new(files: Arc<BlobFiles>, tables: Arc<dyn Tables>) -> Self {
+        Self { files, tables, pass: None, earlier_readers: Vec::new() }
+    }
+
+    /// Returns whether a pass is unfinished, or would be worthwhile without a flush.
+    pub(crate) fn is_pass_due(&self) -> lsm_tree::Result<bool> {
+        Ok(self.pass.is_some() || self.worthwhile_pass_bytes(|_| false)?.is_some())
+    }
+
+    /// Returns the estimated bytes that a pass would free once the keys for which `is_unflushed` holds are flushed, if
+    /// that is a large enough share of the blobs.
+    pub(crate) fn worthwhile_pass_bytes(&self, is_unflushed: impl Fn(&[u8]) -> bool) -> lsm_tree::Result<Option<u64>> {
+        let files = self.files.list();
+        let stride = files.iter().map(|(_, bytes)| bytes).sum::<u64>() / SAMPLES + 1;
+        let (mut offset, mut garbage_samples) = (stride / 2, 0);
+        for (number, bytes) in files {
+            // The scrub reports a file that cannot be read.
+            let sampled = (offset < bytes).then(|| SampledFile::open(&self.files, number).ok()).flatten();
+            while offset < bytes {
+                if let Some(blobs) = sampled.as_ref().and_then(|sampled| sampled.blobs_near(offset, bytes)) {
+                    let mut is_garbage = true;
+                    for (key, _) in blobs {
+                        is_garbage &= is_unflushed(key) || pointer_into(number, &*self.tables, key)?.is_none();
+                    }
+                    garbage_samples += u64::from(is_garbage);
+                }
+                offset += stride;
+            }
+            offset -= bytes;
+        }
+        Ok((garbage_samples >= GARBAGE_SAMPLES_MIN).then(|| garbage_samples * stride))
+    }
+
+    /// Runs one step of a pass, which it starts if that is worthwhile.
+    pub(crate) fn step(&mut self) -> lsm_tree::Result<Progress> {
+        let mut pass = match self.pass.take() {
+            Some(pass) => pass,
+            None if self.is_pass_due()? => Pass {
+                files: self.files.list().into_iter().rev().map(|(number, _)| number).collect(),
+                has_freed: false,
+            },
+            None => return Ok(Progress::Unchanged),
+        };
+        for _ in 0..FILES_PER_STEP {
+            let Some(&number) = pass.files.last() else { break };
+            let Some(has_freed) = self.reclaim_file(number)? else {
+                self.pass = Some(pass);
+                return Ok(Progress::Postponed);
+            };
+            pass.has_freed |= has_freed;
+            pass.files.pop();
+        }
+        // A pass that has freed nothing must not start the next one at once.
+        let progress = if pass.has_freed || !pass.files.is_empty() { Progress::Changed } else { Progress::Unchanged };
+        self.pass = Some(pass).filter(|pass| !pass.files.is_empty());
+        Ok(progress)
+    }
+
+    /// Frees the dead blobs of a file. Returns whether that gained space, or `None` if a read may still need them.
+    pub(crate) fn reclaim_file(&mut self, number: u64) -> lsm_tree::Result<Option<bool>> {
+        let live = self.files.live_blobs(number, &*self.tables)?;
+        if !self.wait_for_readers() {
+            return Ok(None);
+        }
+        let path = self.files.path(number);
+        let blocks = || fs::metadata(&path).map_or(0, |metadata| metadata.blocks());
+        let before = blocks();
+        let mut freed = File::options().write(true).open(&path).and_then(|file| free_dead_blobs(&file, &live));
+        if live.rows.is_empty() {
+            self.files.forget(number);
+            freed = fs::remove_file(&path);
+        } else {
+            self.files.add(number);
+        }
+        if let Err(error) = freed {
+            debug!("could not free the dead values in {}: {error}", path.display());
+        }
+        Ok(Some(blocks() < before))
+    }
+
+    /// Returns whether all reads that have begun so far end in time.
+    fn wait_for_readers(&mut self) -> bool {
+        let began = Instant::now();
+        self.earlier_readers.push(self.files.take_readers());
+        loop {
+            self.earlier_readers.retain(|readers| readers.strong_count() > 0);
+            if self.earlier_readers.is_empty() || began.elapsed() >= READER_WAIT {
+                return self.earlier_readers.is_empty();
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// A file whose blocks are being sampled.
+struct SampledFile {
+    file: File,
+    metadata: fs::Metadata,
+    index: Index,
+}
+
+impl SampledFile {
+    fn open(files: &BlobFiles, number: u64) -> io::Result<Self> {
+        let file = File::open(files.path(number))?;
+        Ok(Self { metadata: file.metadata()?, index: read_index(&file)?, file })
+    }
+
+    /// Returns the blobs in the first allocated block after this share of the file, unless it could not be freed.
+    fn blobs_near(&self, part: u64, whole: u64) -> Option<&[(Bytes, Range<u64>)]> {
+        let offset = (u128::from(self.metadata.len()) * u128::from(part) / u128::from(whole)) as u64;
+        let start = holes::next_data(&self.file, offset).ok()? / self.metadata.blksize() * self.metadata.blksize();
+        let end = start + self.metadata.blksize();
+        let can_be_freed = self.metadata.nlink() == 1 && end <= self.index.last()?.1.end;
+        let first = self.index.partition_point(|(_, extent)| extent.end <= start);
+        can_be_freed.then(|| &self.index[first..self.index.partition_point(|(_, extent)| extent.start < end)])
+    }
+}
+
+/// Frees the blocks between the live blobs, in steps, because WAL syncs can wait for each.
+fn free_dead_blobs(file: &File, LiveBlobs { rows, end }: &LiveBlobs) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    // Another name, such as a hard link in an operator's copy, still needs the contents.
+    if metadata.nlink() > 1 {
+        return Ok(());
+    }
+    let (block_bytes, mut dead_from) = (metadata.blksize(), 0u64);
+    for kept in rows.iter().map(|(_, pointer)| pointer.extent()).chain(end.map(|end| end..end)) {
+        let (mut start, end) = (dead_from.next_multiple_of(block_bytes), kept.start / block_bytes * block_bytes);
+        while start < end {
+            let began = Instant::now();
+            start = holes::next_data(file, start)?.min(end);
+            let step = start..end.min(start + STEP_BYTES);
+            start = step.end;
+            if !step.is_empty() {
+                holes::punch(file, step)?;
+                // Leave the disk to others for half of the time.
+                sleep(began.elapsed());
+            }
+        }
+        dead_from = kept.end;
+    }
+    Ok(())
+}

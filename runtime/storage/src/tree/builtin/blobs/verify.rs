@@ -1,0 +1,84 @@
+//! Verifies the checksums of the blobs that are in use: in the background, and all at once when a tree is repaired.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::files::{BlobFiles, path_in, pointer_into, pointers, unreadable};
+use super::format::Pointer;
+use crate::tree::builtin::direct_io;
+use crate::tree::builtin::tables::Tables;
+use crate::tree::fault::{Fault, FaultKind, catch_faults};
+
+/// The progress of the scrub through the blob files.
+pub(crate) struct BlobScrub {
+    files: Arc<BlobFiles>,
+    tables: Arc<dyn Tables>,
+    pending_files: Vec<u64>,
+    /// The remaining blobs of one file, last first.
+    pending_blobs: Vec<(Bytes, Pointer)>,
+}
+
+/// A row whose blob cannot be read.
+pub(crate) struct DamagedBlob {
+    pub(crate) key: Bytes,
+    pub(crate) file: u64,
+    pub(crate) fault: Fault,
+}
+
+impl BlobScrub {
+    pub(crate) fn new(files: Arc<BlobFiles>, tables: Arc<dyn Tables>) -> Self {
+        Self { files, tables, pending_files: Vec::new(), pending_blobs: Vec::new() }
+    }
+
+    pub(crate) fn begin_pass(&mut self) {
+        self.pending_files = self.files.list().into_iter().map(|(number, _)| number).collect();
+    }
+
+    /// Verifies about `bytes`. Returns false if the pass is complete.
+    pub(crate) fn step(&mut self, mut bytes: usize) -> bool {
+        if self.pending_blobs.is_empty() {
+            let Some(number) = self.pending_files.pop() else { return false };
+            // The scrub of the tables reports those that cannot be read.
+            let Ok(live) = catch_faults(|| self.files.live_blobs(number, &*self.tables)) else { return true };
+            if live.rows.is_empty() && self.files.path(number).try_exists().is_ok_and(|exists| !exists) {
+                self.files.forget(number);
+            }
+            self.pending_blobs.extend(live.rows.into_iter().rev());
+        }
+        while bytes > 0
+            && let Some((key, pointer)) = self.pending_blobs.pop()
+        {
+            bytes = bytes.saturating_sub(pointer.blob_bytes as usize);
+            // The blob may have been freed since it was listed.
+            if let Err(error) = verify(&self.files.path(pointer.file), pointer)
+                && catch_faults(|| pointer_into(pointer.file, &*self.tables, &key)) == Ok(Some(pointer))
+            {
+                self.files.report(pointer, error);
+                self.pending_blobs.clear();
+            }
+        }
+        true
+    }
+}
+
+/// Reads every blob that the tables of the tree in `tree` point to. Returns the damaged ones in key order.
+pub(crate) fn damaged_blobs(tree: &Path, tables: &dyn Tables) -> Result<Vec<DamagedBlob>, Fault> {
+    let (mut rows, mut damaged) = (catch_faults(|| Ok(pointers(tables)))?, Vec::new());
+    while let Some((key, pointer)) = catch_faults(|| rows.next().transpose())? {
+        match verify(&path_in(tree, pointer.file), pointer).map_err(unreadable) {
+            Ok(()) => {}
+            Err(fault) if fault.kind == FaultKind::Damaged => {
+                damaged.push(DamagedBlob { key, file: pointer.file, fault });
+            }
+            Err(fault) => return Err(fault),
+        }
+    }
+    Ok(damaged)
+}
+
+fn verify(path: &Path, pointer: Pointer) -> io::Result<()> {
+    pointer.verify(&direct_io::read(&direct_io::open(path)?, pointer.offset, pointer.blob_bytes as usize)?)
+}

@@ -1,0 +1,126 @@
+//! Snapshots of the LSM tree for reads on other threads, and the handling of read failures.
+
+use quorate_node::types::id::LogPosition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use quorate_node::io::storage_op::StoreError;
+use quorate_node::storage::store::Piece;
+use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+
+use super::{Prefetched, decode, end_of_prefix};
+use crate::tree::backend::{Backend, Rows};
+use crate::tree::fault::{Fault, FaultKind};
+use crate::tree::loss::LostRange;
+
+/// A snapshot of the tree at one log position, which another thread can read concurrently with the store.
+pub struct TreeSnapshot {
+    pub(super) backend: Arc<dyn Backend>,
+    pub(super) lost: Arc<BTreeMap<u32, LostRange>>,
+    pub(super) position: LogPosition,
+}
+
+/// A scan that has begun.
+pub(crate) struct Cursor {
+    range: RowRange,
+    /// The encoded key at which it starts.
+    from: BytesMut,
+    rows: Result<Rows, Fault>,
+}
+
+impl TreeSnapshot {
+    /// Returns the snapshot's log position.
+    pub fn position(&self) -> LogPosition {
+        self.position
+    }
+
+    /// Like `Tree::scan`, but reads the rows as of this snapshot.
+    ///
+    /// # Errors
+    /// The same as for `Tree::scan`.
+    pub fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.read_page(self.open(range, after), bytes_max)
+    }
+
+    /// Begins a scan without reading from the disk. The cursor keeps today's tables and memtables alive, so that no
+    /// later flush or compaction can drop a row that it needs.
+    pub(crate) fn open(&self, range: RowRange, after: Option<&Bytes>) -> Cursor {
+        let mut from = BytesMut::from(&range.encode()[..]);
+        if let Some(after) = after {
+            from.extend_from_slice(after);
+            // Appending a zero byte gives the smallest key greater than `after`.
+            from.extend_from_slice(&[0]);
+        }
+        // Without an end, the scan would step over the deleted rows of all later partitions.
+        let rows = self.backend.scan(&from, &end_of_prefix(&range.encode()), self.position);
+        Cursor { range, from, rows }
+    }
+
+    /// Reads the first page of a cursor of this snapshot.
+    pub(crate) fn read_page(&self, Cursor { range, from, rows }: Cursor, bytes_max: u32) -> Result<Piece, StoreError> {
+        let read = |rows: Rows| {
+            let mut piece = Piece::default();
+            for row in rows {
+                let (name, value) = row?;
+                // Copy the key: a block is larger than most rows, and the result may be kept for a long time.
+                let key = Bytes::copy_from_slice(&name[RowRange::ENCODED_BYTES..]);
+                let value = match decode(range.kind, value) {
+                    Ok(value) => value,
+                    Err(error) => return Ok(Err(error)),
+                };
+                if piece.push(key, value, bytes_max) {
+                    break;
+                }
+            }
+            Ok(Ok(piece))
+        };
+        let mut to = range.encode().to_vec();
+        to.resize(to.len() + Row::KEY_BYTES_MAX, 0xff);
+        let piece = rows.and_then(read).map_err(|fault| on_read_failure(&*self.backend, [&from, &to], &fault))??;
+        let to = piece.resume.as_ref().map_or(to, |resume| range.row(resume.clone()).encode().to_vec());
+        match self.lost.values().any(|loss| loss.affects(range, &from, &to)) {
+            true => Err(StoreError::Corrupt),
+            false => Ok(piece),
+        }
+    }
+
+    /// Reads all rows from `first` to `last`, which are in one range, unless they have more than `bytes_max` bytes.
+    /// The caller checks that they are not lost.
+    pub(crate) fn read_span(&self, [first, last]: [&Row; 2], bytes_max: usize) -> Option<Prefetched> {
+        let (span, mut bytes) = (first.encode()..=last.encode(), 0);
+        let mut read = Prefetched::default();
+        // The caller then reads the rows one by one, which reports any error.
+        for row in self.backend.scan(span.start(), &[span.end(), &[0][..]].concat(), self.position).ok()? {
+            let (name, value) = row.ok()?;
+            bytes = Some(bytes + name.len() + value.len()).filter(|bytes| *bytes <= bytes_max)?;
+            read.rows.insert(name, Some(decode(first.range.kind, value).ok()?));
+        }
+        read.spans.push(span);
+        Some(read)
+    }
+
+    /// Reads the newest value of a row, which may be newer than the snapshot. The caller checks that it is not lost.
+    pub(crate) fn get_newest(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        get_newest(&*self.backend, row.range.kind, &row.encode())
+    }
+}
+
+/// Reads the newest value of the row with the encoded key `name`.
+pub(super) fn get_newest(backend: &dyn Backend, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
+    let found = backend.get(name).map_err(|fault| on_read_failure(backend, [name, name], &fault))?;
+    found.map(|found| decode(kind, found)).transpose()
+}
+
+/// Converts a failed read between the row keys `from` and `to` into a store error. For corruption, also raises an alarm
+/// for the table responsible.
+fn on_read_failure(backend: &dyn Backend, [from, to]: [&[u8]; 2], fault: &Fault) -> StoreError {
+    match fault.kind {
+        // A transient failure, such as too many open files or no memory. A later read may succeed.
+        FaultKind::Passing => StoreError::Io,
+        FaultKind::Refused | FaultKind::Damaged => {
+            backend.report_corruption([from, to], fault);
+            StoreError::Corrupt
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The default size of the block cache, from the size of the data and of the machine.
+
+use std::fs;
+use std::path::Path;
+
+use super::memory_limit::memory_limit;
+
+/// The Bloom filters and block indexes of small rows take about this fraction of their tables. If they do not fit in
+/// the cache, a point read needs several disk reads.
+const TABLE_BYTES_PER_CACHE_BYTE: u64 = 24;
+/// The cache grows to at most this fraction of the memory.
+const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 4;
+
+/// Returns the size of a block cache for the LSM tree in `folder`, which need not exist. It is at least `least`.
+pub fn block_cache_bytes(folder: &Path, least: u64) -> u64 {
+    // RocksDB keeps its tables in the folder itself.
+    let files = fs::read_dir(folder.join("tables")).or_else(|_| fs::read_dir(folder)).into_iter().flatten().flatten();
+    let table_bytes = files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum();
+    fit(table_bytes, memory_limit().unwrap_or(0), least)
+}
+
+fn fit(table_bytes: u64, memory_bytes: u64, least: u64) -> u64 {
+    (table_bytes / TABLE_BYTES_PER_CACHE_BYTE).min(memory_bytes / MEMORY_BYTES_PER_CACHE_BYTE).max(least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn cache_grows_with_the_tables_up_to_a_quarter_of_the_memory() {
+        for (tables, memory, cache) in [(0, 64, 1), (23, 64, 1), (240, 64, 10), (1_024, 64, 16), (1_024, 0, 1)] {
+            assert_eq!(fit(tables * GIB, memory * GIB, GIB), cache * GIB, "{tables} GiB of tables, {memory} of memory");
+        }
+    }
+}
