@@ -1,4 +1,4 @@
-//! The package of the `quorate` binary. Its library only keeps the paths of earlier releases working.
+//! The package of the `quorate` binary. The API of its library only keeps the paths of earlier releases working.
 //!
 //! New programs should depend on these crates directly:
 //!
@@ -9,8 +9,17 @@
 //! | `quorate-storage` | the storage engine: write-ahead log files and an LSM tree        |
 //! | `quorate-console` | non-blocking standard error, log macros, number formatting       |
 
+mod build_info;
+mod cli;
 #[doc(hidden)]
 mod compat;
+mod html;
 
 pub use compat::*;
 pub use quorate_console as console;
+
+/// The entry point of the `quorate` binary. It is not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cli::run;
+}

@@ -3,7 +3,8 @@
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-use super::exit::{CommandResult, Exit};
+use super::shared::console::ignore_broken_pipe;
+use super::shared::exit::{CommandResult, Exit};
 
 /// Print a completion script for a shell
 #[derive(Args, Debug)]
@@ -15,8 +16,8 @@ pub(crate) struct Completion {
 impl Completion {
     pub(crate) fn run(&self) -> CommandResult {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut crate::Cli::command(), "quorate", &mut script);
-        super::console::ignore_broken_pipe(std::io::Write::write_all(&mut std::io::stdout(), &script))?;
+        clap_complete::generate(self.shell, &mut super::Cli::command(), "quorate", &mut script);
+        ignore_broken_pipe(std::io::Write::write_all(&mut std::io::stdout(), &script))?;
         Ok(Exit::Ok)
     }
 }

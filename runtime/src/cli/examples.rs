@@ -223,7 +223,7 @@ mod tests {
                     line.starts_with(&format!("quorate {path}")),
                     "{line} is listed under the wrong command {path}"
                 );
-                let parsed = crate::Cli::command().try_get_matches_from(line.split(' '));
+                let parsed = crate::cli::Cli::command().try_get_matches_from(line.split(' '));
                 assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
             }
         }

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use clap::Args;
 
-use super::exit::{CommandResult, Exit, Failure};
+use super::shared::console::ignore_broken_pipe;
+use super::shared::exit::{CommandResult, Exit, Failure};
 use super::terms;
 
 /// Show help for a command, the exit codes or a term used in the output
@@ -22,7 +23,7 @@ impl Help {
             ["terms"] => terms::all(),
             _ => self.command_help(root)?,
         };
-        super::console::ignore_broken_pipe(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()))?;
+        ignore_broken_pipe(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()))?;
         Ok(Exit::Ok)
     }
 

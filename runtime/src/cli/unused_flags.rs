@@ -6,7 +6,7 @@
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-use super::console::Console;
+use super::shared::console::Console;
 
 /// The condition under which flags have no effect.
 enum Unused {

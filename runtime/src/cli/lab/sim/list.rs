@@ -1,0 +1,67 @@
+//! `quorate sim list`: lists the available scenarios and faults, and the properties that are checked.
+
+use std::fmt::Write;
+
+use clap::Args;
+use quorate_sim::Property;
+use quorate_traces::{FaultKind, Level};
+use serde_json::json;
+
+use super::select::{GROUPS, NamedScenario};
+use crate::cli::shared::console::{Console, Format, ResultFile};
+use crate::cli::shared::exit::{CommandResult, Exit};
+
+/// List scenarios, properties and kinds of faults
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    #[command(flatten)]
+    file: ResultFile,
+}
+
+impl List {
+    pub(super) fn run(&self, console: &Console) -> CommandResult {
+        let text = if console.format == Format::Text { text() } else { object() };
+        console.print(&self.file, &text)?;
+        Ok(Exit::Ok)
+    }
+}
+
+fn text() -> String {
+    let mut text = String::new();
+    let mut line = |content: String| writeln!(text, "{content}").expect("writing to a String cannot fail");
+    line("scenarios".to_string());
+    for scenario in NamedScenario::all() {
+        line(format!("  {:<14} {}", scenario.name(), scenario.about()));
+    }
+    line("\nproperties checked in every run".to_string());
+    for row in Property::ALL.chunks(6) {
+        line(format!("  {}", row.iter().map(|property| property.name()).collect::<Vec<_>>().join(", ")));
+    }
+    line(format!("\nconsistency levels used by requests\n  {}", levels().join(", ")));
+    line("\nkinds of faults (--faults)".to_string());
+    for row in FaultKind::ALL.chunks(10) {
+        line(format!("  {}", row.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ")));
+    }
+    line("\ngroups of faults".to_string());
+    for (name, kinds) in GROUPS {
+        line(format!("  {name:<8} {}", kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ")));
+    }
+    text
+}
+
+fn object() -> String {
+    let scenarios: Vec<_> =
+        NamedScenario::all().map(|scenario| json!({"name": scenario.name(), "about": scenario.about()})).collect();
+    let properties: Vec<_> = Property::ALL.iter().map(|property| property.name()).collect();
+    let faults: Vec<_> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
+    let object = json!({
+        "schema": "quorate.sim-list/1", "scenarios": scenarios, "properties": properties, "levels": levels(), "faults": faults,
+    });
+    format!("{object}\n")
+}
+
+/// Returns the consistency levels under the names that traces use.
+fn levels() -> Vec<String> {
+    let name = |level| json!(level).as_str().map(str::to_owned);
+    Level::ALL.iter().map(|level| name(*level).unwrap_or_else(|| "homes".to_owned())).collect()
+}
