@@ -31,7 +31,7 @@
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
 //! | finalization.rs | the steps to later cluster versions, in plans without operator steps |
 //! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
-//! | phases.rs | the phases of a run: faults, then healing, then quiescence |
+//! | phases/ | the phases of a run: faults, then healing, then quiescence |
 //! | mod.rs | the event loop |
 
 mod activities;

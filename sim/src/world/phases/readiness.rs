@@ -1,0 +1,53 @@
+//! Tells whether the cluster has come to rest, and if not, what it still waits for.
+
+use crate::oracle::node_id_at;
+use crate::world::clients::Clients;
+use crate::world::context::Context;
+use crate::world::event::Event;
+use crate::world::machine::hosts::Hosts;
+use crate::world::service::ConfigService;
+use quorate_node::IdentityStatus;
+use quorate_node::cluster::{ClusterState, ClusterVersion, Metadata};
+
+/// Returns whether no messages are in flight and no node is busy, so that no earlier request can overtake a read that
+/// starts now. A disconnected client may also have left a request in flight.
+fn is_quiet(cx: &Context, hosts: &Hosts) -> bool {
+    let is_request = |event: &Event| matches!(event, Event::CallArrives { .. });
+    hosts.is_quiescent() && !cx.queue.any(is_request)
+}
+
+pub(super) fn is_ready(cx: &Context, clients: &Clients, hosts: &Hosts) -> bool {
+    let nodes_ready = (0..hosts.len()).all(|node| hosts.is_member(node) || hosts.may_be_lost(node));
+    nodes_ready && is_quiet(cx, hosts) && clients.are_done()
+}
+
+/// Returns whether a member that a chain has excluded repeatedly may still be waiting before it asks to rejoin.
+pub(super) fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
+    /// The longest wait, in election timeouts.
+    const BACKOFF_TIMEOUTS_MAX: u64 = 16;
+    let has_excluded = |cluster: &ClusterState| {
+        let mut chains = cluster.each_partition().filter(|partition| cluster.is_chain(partition.group));
+        cluster.version() >= ClusterVersion(3)
+            && chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
+    };
+    cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * cx.plan.shape.patience.election
+        && hosts.all.iter().filter_map(|host| host.cluster()).any(has_excluded)
+}
+
+pub(super) fn describe_pending(clients: &Clients, hosts: &Hosts, service: &ConfigService) -> String {
+    let mut parts = Vec::new();
+    for (node, host) in hosts.all.iter().enumerate() {
+        match host.running() {
+            None => parts.push(format!("{} is down", node_id_at(node))),
+            Some(running) => match running.node.standing() {
+                IdentityStatus::Member if running.is_idle() => {}
+                IdentityStatus::Member => parts.push(format!("{} is busy", node_id_at(node))),
+                standing => parts.push(format!("{} is {standing:?}", node_id_at(node))),
+            },
+        }
+    }
+    let (open, in_flight) = (clients.open_count(), hosts.in_flight.foreground);
+    parts.push(format!("{open} operations open, {in_flight} messages in flight"));
+    parts.extend(service.describe_pending(hosts));
+    parts.join(", ")
+}
