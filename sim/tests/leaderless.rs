@@ -1,6 +1,5 @@
 //! Tests that reads and writes do not depend on the Raft leader.
 
-use crate::scaled::scaled;
 use quorate_node::io::message::ConfigLogKind;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{Ending, GenerateOptions, Report, generate, run};
@@ -27,7 +26,7 @@ fn max_latency(report: &Report) -> u64 {
 #[test]
 fn operations_do_not_fail_or_stall_without_leader() {
     let (mut operations, mut dropped) = (0, 0);
-    for seed in 0..scaled(2, 300) {
+    for seed in 0..300 {
         let mut plan = generate(seed, &GenerateOptions::of(Scenario::Quiet));
         let timeout = &mut plan.shape.patience;
         (timeout.election, timeout.probe) = (4 * timeout.request, timeout.request);
@@ -48,8 +47,5 @@ fn operations_do_not_fail_or_stall_without_leader() {
         operations += leaderless.history.len();
         dropped += leaderless.audit.of_kind(FaultKind::Filter).mattered;
     }
-    assert!(
-        operations > scaled(20, 10_000) && dropped > scaled(2, 1_000),
-        "{operations} operations, {dropped} Raft messages dropped"
-    );
+    assert!(operations > 10_000 && dropped > 1_000, "{operations} operations, {dropped} Raft messages dropped");
 }

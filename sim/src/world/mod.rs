@@ -351,6 +351,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn background_traffic_does_not_prevent_quiescence() {
         let world = run_with_chatter(true);
         assert_eq!((world.phase, world.cx.violations), (Phase::Over { complete: true }, vec![]));

@@ -12,6 +12,7 @@ use quorate_node::io::input::Request;
 use quorate_node::io::message::Body;
 use quorate_node::io::storage_op::{Step, StoreOp};
 use quorate_node::{Effect, Input};
+use quorate_traces::internal::Json;
 use quorate_traces::{LoggedStep, NodeLog, NodeTrace};
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ fn text(log: &NodeLog) -> String {
 
 /// Returns an input of cluster version 2 or 3 under its own name. A recording holds it in the released form.
 fn opened_input(recorded: &Value) -> Option<Value> {
-    let input = Input::from(serde_json::from_value::<quorate_core::Input>(recorded.clone()).ok()?);
+    let input = Input::from(quorate_core::Input::from_json(&recorded.to_string()).ok()?);
     match &input {
         Input::Message { message, .. } if is_carried(&message.body) => serde_json::to_value(&input).ok(),
         Input::Client { request: Request::Scan(_), .. } | Input::DiskVersionRaised(_) | Input::DiskFull(_) => {
@@ -83,7 +84,7 @@ fn opened_input(recorded: &Value) -> Option<Value> {
 
 /// Like [`opened_input`], for an effect.
 fn opened_effect(recorded: &Value) -> Option<Value> {
-    let effect = Effect::from(serde_json::from_value::<quorate_core::Effect>(recorded.clone()).ok()?);
+    let effect = Effect::from(quorate_core::Effect::from_json(&recorded.to_string()).ok()?);
     let is_opened = match &effect {
         Effect::Send { message, .. } => is_carried(&message.body),
         Effect::Store { op: StoreOp::Apply { steps }, .. } => {

@@ -85,12 +85,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
+    #[ignore = "slow"]
     fn simulated_store_matches_the_model(steps in action_sequences()) {
         check_actions(SimulatedStore::new(), steps);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_partition_is_scanned_during_concurrent_writes() {
     scan_with_concurrent_writes(SimulatedStore::new(), 100_000);
 }

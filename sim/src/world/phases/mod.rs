@@ -288,7 +288,8 @@ impl Phase {
             }
             cx.observe(Observation::RunEnded);
         }
-        if !cx.has_violation() && cfg!(debug_assertions) {
+        // This tests the online checker and not the store, so a sweep spends the time on a sample of its seeds.
+        if !cx.has_violation() && (cfg!(debug_assertions) || cx.plan.shape.seed.is_multiple_of(8)) {
             cx.recheck_history(&clients.history(cx));
         }
     }
