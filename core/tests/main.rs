@@ -4,5 +4,6 @@ mod membership;
 mod models;
 mod protocol;
 mod released_api;
+mod scaled;
 mod store;
 mod wire;

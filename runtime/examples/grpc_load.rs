@@ -1,4 +1,4 @@
-//! A closed-loop gRPC load generator that drives Quorate and etcd with the same code. `runtime/tests/clients/costs` runs it.
+//! A closed-loop gRPC load generator that drives Quorate and etcd with the same code. `runtime/benches/compare` runs it.
 //!
 //! ```text
 //! grpc_load quorate|etcd get|put CLIENTS SECONDS KEY_PREFIX HOST:PORT...

@@ -24,6 +24,7 @@ fn max_latency(report: &Report) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn operations_do_not_fail_or_stall_without_leader() {
     let (mut operations, mut dropped) = (0, 0);
     for seed in 0..300 {

@@ -30,8 +30,8 @@ fn mix(value: u64) -> u64 {
 #[allow(clippy::disallowed_methods, reason = "the number of test cases does not affect any simulated run")]
 fn resumed_run_equals_uninterrupted_run() {
     let count = std::env::var("QUORATE_SNAPSHOT_PAIRS")
-        .map_or(scaled(8, 200), |count| count.parse().expect("QUORATE_SNAPSHOT_PAIRS must be a number"));
-    for seed in 0..count {
+        .map_or(200, |count| count.parse().expect("QUORATE_SNAPSHOT_PAIRS must be a number"));
+    for seed in scaled(6..8, 0..count) {
         // Every eighth seed uses a cluster that violates its guarantees, because a snapshot must also preserve the
         // oracle's state.
         let scenario = if seed % 8 == 7 { Scenario::UnsafeQuorum } else { Scenario::Default };
@@ -99,6 +99,7 @@ fn another_build_replays_branch_edits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn branch_diverges_after_reseed_or_added_fault() {
     let plan = generate(3, &GenerateOptions::default());
     let full_run = run(&plan);

@@ -18,6 +18,7 @@ fn members(count: usize) -> Vec<Detector> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_false_positives_on_healthy_network() {
     for count in [3, 20] {
         let members = members(count);

@@ -103,6 +103,7 @@ impl<const N: usize> State<N> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replica_in_sync_for_its_region_hides_no_local_quorum_write() {
     assert!(State::<3>::check(Rule::Intersecting).unwrap() > 100);
     assert!(State::<4>::check(Rule::Intersecting).unwrap() > 1_000);

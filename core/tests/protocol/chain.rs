@@ -370,6 +370,7 @@ fn member_that_sends_but_cannot_receive_is_removed() {
 /// Clients write occasionally to each of hundreds of partitions. A committed update that waits to be applied must not
 /// count toward the waiting time of the next one.
 #[test]
+#[ignore = "slow"]
 fn idle_partition_does_not_trigger_member_removal() {
     let mut cluster = TestCluster::with_many_partitions();
     cluster.run_for(Duration::from_secs(1));

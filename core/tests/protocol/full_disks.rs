@@ -109,6 +109,7 @@ fn excluded_replica_frees_deleted_keys_and_rejoins_when_it_has_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_member_is_drained_while_one_is_full_and_out_of_its_chains() {
     for drained in [5, 4] {
         let mut cluster = cluster(5, 3);

@@ -149,6 +149,7 @@ fn one_differing_key_reads_only_its_leaf_of_the_index() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn differences_in_several_key_lists_are_found_once_whichever_side_has_an_index() {
     let keys = [names(20_000), long_names_in_one_leaf(200)].concat();
     let every = |start: usize| keys.iter().skip(start).step_by(50);

@@ -86,6 +86,7 @@ fn rebalances_under_reads(config: Config, reads_start_after: [u64; 3]) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn moves_complete_whenever_the_old_members_begin_to_read() {
     for start in (0..3_000).step_by(200) {
         assert!(rebalances_under_reads(Config::default(), [0, start, start]), "reads from {start} ms");

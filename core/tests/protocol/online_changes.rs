@@ -86,6 +86,7 @@ fn prefix_with_a_key_or_a_tombstone_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_survives_every_replica_count() {
     let mut cluster = finalized(5);
     let mut keys = Vec::new();

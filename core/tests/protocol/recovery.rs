@@ -1,6 +1,7 @@
 //! Recovery tests: members have lost their disks or are gone, and an operator continues with the others.
 
 use super::harness::{TestCluster, get, key, put, value};
+use crate::scaled::scaled;
 use proptest::prelude::*;
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, ClusterVersion, Step};
@@ -347,7 +348,7 @@ fn replica_cannot_be_listed_until_it_is_rebuilt() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(scaled(2, 32)))]
 
     /// Durations are in units of 10 ms.
     #[test]

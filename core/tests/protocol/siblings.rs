@@ -203,6 +203,7 @@ fn retry_succeeds_once_originating_replica_is_reachable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn context_stays_small_under_writes_without_reads() {
     let mut cluster = TestCluster::new(5);
     let other = replicas(&cluster).1[0];

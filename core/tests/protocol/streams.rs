@@ -61,6 +61,7 @@ fn transfer_keeps_its_rate_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transfer_resumes_after_crashes_of_its_target() {
     for mode in [Mode::Lww, Mode::Siblings, Mode::Chain] {
         let (mut cluster, [.., d]) = moving(mode);

@@ -199,6 +199,7 @@ fn leaf_hashes_of_an_earlier_epoch_are_requested_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transfers_keep_the_queue_of_a_thin_link_short() {
     for start in [Wan::miss_writes, Wan::lose_disk] {
         let mut wan = Wan::new(64, THIN);

@@ -3,6 +3,7 @@
 mod conformance;
 mod updates;
 
+use crate::scaled::scaled;
 use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_concurrent_writes};
 use proptest::prelude::*;
 use proptest::test_runner::{TestError, TestRunner};
@@ -122,7 +123,7 @@ impl StoreUnderTest for QueuedStore {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig::with_cases(scaled(32, 512)))]
 
     #[test]
     fn in_memory_store_matches_model(actions in action_sequences()) {
@@ -157,6 +158,7 @@ fn conformance_suite_detects_injected_bugs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_partition_scan_is_correct_under_concurrent_writes() {
     scan_with_concurrent_writes(ImmediateStore::default(), 100_000);
     scan_with_concurrent_writes(QueuedStore::with(Bug::None), 100_000);

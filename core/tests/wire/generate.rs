@@ -279,17 +279,18 @@ fn repair() -> impl Strategy<Value = RepairMessage> {
     ]
 }
 pub(crate) fn message() -> impl Strategy<Value = Message> {
+    // Without the boxes, the generator overflows the stack of an unoptimized test.
     let body = prop_oneof![
-        identity().prop_map(Body::Identity),
-        configuration().prop_map(Body::Configuration),
-        replica().prop_map(Body::Replica),
-        reply().prop_map(Body::ReplicaReply),
-        forward().prop_map(Body::Forward),
-        hint().prop_map(Body::Hint),
-        repair().prop_map(Body::Repair),
-        control::config_log(partition()).prop_map(Body::ConfigLog),
-        control::membership().prop_map(Body::Membership),
-        chain::message(key().boxed(), content().boxed(), version().boxed()).prop_map(Body::Chain),
+        identity().prop_map(Body::Identity).boxed(),
+        configuration().prop_map(Body::Configuration).boxed(),
+        replica().prop_map(Body::Replica).boxed(),
+        reply().prop_map(Body::ReplicaReply).boxed(),
+        forward().prop_map(Body::Forward).boxed(),
+        hint().prop_map(Body::Hint).boxed(),
+        repair().prop_map(Body::Repair).boxed(),
+        control::config_log(partition()).prop_map(Body::ConfigLog).boxed(),
+        control::membership().prop_map(Body::Membership).boxed(),
+        chain::message(key().boxed(), content().boxed(), version().boxed()).prop_map(Body::Chain).boxed(),
     ];
     (any::<[u64; 4]>(), hlc(), body).prop_map(|([incarnation, boot, position, epoch], clock, body)| {
         let (incarnation, boot, position) = (Incarnation(incarnation), Boot(boot), LogPosition(position));

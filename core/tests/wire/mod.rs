@@ -10,6 +10,7 @@ mod raw;
 mod refused;
 
 use self::raw::{Raw, field, meta_of, nested};
+use crate::scaled::scaled;
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use quorate_core::cluster::{PartitionConfig, ReplicaSlot};
@@ -213,7 +214,7 @@ fn frame_matches_documented_layout() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig::with_cases(scaled(64, 512)))]
 
     #[test]
     fn every_message_round_trips(message in generate::message(), stream: u32) {
@@ -234,7 +235,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(scaled(8, 64)))]
 
     #[test]
     fn interleaved_streams_are_reassembled(

@@ -341,6 +341,7 @@ mod tests {
 
     /// Fingerprints ignore times and random state, so voters with equal fingerprints must also behave equally.
     #[test]
+    #[ignore = "slow"]
     fn voters_with_equal_fingerprints_behave_equally() {
         let scope = Scope { voters: 3, terms: 2, crashes: 1, trials: false, is_led: false };
         let mut elections = Elections::new(scope);

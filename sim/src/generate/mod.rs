@@ -397,6 +397,7 @@ mod tests {
     use quorate_traces::{Expect, Origin, PlanTrace, VerdictWord};
 
     #[test]
+    #[ignore = "slow"]
     fn plan_is_deterministic_and_round_trips_through_a_trace() {
         for scenario in Scenario::ALL {
             for seed in 0..40 {

@@ -340,24 +340,26 @@ mod tests {
     use crate::generate::{GenerateOptions, Scenario};
     use crate::sweep::runner::{Sweep, SweepEvent, sweep};
 
-    fn tally(shard: (u64, u64), threads: usize) -> Tally {
+    /// Sweeps a shard of the first `seeds` seeds. Seed 2 is the first that fails.
+    fn tally(seeds: u64, shard: (u64, u64), threads: usize) -> Tally {
         let options = GenerateOptions::of(Scenario::UnsafeQuorum);
-        let plan = Sweep { options, seeds: 0..48, shard, threads, failures_max: None, micros: || 0 };
+        let plan = Sweep { options, seeds: 0..seeds, shard, threads, failures_max: None, micros: || 0 };
         let summary = sweep(&plan, &|| false, &|_: SweepEvent<'_>| {});
-        let swept = SweepSpec::new("c", "k", "unsafe-quorum", " --scenario unsafe-quorum", 0..48, shard.1);
+        let swept = SweepSpec::new("c", "k", "unsafe-quorum", " --scenario unsafe-quorum", 0..seeds, shard.1);
         Tally::new(swept, shard.0, &summary, 0, BTreeSet::new())
     }
 
     #[test]
+    #[ignore = "slow"]
     fn shards_merged_in_any_order_equal_unsharded_sweep() {
-        let whole = tally((0, 1), 1);
+        let whole = tally(48, (0, 1), 1);
         assert!(whole.failures().count() > 0, "the scenario is expected to fail");
         for order in [[0, 1, 2, 3, 4], [4, 2, 0, 3, 1]] {
-            let mut merged = tally((order[0], 5), 2);
+            let mut merged = tally(48, (order[0], 5), 2);
             for part in &order[1..] {
                 assert!(!merged.missing().is_empty());
-                merged.add(&Tally::read(&tally((*part, 5), 2).write()).unwrap()).unwrap();
-                merged.add(&tally((*part, 5), 1)).expect("merging a shard twice changes nothing");
+                merged.add(&Tally::read(&tally(48, (*part, 5), 2).write()).unwrap()).unwrap();
+                merged.add(&tally(48, (*part, 5), 1)).expect("merging a shard twice changes nothing");
             }
             let merged = merged.whole();
             assert_eq!(merged.write(), whole.write());
@@ -367,8 +369,8 @@ mod tests {
 
     #[test]
     fn report_of_another_sweep_is_rejected() {
-        let mut report = tally((0, 2), 1);
-        let mut other = tally((1, 2), 1);
+        let mut report = tally(3, (0, 2), 1);
+        let mut other = tally(3, (1, 2), 1);
         other.swept.commit = "d".to_owned();
         assert!(report.add(&other).is_err());
         assert_eq!(report.missing(), [1]);
@@ -378,7 +380,7 @@ mod tests {
 
     #[test]
     fn junit_output_is_escaped_and_complete() {
-        let mut tally = tally((0, 1), 1);
+        let mut tally = tally(3, (0, 1), 1);
         tally.bad[0].words = Some("a < b & \"c\"\u{1}".to_owned());
         let xml = tally.junit();
         assert!(xml.contains("a &lt; b &amp; &quot;c&quot;?"), "{xml}");
@@ -387,7 +389,7 @@ mod tests {
 
     #[test]
     fn junit_output_states_the_seeds_run_and_fails_if_interrupted() {
-        let mut tally = tally((0, 1), 1);
+        let mut tally = tally(3, (0, 1), 1);
         let seeds_run = format!("<property name=\"seeds_run\" value=\"{}\"/>", tally.seeds);
         assert!(tally.junit().contains(&seeds_run) && tally.junit().contains("name=\"complete\"/>"));
         tally.interrupted = true;

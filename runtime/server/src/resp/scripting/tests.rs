@@ -1,4 +1,4 @@
-//! Tests of the interpreter's limits and of the cycles. `tests/clients/differential` compares replies with Redis.
+//! Tests of the interpreter's limits and of the cycles. `tests/scripts/clients/differential` compares replies with Redis.
 
 use proptest::prelude::*;
 use quorate_node::io::effect::Unavailable;
