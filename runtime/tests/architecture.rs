@@ -59,19 +59,22 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside a workspace").to_owned()
 }
 
-fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
+fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
-            files.extend(sources(&path));
-        } else if path.extension().is_some_and(|extension| extension == "rs") && !path.ends_with("tests.rs") {
-            let text = fs::read_to_string(&path).unwrap();
-            files.push((path, text));
+            files.extend(rust_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files.push(path);
         }
     }
     files.sort();
     files
+}
+
+fn sources(folder: &Path) -> impl Iterator<Item = (PathBuf, String)> + use<> {
+    let files = rust_files(folder).into_iter().filter(|path| !path.ends_with("tests.rs"));
+    files.map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
 }
 
 /// Returns the source text without comments and without the trailing test module.
@@ -120,22 +123,47 @@ fn workspace_has_one_binary() {
     assert_eq!(binaries, ["quorate"]);
 }
 
-/// Every test executable compiles and links its crate's dependencies again.
+/// Adds `file` and the files of all modules below it to `files`. `folder` holds the modules that `file` declares.
+fn add_module(files: &mut BTreeSet<PathBuf>, file: &Path, folder: &Path) {
+    files.insert(file.canonicalize().unwrap());
+    let mut explicit_path = None;
+    for line in fs::read_to_string(file).unwrap().lines() {
+        if let Some(path) = line.strip_prefix("#[path = \"").and_then(|rest| rest.strip_suffix("\"]")) {
+            explicit_path = Some(file.with_file_name(path));
+        }
+        let declaration = line.trim_start_matches("pub(crate) ").trim_start_matches("pub(super) ");
+        let Some(name) = declaration.strip_prefix("mod ").and_then(|rest| rest.strip_suffix(';')) else { continue };
+        match explicit_path.take() {
+            Some(path) => add_module(files, &path, path.parent().unwrap()),
+            None => {
+                let candidates = [folder.join(format!("{name}.rs")), folder.join(name).join("mod.rs")];
+                add_module(files, candidates.iter().find(|path| path.exists()).unwrap(), &folder.join(name));
+            }
+        }
+    }
+}
+
+/// Every test executable compiles and links its crate's dependencies again. The only one beyond those of `cargo test`
+/// is `acceptance`, which `.ci/run` names.
 #[test]
 fn each_crate_has_one_integration_test_executable_with_all_its_tests() {
     let metadata = MetadataCommand::new().no_deps().manifest_path(root().join("Cargo.toml")).exec().unwrap();
     for package in &metadata.packages {
-        let roots: Vec<_> = package.targets.iter().filter(|target| target.is_test()).map(|it| &it.src_path).collect();
-        assert!(roots.len() <= 1, "{} has several test executables: {roots:?}", package.name);
-        let Some(main) = roots.first() else { continue };
-        let declarations = fs::read_to_string(main).unwrap();
-        for entry in main.parent().unwrap().read_dir_utf8().unwrap() {
-            let path = entry.unwrap().into_path();
-            let is_module =
-                path.extension() == Some("rs") || ["mod.rs", "main.rs"].iter().any(|it| path.join(it).exists());
-            let declaration = format!("mod {};", path.file_stem().unwrap());
-            let is_run = path == **main || declarations.lines().any(|line| line == declaration);
-            assert!(is_run || !is_module, "{path} never runs; add `{declaration}` to {main}");
+        let targets: Vec<_> = package.targets.iter().filter(|target| target.is_test()).collect();
+        assert!(targets.iter().filter(|it| it.test).count() <= 1, "{} has several test executables", package.name);
+        let mut compiled = BTreeSet::new();
+        for target in targets {
+            let is_acceptance = package.name.as_str() == "quorate-runtime" && target.name == "acceptance";
+            assert!(target.test || is_acceptance, "nothing runs the tests in {}", target.src_path);
+            add_module(&mut compiled, target.src_path.as_std_path(), target.src_path.parent().unwrap().as_std_path());
+        }
+
+        let folder = package.manifest_path.with_file_name("tests").into_std_path_buf();
+        let files = if folder.exists() { rust_files(&folder) } else { Vec::new() };
+        for file in files {
+            let is_fixture = file.components().any(|part| part.as_os_str() == "fixtures");
+            let is_compiled = compiled.contains(&file.canonicalize().unwrap());
+            assert!(is_compiled || is_fixture, "{} is in no test target; declare it as a module", file.display());
         }
     }
 }

@@ -4,140 +4,59 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
 
-use crate::http;
-use crate::ports::free_port;
+use rustix::process::Signal;
+
+use crate::scaled::scaled;
+use crate::support::{Node, Reply, binary, http, stream, wait_until};
 
 /// Capacity of a pipe.
 const PIPE_BYTES: usize = 64 << 10;
-/// Timeout for anything that must eventually happen.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Server {
-    process: Child,
-    folder: tempfile::TempDir,
-    client: u16,
-    peer: u16,
-    admin: u16,
+fn start() -> Node {
+    let mut node = Node::standalone();
+    node.start();
+    node.call_until_ok(&[b"SET", b"cas:warm", b"up"]);
+    node
 }
 
-impl Server {
-    /// Starts a node and waits until it accepts a write. `redirections` uses shell syntax.
-    fn start(redirections: &str, stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let [client, peer, admin] = [(); 3].map(|()| free_port());
-        let file = format!(
-            "[node]\n\
-             data_dir = \"data\"\n\
-             [listen]\n\
-             client = \"127.0.0.1:{client}\"\n\
-             peer = \"127.0.0.1:{peer}\"\n\
-             admin = \"127.0.0.1:{admin}\"\n"
-        );
-        std::fs::write(folder.path().join("quorate.toml"), file).unwrap();
-        let process = Command::new("sh")
-            .args(["-c", &format!("exec \"$0\" serve --set cluster.bootstrap=true {redirections}")])
-            .arg(env!("CARGO_BIN_EXE_quorate"))
-            .current_dir(folder.path())
-            .stdin(Stdio::null())
-            .stdout(stdout)
-            .stderr(stderr)
-            .spawn()
-            .unwrap();
-        let mut server = Self { process, folder, client, peer, admin };
-        server.wait_until("the node serves requests", |server| {
-            server.try_request(b"SET a 1\r\n").is_ok_and(|answer| answer == "+OK\r\n")
-        });
-        server
-    }
-
-    fn wait_until(&mut self, description: &str, condition: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !condition(self) {
-            assert_eq!(self.process.try_wait().unwrap(), None, "the process exited before {description}");
-            assert!(Instant::now() < deadline, "timed out waiting until {description}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    /// Sends `request` on a new connection and returns the result of the first read.
-    fn try_request(&self, request: &[u8]) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.client))?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.write_all(request)?;
-        let mut answer = [0; 1_024];
-        let length = stream.read(&mut answer)?;
-        Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
-    }
-
-    /// Makes the node log `lines` lines, by sending that many invalid handshakes to its peer port.
-    fn trigger_log_lines(&self, lines: usize) {
-        for _ in 0..lines {
-            let mut stream = TcpStream::connect(("127.0.0.1", self.peer)).unwrap();
-            stream.write_all(&[b'x'; 140]).unwrap();
-            // The node closes or resets the connection once the line is logged.
-            let _ = stream.read(&mut [0; 16]);
-        }
-    }
-
-    fn signal(&self, signal: &str) {
-        let status = Command::new("kill").args([&format!("-{signal}"), &self.process.id().to_string()]).status();
-        assert!(status.unwrap().success(), "{signal}");
-    }
-
-    fn log_path(&self) -> PathBuf {
-        self.folder.path().join("log")
-    }
-
-    fn log_contains(&self, text: &str) -> bool {
-        std::fs::read_to_string(self.log_path()).is_ok_and(|log| log.contains(text))
-    }
-
-    /// Returns the value of the metric `name` from `/metrics`.
-    fn metric(&self, name: &str) -> f64 {
-        let text = http::send(("127.0.0.1", self.admin), "GET /metrics", &[], b"", TIMEOUT).unwrap().text();
-        let line = text.lines().find(|line| line.starts_with(&format!("{name} "))).unwrap_or_else(|| panic!("{text}"));
-        line.rsplit(' ').next().unwrap().parse().unwrap()
-    }
-
-    fn assert_still_serving(&mut self) {
-        assert_eq!(self.try_request(b"SET b 2\r\n").unwrap(), "+OK\r\n");
-        assert_eq!(self.process.try_wait().unwrap(), None);
-    }
+/// Starts a node and waits until it accepts a write. `redirections` uses shell syntax.
+fn start_with_output(redirections: &str, stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Node {
+    let mut node = Node::standalone();
+    node.use_script(&format!("exec \"$@\" {redirections}"));
+    node.adopt(node.command().stdout(stdout).stderr(stderr).spawn().unwrap());
+    node.call_until_ok(&[b"SET", b"a", b"1"]);
+    node
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+/// Makes the node log five lines, by sending invalid handshakes to its peer port, and asserts that it still serves.
+fn assert_serves_after_logging(node: &Node) {
+    for _ in 0..5 {
+        let mut stream = stream::connect(node.addresses.peer);
+        stream.write_all(&[b'x'; 140]).unwrap();
+        // The node closes or resets the connection once the line is logged.
+        let _ = stream.read(&mut [0; 16]);
     }
+    assert_eq!(node.call(&["SET", "b", "2"]), Reply::ok());
+    assert_eq!(node.exit_status(), None);
 }
 
 #[test]
 fn closed_or_full_log_output_does_not_stop_the_node() {
     // The readers of stdout and stderr go away.
     let ((out, to_out), (err, to_err)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
-    let mut server = Server::start("", to_out, to_err);
+    let node = start_with_output("", to_out, to_err);
     drop((out, err));
-    server.trigger_log_lines(5);
-    server.assert_still_serving();
+    assert_serves_after_logging(&node);
     // Streams that are closed from the start, then a full disk. In both cases every log line is lost.
-    let mut server = Server::start(">&- 2>&-", Stdio::null(), Stdio::null());
-    server.trigger_log_lines(5);
-    server.assert_still_serving();
+    let node = start_with_output(">&- 2>&-", Stdio::null(), Stdio::null());
+    assert_serves_after_logging(&node);
     if cfg!(target_os = "linux") {
         let full = || File::options().write(true).open("/dev/full").unwrap();
-        let mut server = Server::start("", full(), full());
-        server.trigger_log_lines(5);
-        server.assert_still_serving();
-        server.wait_until("the lost log lines are counted", |server| {
-            server.metric("quorate_log_lines_lost_total") >= 1.0
-        });
+        let node = start_with_output("", full(), full());
+        assert_serves_after_logging(&node);
+        wait_until("the lost log lines are counted", || node.metric("quorate_log_lines_lost_total") >= 1.0);
     }
 }
 
@@ -145,11 +64,9 @@ fn closed_or_full_log_output_does_not_stop_the_node() {
 fn blocked_log_pipe_delays_neither_requests_nor_shutdown() {
     let (mut log, mut to_log) = std::io::pipe().unwrap();
     to_log.write_all(&[b'x'; PIPE_BYTES]).unwrap();
-    let mut server = Server::start("", Stdio::null(), to_log);
-    server.trigger_log_lines(5);
-    server.assert_still_serving();
-    server.signal("TERM");
-    assert_eq!(server.process.wait().unwrap().code(), Some(143));
+    let mut node = start_with_output("", Stdio::null(), to_log);
+    assert_serves_after_logging(&node);
+    node.stop();
     let mut received = Vec::new();
     log.read_to_end(&mut received).unwrap();
     assert_eq!(received.len(), PIPE_BYTES, "the pipe must have stayed full throughout");
@@ -157,39 +74,35 @@ fn blocked_log_pipe_delays_neither_requests_nor_shutdown() {
 
 #[test]
 fn signals_shut_down_reload_or_are_ignored() {
-    let mut server = Server::start("2>log", Stdio::null(), Stdio::null());
-    for signal in ["PIPE", "USR1", "USR2", "ALRM", "VTALRM", "PROF", "XFSZ", "XCPU", "IO"] {
-        server.signal(signal);
+    let mut node = start();
+    let ignored = [Signal::PIPE, Signal::USR1, Signal::USR2, Signal::ALARM, Signal::VTALARM, Signal::PROF];
+    for signal in ignored.into_iter().chain([Signal::XFSZ, Signal::XCPU, Signal::IO]) {
+        node.signal(signal);
     }
-    server.wait_until("the ignored signal is logged", |server| server.log_contains("has no meaning for a node"));
-    let path = server.folder.path().join("quorate.toml");
-    let before = std::fs::read_to_string(&path).unwrap();
-    std::fs::write(&path, format!("{before}[limits]\nmax_clients = 0\n")).unwrap();
-    server.signal("HUP");
-    server.wait_until("the invalid setting is logged", |server| {
-        server.log_contains("the old one stays in effect: limits.max_clients")
-    });
-    std::fs::write(&path, format!("{before}[limits]\nmax_clients = 1\n[storage]\nmemtable = \"32MiB\"\n")).unwrap();
-    server.signal("HUP");
-    server
-        .wait_until("the configuration is reloaded", |server| server.log_contains("need a restart: storage.memtable"));
-    assert!(server.log_contains("changed: limits.max_clients"));
-    let held = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
-    server.wait_until("the limit of one client applies", |server| {
-        server.try_request(b"PING\r\n").is_ok_and(|answer| answer.contains("max number of clients"))
-    });
+    node.wait_for_log("has no meaning for a node");
+    node.set("limits.max_clients", 0);
+    node.reload();
+    node.wait_for_log("the old one stays in effect: limits.max_clients");
+    node.set("limits.max_clients", 1);
+    node.set("storage.memtable", "32MiB");
+    node.reload();
+    node.wait_for_log("need a restart: storage.memtable");
+    assert!(node.log().contains("changed: limits.max_clients"));
+    let held = node.resp();
+    node.wait_for_reply_containing(&["PING"], &["max number of clients"]);
     drop(held);
-    server.signal("QUIT");
-    assert_eq!(server.process.wait().unwrap().code(), Some(130));
+    node.signal(Signal::QUIT);
+    assert_eq!(node.wait_for_exit(), Some(130));
 }
 
 #[test]
+#[ignore = "slow"]
 fn offline_commands_finish_when_output_fails() {
     if !cfg!(target_os = "linux") {
         return;
     }
     for format in ["text", "json"] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = binary::command();
         let folder = tempfile::tempdir().unwrap();
         let (reader, out) = std::io::pipe().unwrap();
         drop(reader);
@@ -203,9 +116,8 @@ fn offline_commands_finish_when_output_fails() {
 
 /// Sends `request` and returns everything received until the node closes the connection. With `half_close`, the client
 /// shuts down its write side before reading.
-fn exchange(server: &Server, request: &[u8], half_close: bool) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", server.client)).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+fn exchange(node: &Node, request: &[u8], half_close: bool) -> String {
+    let mut stream = stream::connect(node.addresses.client);
     // Write the whole request before reading anything, as a simple blocking client does.
     stream.write_all(request).unwrap();
     if half_close {
@@ -218,7 +130,7 @@ fn exchange(server: &Server, request: &[u8], half_close: bool) -> String {
 
 #[test]
 fn executed_commands_are_answered_before_the_connection_closes() {
-    let server = Server::start("", Stdio::null(), Stdio::null());
+    let node = start();
     let large_set =
         |bytes: usize| [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${bytes}\r\n").into_bytes(), vec![b'v'; bytes]];
     let trailing_commands = b"SET never 1\r\n".repeat(20_000);
@@ -239,22 +151,23 @@ fn executed_commands_are_answered_before_the_connection_closes() {
     ] {
         // A write, a read and a register write, whose replies are still pending when the connection ends.
         let executed = b"SET a 1\r\nGET a\r\nSET lin:a 2\r\n";
-        let received = exchange(&server, &[&executed[..], &end, &trailing_commands].concat(), false);
+        let received = exchange(&node, &[&executed[..], &end, &trailing_commands].concat(), false);
         let answers = "+OK\r\n$1\r\n1\r\n+OK\r\n";
         assert!(received.starts_with(&format!("{answers}{expected}")), "{name}: {received:?}");
         assert_eq!(received.lines().count(), 5, "{name}: {received:?}");
     }
     assert_eq!(
-        exchange(&server, b"GET never\r\n", true),
+        exchange(&node, b"GET never\r\n", true),
         "$-1\r\n",
         "commands after the closing request must not be executed"
     );
     // A client that half-closes still receives every reply, however long its pipeline is.
-    let pipeline = b"SET b 3\r\nGET b\r\n".repeat(5_000);
-    assert_eq!(exchange(&server, &pipeline, true), "+OK\r\n$1\r\n3\r\n".repeat(5_000));
+    let rounds = scaled(200, 5_000);
+    let pipeline = b"SET b 3\r\nGET b\r\n".repeat(rounds);
+    assert_eq!(exchange(&node, &pipeline, true), "+OK\r\n$1\r\n3\r\n".repeat(rounds));
     // An oversized value gets an error reply in pipeline order, and the connection stays open.
     let request = [&b"SET a 4\r\n"[..], &large_set(2 << 20).concat(), b"\r\nGET a\r\n"].concat();
-    let received = exchange(&server, &request, true);
+    let received = exchange(&node, &request, true);
     assert!(
         received.starts_with("+OK\r\n-ERR the request exceeds the limit") && received.ends_with("\r\n$1\r\n4\r\n"),
         "{received:?}"
@@ -263,11 +176,11 @@ fn executed_commands_are_answered_before_the_connection_closes() {
 
 #[test]
 fn keys_are_read_and_written_over_http() {
-    let server = Server::start("", Stdio::null(), Stdio::null());
+    let node = start();
     // Returns the status code, the headers and the body.
     let send = |line: &str, headers: &str, body: &str| {
         let headers: Vec<_> = headers.lines().map(http::split_header).collect();
-        let response = http::send(("127.0.0.1", server.admin), line, &headers, body.as_bytes(), TIMEOUT).unwrap();
+        let response = node.monitor.request(node.addresses.admin, line, &headers, body.as_bytes()).unwrap();
         let text = response.text();
         (response.status, response.headers, text)
     };
@@ -327,16 +240,16 @@ fn keys_are_read_and_written_over_http() {
 
 #[test]
 fn scan_eventually_returns_every_live_key() {
-    let server = Server::start("", Stdio::null(), Stdio::null());
+    let node = start();
     let writes: String = (0..3_000).map(|number| format!("SET user:{number} {number}\r\n")).collect();
     assert_eq!(
-        exchange(&server, format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n").as_bytes(), true).lines().count(),
+        exchange(&node, format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n").as_bytes(), true).lines().count(),
         3_002
     );
     let mut seen = std::collections::BTreeSet::new();
     let (mut cursor, mut rounds) = ("0".to_owned(), 0);
     loop {
-        let answer = exchange(&server, format!("SCAN {cursor} COUNT 100 MATCH user:*\r\n").as_bytes(), true);
+        let answer = exchange(&node, format!("SCAN {cursor} COUNT 100 MATCH user:*\r\n").as_bytes(), true);
         let mut lines = answer.lines().filter(|line| !line.starts_with(['*', '$']));
         cursor = lines.next().unwrap().to_owned();
         seen.extend(lines.map(str::to_owned));
@@ -347,13 +260,8 @@ fn scan_eventually_returns_every_live_key() {
     }
     assert!((29..300).contains(&rounds), "{rounds}");
     assert_eq!(seen.len(), 2_998, "SCAN must skip deleted and expired keys");
-    let keys = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["keys", "--addr", &format!("127.0.0.1:{}", server.client)]).args(arguments);
-        String::from_utf8(command.output().unwrap().stdout).unwrap()
-    };
-    assert_eq!(keys(&["user:*"]).lines().count(), 2_998);
-    assert_eq!(keys(&["user:[12]4", "--format", "jsonl"]).lines().count(), 2);
+    assert_eq!(node.client_command("keys user:*").1.lines().count(), 2_998);
+    assert_eq!(node.client_command("keys user:[12]4 --format jsonl").1.lines().count(), 2);
     for (line, expected) in [
         ("SCAN x", "-ERR invalid cursor"),
         ("SCAN 0 COUNT 0", "-ERR syntax error"),
@@ -361,7 +269,7 @@ fn scan_eventually_returns_every_live_key() {
         ("SCAN 18446744073709551615", "*2"),
         ("SCAN 0 TYPE list COUNT 10000", "*2"),
     ] {
-        let answer = exchange(&server, format!("{line}\r\n").as_bytes(), true);
+        let answer = exchange(&node, format!("{line}\r\n").as_bytes(), true);
         assert!(answer.starts_with(expected), "{line}: {answer}");
     }
 }

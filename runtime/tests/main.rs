@@ -1,17 +1,14 @@
-//! The integration tests of the binary, the server and the workspace's structure, in one executable.
+//! The tests of the binary and of the workspace's structure that `cargo test` runs.
 //!
-//! The scripts in these folders are separate steps of `.ci/run`; see `docs/testing.md`.
+//! Most tests on real nodes are in the target `acceptance`; see `docs/testing.md`.
 
 mod architecture;
 mod cli;
-mod cluster;
 mod endpoints;
-mod http;
 mod import_cycles;
-mod operators;
-mod ports;
-mod protocols;
 mod released_api;
-mod released_names;
-mod security;
+mod scaled;
+mod smoke;
 mod stored_data;
+#[allow(dead_code, unused_imports, reason = "the target `acceptance` uses all of it, and this one a part")]
+mod support;

@@ -11,6 +11,8 @@ use quorate_server::tls::{CertificateInfo, Identity, Role};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::binary;
+
 const NEW_CLUSTER: &str = "config new --tls --cluster shop --members n1=127.0.0.1,n2=10.0.0.2,n3=db3.example.com";
 
 /// An empty working directory.
@@ -45,7 +47,7 @@ impl Folder {
     }
 
     fn run_with_input(&self, line: &str, input: &str, code: i32) -> String {
-        let mut command = Command::cargo_bin("quorate").unwrap();
+        let mut command = Command::from_std(binary::command());
         let output = command.args(line.split(' ')).current_dir(self.0.path()).write_stdin(input).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(if code == 0 { output.stdout } else { output.stderr }).unwrap()

@@ -7,6 +7,8 @@ use assert_cmd::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::binary;
+
 const STALE: &str = r#"{"quorate_history":1,"model":"kv","clock":"us"}
 {"p":"c1","f":"put","k":"k","v":"1","inv":0,"ret":10,"r":"ok"}
 {"p":"c1","f":"put","k":"k","v":"2","inv":20,"ret":30,"r":"ok"}
@@ -45,7 +47,7 @@ fn folder() -> TempDir {
 }
 
 fn check(folder: &Path, line: &str) -> (i32, String, String) {
-    let mut command = Command::cargo_bin("quorate").unwrap();
+    let mut command = Command::from_std(binary::command());
     command.current_dir(folder).arg("check").args(line.split_whitespace());
     let output = command.write_stdin(STALE).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
@@ -200,6 +202,7 @@ fn dump_may_be_compressed_and_have_control_characters_in_keys() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn running_out_of_memory_below_the_flag_is_unknown() {
     let folder = TempDir::new().unwrap();
     let items = "1,".repeat(3_000_000);
@@ -209,8 +212,8 @@ fn running_out_of_memory_below_the_flag_is_unknown() {
         (format!("0\t:invoke\t:write\t[{items}]"), "memory"),
     ] {
         std::fs::write(folder.path().join("input"), text).unwrap();
-        let mut shell = Command::new("sh");
-        shell.args(["-c", r#"ulimit -d 80000 && exec "$0" check input"#, env!("CARGO_BIN_EXE_quorate")]);
+        let mut shell = binary::command_for("sh");
+        shell.args(["-c", r#"ulimit -d 80000 && exec "$0" check input"#]).arg(binary::path());
         let output =
             shell.env("RAYON_NUM_THREADS", "1").env("RUST_BACKTRACE", "0").current_dir(&folder).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -224,7 +227,7 @@ fn file_name_cannot_forge_a_line() {
     let (folder, name) = (TempDir::new().unwrap(), "OK \nOK \x1b[1m");
     std::fs::write(folder.path().join(name), STALE).unwrap();
     for (flags, code) in [(&[][..], 1), (&["-o", name], 2), (&["--from", "csv"], 2)] {
-        let mut command = Command::cargo_bin("quorate").unwrap();
+        let mut command = Command::from_std(binary::command());
         let output = command.current_dir(&folder).args(["check", name]).args(flags).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{text}");

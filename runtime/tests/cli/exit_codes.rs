@@ -2,20 +2,15 @@
 
 use std::path::Path;
 
-use assert_cmd::Command;
 use tempfile::TempDir;
 
-fn quorate(folder: &Path) -> Command {
-    let mut command = Command::cargo_bin("quorate").unwrap();
-    command.current_dir(folder).env_remove("GITHUB_ACTIONS");
-    command
-}
+use crate::scaled::scaled;
+use crate::support::binary;
+use crate::support::binary::capture;
 
 /// Runs `quorate` in `folder` and returns the exit code, stdout and stderr.
 fn run(folder: &Path, line: &str) -> (i32, String, String) {
-    let output = quorate(folder).args(line.split_whitespace()).output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+    capture(folder, &line.split_whitespace().collect::<Vec<_>>())
 }
 
 const OK: &str = r#"{"quorate_history":1,"model":"kv","clock":"us"}
@@ -107,6 +102,7 @@ fn help_lists_every_exit_code() {
 /// Runs a failing sweep and the replay command that it prints, then checks the exit codes for modified copies of the
 /// trace.
 #[test]
+#[ignore = "slow"]
 fn failing_seed_is_saved_and_its_replay_command_reproduces_it() {
     let folder = folder();
     let line = "sim --scenario unsafe-quorum --seeds 0..40 --fail-fast 1 --shrink 2s --no-progress -j 1";
@@ -142,9 +138,10 @@ fn failing_seed_is_saved_and_its_replay_command_reproduces_it() {
 
 #[test]
 fn same_seeds_have_same_digests_across_processes() {
-    let folder = folder();
+    let (folder, seeds) = (folder(), scaled(2, 12));
     let digests = |jobs: &str| {
-        let (_, stdout, _) = run(folder.path(), &format!("sim --seeds 0..12 --format jsonl --shrink 0s -q -j {jobs}"));
+        let (_, stdout, _) =
+            run(folder.path(), &format!("sim --seeds 0..{seeds} --format jsonl --shrink 0s -q -j {jobs}"));
         let digest = |line: &str| {
             let line: serde_json::Value = serde_json::from_str(line).unwrap();
             (line["seed"].as_str().unwrap_or("summary").to_string(), line["digest"].as_str().unwrap().to_string())
@@ -154,14 +151,14 @@ fn same_seeds_have_same_digests_across_processes() {
         digests
     };
     let (first, second) = (digests("1"), digests("2"));
-    assert_eq!(first.len(), 13);
+    assert_eq!(first.len(), seeds + 1);
     assert_eq!(first, second);
 }
 
 #[test]
 fn interrupted_sweep_prints_partial_results() {
     let folder = folder();
-    let mut child = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let mut child = binary::command()
         .args(["sim", "--seeds", "0..100000000", "--scenario", "quiet", "--no-verify-determinism"])
         .current_dir(folder.path())
         .stdout(std::process::Stdio::piped())
@@ -229,7 +226,11 @@ mod clients {
     fn binary_value_is_output_unchanged() {
         const BINARY: &[u8] = b"*2\r\n$6\r\nvalues\r\n*1\r\n$4\r\n\0\xff\r\n\r\n";
         let folder = folder();
-        let piped = quorate(folder.path()).args(["get", "k", "--addr", &start_mock_server(BINARY)]).output().unwrap();
+        let piped = binary::command()
+            .current_dir(&folder)
+            .args(["get", "k", "--addr", &start_mock_server(BINARY)])
+            .output()
+            .unwrap();
         assert_eq!(piped.stdout, b"\0\xff\r\n");
         assert_eq!(run(folder.path(), &format!("get k -o value --addr {}", start_mock_server(BINARY))).0, 0);
         assert_eq!(std::fs::read(folder.path().join("value")).unwrap(), b"\0\xff\r\n");
@@ -263,10 +264,12 @@ mod clients {
 }
 
 #[test]
+#[ignore = "slow"]
 fn branch_that_changes_nothing_exits_with_code_4() {
     let folder = folder();
     let branch = |change: &str| {
-        let output = quorate(folder.path()).args(["sim", "branch", "7@40", "--set", change]).output().unwrap();
+        let output =
+            binary::command().current_dir(&folder).args(["sim", "branch", "7@40", "--set", change]).output().unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
     assert_eq!(branch("heal").0, Some(0));
@@ -277,6 +280,7 @@ fn branch_that_changes_nothing_exits_with_code_4() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failing_seeds_name_their_traces_and_single_seed_run_keeps_failure_list() {
     let folder = folder();
     let sweep = "sim --scenario unsafe-quorum --shrink 0s --no-progress --out out --format jsonl";

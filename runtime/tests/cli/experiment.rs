@@ -1,10 +1,11 @@
 //! End-to-end tests of `sim experiment`, `sim --config` and `--history`. The shipped experiments run with fewer requests.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::support::binary::capture;
 
 /// Five members in regions of unequal size, with gaps in their IDs. Neither its secret nor its hosts exist.
 fn node_file(settings: &str) -> String {
@@ -16,18 +17,11 @@ fn node_file(settings: &str) -> String {
     format!("node.id = 'm1'\nauth.password_file = 'missing'\ncluster.partitions = 16\n{settings}\n{members}")
 }
 
-fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let output = command.args(arguments).current_dir(folder).env_remove("GITHUB_ACTIONS").output().unwrap();
-    let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    (output.status.code().unwrap(), out, errors)
-}
-
 fn experiment(folder: &Path, arguments: &[&str], settings: &[&str]) -> Value {
     let settings = settings.iter().flat_map(|setting| ["--set", setting]);
     let all: Vec<&str> =
         ["sim", "experiment", "--format", "json"].iter().chain(arguments).copied().chain(settings).collect();
-    let (code, out, errors) = quorate(folder, &all);
+    let (code, out, errors) = capture(folder, &all);
     assert_eq!(code, 0, "{errors}");
     serde_json::from_str(&out).unwrap()
 }
@@ -46,6 +40,7 @@ fn mean(results: &Value, table: &str, labels: &[&str], metric: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn staleness_follows_the_pbs_model_once_the_value_arrives_first() {
     let results = shipped("pbs", &["seeds=1", "workload.time=20s"]);
     let at = |case, age, metric| mean(&results, "freshness", &[case, age], metric);
@@ -59,6 +54,7 @@ fn staleness_follows_the_pbs_model_once_the_value_arrives_first() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn chain_reads_scale_with_the_length_of_the_chain() {
     let results = shipped("craq", &["seeds=1", "workload.time=30ms"]);
     let ratio = |case| {
@@ -71,6 +67,7 @@ fn chain_reads_scale_with_the_length_of_the_chain() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_diverge_on_hot_keys_and_balance_improves_with_load() {
     let results = shipped("dynamo", &["seeds=1", "workload.time=1s"]);
     let single = |case| mean(&results, "requests", &[case], "one_version");
@@ -80,6 +77,7 @@ fn versions_diverge_on_hot_keys_and_balance_improves_with_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn isolated_region_serves_only_sloppy_and_local_requests() {
     let results = shipped("region-loss", &["seeds=1", "workload.rate=10"]);
     for (keyspace, inside) in
@@ -94,6 +92,7 @@ fn isolated_region_serves_only_sloppy_and_local_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn own_cluster_loses_a_region_and_gives_the_same_metrics_on_any_number_of_threads() {
     let folder = TempDir::new().unwrap();
     let keyspace = "[[keyspace]]\nprefix = '=a,<b>'\nmode = 'lww'\nregions = { eu = 3 }\nlevel = 'local_quorum'";
@@ -157,18 +156,19 @@ fn wrong_experiment_gets_its_line_and_cause() {
         ("# nothing", "e.toml sets no key"),
     ] {
         std::fs::write(folder.path().join("e.toml"), file).unwrap();
-        let (code, out, errors) = quorate(folder.path(), &["sim", "experiment", "e.toml"]);
+        let (code, out, errors) = capture(folder.path(), &["sim", "experiment", "e.toml"]);
         assert!(code == 2 && out.is_empty() && errors.contains(expected), "{file}\n{errors}");
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn seeds_run_on_the_members_and_timeouts_of_a_configuration() {
     let folder = TempDir::new().unwrap();
     std::fs::write(folder.path().join("my node.toml"), node_file("")).unwrap();
     std::fs::write(folder.path().join("slow.toml"), node_file("timeouts.request = '7s'")).unwrap();
     std::fs::write(folder.path().join("joins.toml"), "node.id = 'x'\ncluster.seeds = 'h1.invalid:7400'").unwrap();
-    let run = |arguments: &[&str]| quorate(folder.path(), arguments);
+    let run = |arguments: &[&str]| capture(folder.path(), arguments);
     let (code, out, errors) = run(&["sim", "--config", "my node.toml", "--seeds", "0..12"]);
     assert!(code == 0 && out.contains("n3 (m3, eu), n4 (m4, us)") && !out.contains("deadlines"), "{out}{errors}");
     assert!(run(&["sim", "--config", "slow.toml", "--seed", "1"]).1.contains("deadlines are not checked"));
@@ -187,9 +187,10 @@ fn seeds_run_on_the_members_and_timeouts_of_a_configuration() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn checker_reaches_the_verdict_of_the_simulator_from_its_history() {
     let folder = TempDir::new().unwrap();
-    let run = |arguments: &[&str]| quorate(folder.path(), arguments);
+    let run = |arguments: &[&str]| capture(folder.path(), arguments);
     let mut verdicts = Vec::new();
     for (scenario, seed) in ["unsafe-quorum", "one-clock"].into_iter().flat_map(|it| (0..6).map(move |seed| (it, seed)))
     {

@@ -1,7 +1,11 @@
 //! Snapshot tests of every command's `--help` text, so that it never changes by accident.
 #![cfg(feature = "store")]
 
-use assert_cmd::Command;
+use std::os::unix::process::CommandExt;
+
+use assert_cmd::assert::OutputAssertExt;
+
+use crate::support::binary;
 
 /// All commands and subcommands.
 const COMMANDS: [&str; 68] = [
@@ -76,7 +80,9 @@ const COMMANDS: [&str; 68] = [
 ];
 
 fn help(command: &str) -> String {
-    let mut quorate = Command::cargo_bin("quorate").unwrap();
+    let mut quorate = binary::command();
+    // The usage line has the name under which the binary was started.
+    quorate.arg0("quorate");
     quorate.args(command.split_whitespace()).arg("--help").env("COLUMNS", "100").env_remove("CLICOLOR_FORCE");
     let output = quorate.assert().success().get_output().stdout.clone();
     String::from_utf8(output).unwrap()

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::support::binary;
+
 /// A three-node run in which a read from one replica misses a write.
 const VIOLATING_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/unsafe-quorum.trace.jsonl");
 /// A run with two network partitions in which all properties hold.
@@ -17,16 +19,6 @@ const PASSING_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corp
 const LONG_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/dots-outlive-a-power-loss.trace.jsonl");
 /// Text for a key and a value that would run scripts if it were inserted as markup.
 const HOSTILE: &str = r#"</script><script>showError('run')</script><!--<img src=x onerror=showError(1)>&\"'"#;
-
-fn quorate(folder: &Path, arguments: &[&str]) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let output = command.args(arguments).current_dir(folder).env_remove("GITHUB_ACTIONS").env("NO_COLOR", "1").output();
-    let output = output.unwrap();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8(output.stdout).unwrap() + &String::from_utf8_lossy(&output.stderr),
-    )
-}
 
 fn browser() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -97,6 +89,7 @@ fn key_press_script(keys: &str) -> String {
 
 #[test]
 #[cfg(feature = "store")]
+#[ignore = "slow"]
 fn experiment_page_plots_metrics_availability_and_freshness() {
     let folder = TempDir::new().unwrap();
     let file = format!(
@@ -105,7 +98,7 @@ fn experiment_page_plots_metrics_availability_and_freshness() {
         serde_json::json!(HOSTILE)
     );
     std::fs::write(folder.path().join("e.toml"), file).unwrap();
-    let (code, output) = quorate(folder.path(), &["sim", "experiment", "e.toml", "--report", "html", "--out", "."]);
+    let (code, output) = binary::run(folder.path(), &["sim", "experiment", "e.toml", "--report", "html", "--out", "."]);
     assert_eq!(code, 0, "{output}");
     let Some(browser) = browser() else { return };
     let dom = render_dom(&browser, &folder.path().join("report.html"), "metric=write_p99");
@@ -116,9 +109,10 @@ fn experiment_page_plots_metrics_availability_and_freshness() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_page_shows_lanes_anomaly_and_causal_past() {
     let folder = TempDir::new().unwrap();
-    let (code, output) = quorate(folder.path(), &["trace", "html", VIOLATING_TRACE]);
+    let (code, output) = binary::run(folder.path(), &["trace", "html", VIOLATING_TRACE]);
     assert_eq!(code, 0, "{output}");
     assert!(output.starts_with("run.html  "), "{output}");
     let page = folder.path().join("run.html");
@@ -145,6 +139,7 @@ fn run_page_shows_lanes_anomaly_and_causal_past() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_page_collapses_the_handshake_and_opens_on_the_requested_event() {
     let Some(browser) = browser() else { return };
     let folder = TempDir::new().unwrap();
@@ -152,13 +147,14 @@ fn run_page_collapses_the_handshake_and_opens_on_the_requested_event() {
     let trace =
         std::fs::read_to_string(VIOLATING_TRACE).unwrap().replace("{\"end\"", &format!("{early_fault}\n{{\"end\""));
     std::fs::write(folder.path().join("t"), trace).unwrap();
-    assert_eq!(quorate(folder.path(), &["trace", "html", "t", "--why", "0s", "--at", "159673us"]).0, 0);
+    assert_eq!(binary::run(folder.path(), &["trace", "html", "t", "--why", "0s", "--at", "159673us"]).0, 0);
     let dom = render_dom(&browser, &folder.path().join("run.html"), "");
     assert!(element(&dom, "status", "p").contains("op 33 c0 put"), "{}", element(&dom, "status", "p"));
     assert!(rows(&dom, "events")[0].contains("begins: partition"), "{}", rows(&dom, "events")[0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_page_shows_times_as_the_file_has_them() {
     let Some(browser) = browser() else { return };
     let folder = TempDir::new().unwrap();
@@ -169,17 +165,18 @@ fn history_page_shows_times_as_the_file_has_them() {
     );
     for (history, times) in [("op,value,start,end\nput,1,0.05,10.5\n", "0.05 – 10.5"), (since_1970, "000123")] {
         std::fs::write(folder.path().join("h"), history).unwrap();
-        assert_eq!(quorate(folder.path(), &["check", "h", "--html", "h.html"]).0, 0);
+        assert_eq!(binary::run(folder.path(), &["check", "h", "--html", "h.html"]).0, 0);
         let dom = render_dom(&browser, &folder.path().join("h.html"), "");
         assert!(element(&dom, "chosen", "p").contains(times), "{}", element(&dom, "chosen", "p"));
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn url_fragment_defines_the_view_and_keys_update_it() {
     let Some(browser) = browser() else { return };
     let folder = TempDir::new().unwrap();
-    assert_eq!(quorate(folder.path(), &["trace", "html", PASSING_TRACE, "-o", "sound.html"]).0, 0);
+    assert_eq!(binary::run(folder.path(), &["trace", "html", PASSING_TRACE, "-o", "sound.html"]).0, 0);
     let page = folder.path().join("sound.html");
     let dom = render_dom(&browser, &page, "step=54&filter=store&node=n3&axis=time");
     assert!(
@@ -209,17 +206,18 @@ fn url_fragment_defines_the_view_and_keys_update_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn events_over_budget_are_omitted_with_a_command_to_see_them() {
     let folder = TempDir::new().unwrap();
     let line = ["trace", "html", LONG_TRACE, "--budget", "64kB"];
-    let (code, output) = quorate(folder.path(), &line);
+    let (code, output) = binary::run(folder.path(), &line);
     assert_eq!(code, 0, "{output}");
     let html = std::fs::read_to_string(folder.path().join("run.html")).unwrap();
     assert!(html.len() <= 64_000, "{}", html.len());
     let banner = element(&html, "left-out", "p");
     let more = format!("quorate trace html {LONG_TRACE} --at");
     assert!(banner.contains("This file contains only events ") && banner.contains(&more), "{banner}");
-    let (code, output) = quorate(folder.path(), &[&line[..], &["--at", "0.54s", "-o", "there.html"]].concat());
+    let (code, output) = binary::run(folder.path(), &[&line[..], &["--at", "0.54s", "-o", "there.html"]].concat());
     assert_eq!(code, 0, "{output}");
     let Some(browser) = browser() else { return };
     let dom = render_dom(&browser, &folder.path().join("there.html"), "");
@@ -265,7 +263,7 @@ fn write_history(folder: &Path, more: usize) -> PathBuf {
 fn history_page_shows_counterexample_first_and_escapes_keys() {
     let folder = TempDir::new().unwrap();
     write_history(folder.path(), 0);
-    let (code, output) = quorate(folder.path(), &["check", "history.jsonl", "--html", "history.html"]);
+    let (code, output) = binary::run(folder.path(), &["check", "history.jsonl", "--html", "history.html"]);
     assert!(code == 1 && output.contains("FAIL  key cart"), "{output}");
     let Some(browser) = browser() else { return };
     let page = folder.path().join("history.html");
@@ -282,11 +280,12 @@ fn history_page_shows_counterexample_first_and_escapes_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_history_page_keeps_operations_around_the_violation() {
     let folder = TempDir::new().unwrap();
     write_history(folder.path(), 20_000);
     let line = ["check", "history.jsonl", "--html", "history.html", "--html-budget", "200kB"];
-    assert_eq!(quorate(folder.path(), &line).0, 1);
+    assert_eq!(binary::run(folder.path(), &line).0, 1);
     let html = std::fs::read_to_string(folder.path().join("history.html")).unwrap();
     assert!(html.len() <= 200_000, "{}", html.len());
     let banner = element(&html, "left-out", "p");
@@ -302,10 +301,11 @@ fn long_history_page_keeps_operations_around_the_violation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_run_page_fits_budget_and_includes_operations_of_its_events() {
     let folder = TempDir::new().unwrap();
     let line = ["trace", "html", "3", "--set", "ops=4000", "--set", "nodes=5", "--budget", "300kB", "-o", "run.html"];
-    let (code, output) = quorate(folder.path(), &line);
+    let (code, output) = binary::run(folder.path(), &line);
     assert_eq!(code, 0, "{output}");
     let page = folder.path().join("run.html");
     let bytes = std::fs::metadata(&page).unwrap().len();
@@ -317,6 +317,7 @@ fn long_run_page_fits_budget_and_includes_operations_of_its_events() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sweep_report_links_failures_and_lists_unreached_coverage_points() {
     let folder = TempDir::new().unwrap();
     let line = [
@@ -332,7 +333,7 @@ fn sweep_report_links_failures_and_lists_unreached_coverage_points() {
         "--out",
         "out",
     ];
-    let (code, output) = quorate(folder.path(), &line);
+    let (code, output) = binary::run(folder.path(), &line);
     assert_eq!(code, 1, "{output}");
     let Some(browser) = browser() else { return };
     let dom = render_dom(&browser, &folder.path().join("out/report.html"), "");

@@ -8,6 +8,8 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
+use crate::support::binary;
+
 const TRACE: &str = include_str!("../../../traces/corpus/unsafe-quorum.trace.jsonl");
 const HISTORY: &str = r#"{"quorate_history":1,"model":"kv","clock":"us"}
 {"p":"c1","f":"put","k":"k","v":"1","inv":0,"ret":10,"r":"ok"}
@@ -35,9 +37,9 @@ impl Folder {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = binary::command();
         command.args(line.split(' ')).current_dir(self.0.path());
-        command.env_remove("GITHUB_ACTIONS").env_remove("GITHUB_STEP_SUMMARY");
+
         command
     }
 

@@ -5,7 +5,6 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::Command;
 
 use quorate_core::Effect;
 use quorate_core::io::effect::Notice;
@@ -13,6 +12,8 @@ use quorate_sim::{Session, build_fingerprint};
 use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::support::binary::capture;
 
 const RELEASES: [&str; 4] = ["303aaef", "c59d46f", "8616ce8", "753466d5"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
@@ -76,10 +77,8 @@ impl Release {
 
     /// Runs `quorate`, checks its exit code, and returns stdout and stderr.
     fn run(&self, line: &str, codes: &[i32]) -> (String, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let output = command.args(line.split(' ')).current_dir(self.0.path()).output().unwrap();
-        let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
-        assert!(codes.contains(&output.status.code().unwrap()), "{line}: {}\n{stdout}{stderr}", output.status);
+        let (code, stdout, stderr) = capture(self.0.path(), &line.split(' ').collect::<Vec<_>>());
+        assert!(codes.contains(&code), "{line}: {code}\n{stdout}{stderr}");
         (stdout, stderr)
     }
 }
@@ -123,6 +122,7 @@ fn released_snapshots_keep_their_event_and_digest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_snapshots_replay_to_the_end_and_report_divergence() {
     for commit in RELEASES {
         let release = Release::unpack(commit);
@@ -139,6 +139,7 @@ fn released_snapshots_replay_to_the_end_and_report_divergence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_snapshots_can_be_branched_compared_and_saved_again() {
     for commit in RELEASES {
         let release = Release::unpack(commit);

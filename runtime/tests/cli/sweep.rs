@@ -5,15 +5,15 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::scaled::scaled;
+use crate::support::binary;
+
 const SWEEP: [&str; 10] =
     ["sim", "--scenario", "unsafe-quorum", "--seeds", "0..97", "--shrink", "0s", "-q", "--report", "json,junit,github"];
 
 fn quorate(folder: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.current_dir(folder).env("NO_COLOR", "1");
-    for variable in ["GITHUB_ACTIONS", "GITHUB_STEP_SUMMARY", "SLURM_ARRAY_TASK_ID", "JOB_COMPLETION_INDEX"] {
-        command.env_remove(variable);
-    }
+    let mut command = binary::command();
+    command.current_dir(folder);
     command
 }
 
@@ -27,13 +27,14 @@ fn reports(folder: &Path) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn merged_shard_reports_equal_the_unsharded_reports() {
     let folder = TempDir::new().unwrap();
     let path = folder.path();
     assert_eq!(exit_code(quorate(path).args(SWEEP).args(["--out", "whole", "-j", "1"])), 1);
     // Use GNU parallel if it is installed, as the manual recommends. Otherwise run the shards sequentially.
-    let line = format!("{} {} --shard {{}}/8 --out part{{}} -j 2", env!("CARGO_BIN_EXE_quorate"), SWEEP.join(" "));
-    let parallel = Command::new("parallel")
+    let line = format!("{} {} --shard {{}}/8 --out part{{}} -j 2", binary::path().display(), SWEEP.join(" "));
+    let parallel = binary::command_for("parallel")
         .args(["-j", "2", &line, ":::", "0", "1", "2", "3", "4", "5", "6", "7"])
         .current_dir(path)
         .stdout(Stdio::null())
@@ -87,7 +88,7 @@ fn shard_is_inferred_from_job_array_environment() {
     let folder = TempDir::new().unwrap();
     let path = folder.path();
     let mut shard_reports = Vec::new();
-    let base = ["sim", "--scenario", "quiet", "--seeds", "0..20", "-q", "--report", "json", "--out"];
+    let base = ["sim", "--scenario", "quiet", "--seeds", scaled("0..8", "0..20"), "-q", "--report", "json", "--out"];
     for (out, variables) in [
         ("flag", &[][..]),
         ("slurm", &[("SLURM_ARRAY_TASK_ID", "3"), ("SLURM_ARRAY_TASK_COUNT", "4"), ("SLURM_ARRAY_TASK_MIN", "1")]),
@@ -182,6 +183,7 @@ fn unchecked_property_does_not_pass_in_any_report() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn passing_sweep_removes_the_reports_of_a_failed_one() {
     let folder = TempDir::new().unwrap();
     let run = |arguments: &[&str]| exit_code(quorate(folder.path()).args(arguments).args(["--out", "out"]));
@@ -198,7 +200,7 @@ fn passing_sweep_removes_the_reports_of_a_failed_one() {
 #[test]
 fn summary_fits_a_terminal() {
     let folder = TempDir::new().unwrap();
-    for seeds in ["0..1", "0..40"] {
+    for seeds in ["0..1", scaled("0..2", "0..40")] {
         let output = quorate(folder.path()).args(["sim", "--seeds", seeds]).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains("properties hold") && text.lines().last().unwrap().starts_with("OK"), "{text}");

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::io::Write;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::support::binary;
 
 const TRACE: &str = include_str!("../../../traces/corpus/unsafe-quorum.trace.jsonl");
 
@@ -30,8 +31,8 @@ fn write(folder: &TempDir, name: &str, content: impl AsRef<[u8]>) {
 
 /// Returns the exit code and both output streams. The file `stdin`, if there is one, is the standard input.
 fn run(folder: &TempDir, line: &str) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(line.split(' ')).current_dir(folder.path()).env_remove("GITHUB_ACTIONS");
+    let mut command = binary::command();
+    command.args(line.split(' ')).current_dir(folder.path());
     if let Ok(input) = fs::File::open(folder.path().join("stdin")) {
         command.stdin(input);
     }
@@ -119,6 +120,7 @@ fn recording_is_recognized_by_its_content() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_reports_of_a_sweep_show_the_same_failure() {
     let folder = folder_with(TRACE);
     let sweep = "sim --scenario unsafe-quorum --fail-fast 1 -j 1 --shrink 1h --report json,junit,html,github --out .";
@@ -294,6 +296,7 @@ fn seed_ranges_end_at_their_limits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn numeric_flags_at_their_limits_give_a_result_or_a_usage_error() {
     const NUMBERS: &[&str] = &["0", "4294967296", "18446744073709551615", "18446744073709551616"];
     const TIMES: &[&str] = &["0s", "18446744073709551615ns", "18446744073709551615us", "18446744073709551615s"];

@@ -70,8 +70,8 @@ fn damaged_tree_is_a_warning_only_if_a_start_can_repair_it() {
 #[test]
 fn running_node_is_a_warning_and_is_not_disturbed() {
     let fixture = Fixture::unpack("c59d46f", "single");
-    let mut node = fixture.start("n1");
+    let node = fixture.start("n1");
     node.wait_for_log("\"serving\"");
     fixture.run("serve --config n1.toml --check-config").expect(0, "is in use by a running node");
-    fixture.verify(&mut node);
+    fixture.verify(&node);
 }

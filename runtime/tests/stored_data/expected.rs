@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 
-use super::node::Node;
+use crate::support::Node;
 
 /// The file `expected.json`: see `write-stored-data`.
 #[derive(Deserialize)]
@@ -47,21 +47,21 @@ impl Expected {
     }
 
     /// Reads every key through a node whose clock is `clock_offset_s` ahead of ours.
-    pub(crate) fn verify(&self, node: &mut Node, clock_offset_s: i64) {
+    pub(crate) fn verify(&self, node: &Node, clock_offset_s: i64) {
         assert!(!self.keys.is_empty());
         for Entry { key: Hex(key), values, version, expires_at_ms } in &self.keys {
             let shown = key.escape_ascii();
-            let reply = node.call(&[b"Q.GET", key, b"META"]);
+            let reply = node.call_until_ok(&[b"Q.GET", key, b"META"]);
             let mut found: Vec<_> = reply.field("values").items().iter().map(|value| value.bytes()).collect();
             found.sort_unstable();
             let is_equal = found.iter().copied().eq(values.iter().map(|value| &value.0[..]));
             assert!(is_equal, "{shown} has {} values that differ from the {} expected", found.len(), values.len());
             if let Some(version) = version {
-                assert_eq!(reply.field("version").text(), version, "the version of {shown}");
+                assert_eq!(reply.field("version").text(), *version, "the version of {shown}");
             }
             if let Some(expires_at_ms) = expires_at_ms {
                 let before = now_ms();
-                let left: i64 = node.call(&[b"PTTL", key]).text().parse().unwrap();
+                let left = node.call_until_ok(&[b"PTTL", key]).integer();
                 let answered_at = expires_at_ms - left - clock_offset_s * 1_000;
                 // The fixture's expiry time was computed shortly before the write, so allow some slack.
                 assert!((before - 5_000..=now_ms() + 5_000).contains(&answered_at), "{shown} has {left} ms left");

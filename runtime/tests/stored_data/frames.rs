@@ -13,9 +13,9 @@ use quorate_node::types::id::{ClusterId, NodeId};
 use quorate_node::wire::{self, Hello};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::client::poll;
 use super::expected::from_hex;
 use super::fixture::{Fixture, fixtures_dir};
+use crate::support::poll;
 
 /// The fields that releases from 8616ce8 on always have in the extension of a hello.
 #[derive(Clone, PartialEq, Message)]
@@ -77,7 +77,7 @@ fn hello_has_the_fields_of_753466d5() {
 fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
     let released = Hello::take_with_extension(&mut BytesMut::from(&hello_of(commit)[..])).unwrap().unwrap();
     let fixture = Fixture::unpack(commit, "cluster");
-    let listener = TcpListener::bind(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
+    let listener = TcpListener::bind(fixture.addresses("n2").peer).unwrap();
     let _node = fixture.start("n1");
     let (mut stream, mut input) = (listener.accept().unwrap().0, BytesMut::new());
     let (hello, names, extension) = poll(|| {
@@ -126,9 +126,9 @@ fn grpc_schema_keeps_every_released_declaration() {
 #[test]
 fn connection_from_303aaef_is_refused_with_advice_to_stop_all_nodes() {
     let fixture = Fixture::unpack("303aaef", "cluster");
-    let mut node = fixture.start("n2");
+    let node = fixture.start("n2");
     node.wait_for_log("\"serving\"");
-    let mut stream = TcpStream::connect(("127.0.0.1", fixture.port("n2", "peer"))).unwrap();
+    let mut stream = TcpStream::connect(fixture.addresses("n2").peer).unwrap();
     stream.write_all(&hello_of("303aaef")).unwrap();
     node.wait_for_log("the peer runs release 303aaef, which does not support rolling upgrades; stop all nodes");
 }
@@ -137,8 +137,8 @@ fn connection_from_303aaef_is_refused_with_advice_to_stop_all_nodes() {
 #[test]
 fn connection_to_303aaef_fails_with_advice_to_stop_all_nodes() {
     let fixture = Fixture::unpack("303aaef", "cluster");
-    let listeners = ["n2", "n3"].map(|name| TcpListener::bind(("127.0.0.1", fixture.port(name, "peer"))).unwrap());
-    let mut node = fixture.start("n1");
+    let listeners = ["n2", "n3"].map(|name| TcpListener::bind(fixture.addresses(name).peer).unwrap());
+    let node = fixture.start("n1");
     node.wait_for_log("\"serving\"");
     // That release reads the start of the hello and closes the connection, which is reset if bytes are left unread.
     for ((listener, bytes), peer) in listeners.iter().zip([5, 512]).zip(["n2", "n3"]) {

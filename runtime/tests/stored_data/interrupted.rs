@@ -4,9 +4,8 @@
 
 use std::fs::{self, File};
 
-use super::client::poll;
 use super::fixture::Fixture;
-use super::node::Node;
+use crate::support::{Node, poll};
 
 /// Log messages that mark the end of a migration, whether or not it began in this process.
 const ENDED: [&str; 2] = ["migrated ", "finished the interrupted migration"];
@@ -34,14 +33,14 @@ fn start_with_fault(fixture: &Fixture, fault: &str, step: u32) -> Node {
 
 /// Starts the node with a fault injected at `step`, then kills it. Returns `false` if startup has fewer steps.
 fn interrupt(fixture: &Fixture, fault: &str, step: u32) -> bool {
-    let mut node = start_with_fault(fixture, fault, step);
+    let node = start_with_fault(fixture, fault, step);
     poll(|| {
-        let (has_exited, log) = (node.has_exited(), node.log());
-        assert_eq!(node.exit_code(), None, "{fault} at step {step} must not make the node exit:\n{log}");
+        let (status, log) = (node.exit_status(), node.log());
+        assert_eq!(status.and_then(|it| it.code()), None, "{fault} at step {step} must not make the node exit:\n{log}");
         if ENDED.iter().chain(&["\"serving\""]).any(|text| log.contains(text)) {
             return Ok(false);
         }
-        if has_exited || log.contains(WAITING_FOR_SPACE) { Ok(true) } else { Err(log) }
+        if status.is_some() || log.contains(WAITING_FOR_SPACE) { Ok(true) } else { Err(log) }
     })
 }
 
@@ -54,8 +53,8 @@ fn is_migrated(fixture: &Fixture) -> bool {
     !fixture.segments("n1").into_iter().any(is_old) && !is_committed(fixture)
 }
 
-fn verify(fixture: &Fixture, mut node: Node) {
-    fixture.verify(&mut node);
+fn verify(fixture: &Fixture, node: Node) {
+    fixture.verify(&node);
     assert!(!node.log().contains("disk.corrupt"), "{}", node.log());
     for leftover in ["log/migration", "log/migration.new", "tree/migration"] {
         assert!(!fixture.path("n1.data").join(leftover).exists(), "{leftover} is left over");
@@ -81,11 +80,13 @@ fn at_every_step(fault: &str, mut recover: impl FnMut(u32, &Fixture)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_at_any_step_loses_nothing() {
     at_every_step("kill", |_, fixture| verify(fixture, fixture.start("n1")));
 }
 
 #[test]
+#[ignore = "slow"]
 fn further_crashes_during_the_retry_lose_nothing() {
     at_every_step("kill", |first, fixture| {
         if is_committed(fixture) {
@@ -103,6 +104,7 @@ fn further_crashes_during_the_retry_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_disk_at_any_step_loses_nothing() {
     at_every_step("full", |_, fixture| verify(fixture, fixture.start("n1")));
 }
@@ -110,7 +112,7 @@ fn full_disk_at_any_step_loses_nothing() {
 #[test]
 fn migration_continues_without_a_restart_when_space_is_freed() {
     let fixture = unpack();
-    let mut node = start_with_fault(&fixture, "full", 30);
+    let node = start_with_fault(&fixture, "full", 30);
     node.wait_for_log(WAITING_FOR_SPACE);
     assert!(node.log().contains("no data was lost"), "{}", node.log());
     fs::remove_file(fixture.path("fault")).unwrap();

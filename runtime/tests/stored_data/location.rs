@@ -36,11 +36,11 @@ fn data_in_the_working_directory_is_used() {
     // The second start finds the directory migrated.
     for _ in 0..2 {
         let mut node = fixture.spawn("n1", fixture.command(&format!("{SERVE} --set cluster.bootstrap=true")));
-        fixture.verify(&mut node);
+        fixture.verify(&node);
         node.wait_for_log(USES_OLD);
         node.signal(Signal::HUP);
         node.wait_for_log("configuration reloaded");
-        node.terminate();
+        node.stop();
         assert!(!node.log().contains("need a restart"), "{}", node.log());
     }
     assert!(!fixture.path("conf/n1.data").exists());
@@ -50,21 +50,21 @@ fn data_in_the_working_directory_is_used() {
 fn data_in_the_working_directory_is_used_after_an_empty_start_in_the_new_location() {
     let fixture = unpack();
     fixture.spawn("n1", fixture.command(&command_of_c59d46f(""))).wait_for_log("\"serving\"");
-    fixture.verify(&mut fixture.spawn("n1", fixture.command(SERVE)));
+    fixture.verify(&fixture.spawn("n1", fixture.command(SERVE)));
 }
 
 #[test]
 fn store_in_the_new_location_is_used_only_if_it_has_keys() {
     let fixture = unpack();
     let bootstrap = || fixture.spawn("n1", fixture.command(&command_of_c59d46f("--set cluster.bootstrap=true")));
-    bootstrap().call(&[b"GET", b"key"]);
+    bootstrap().call_until_ok(&[b"GET", b"key"]);
     let (old, new) = (fixture.path("n1.data"), fixture.path("conf/n1.data"));
     let both = format!("means {}, but release 303aaef took it to mean {}", new.display(), old.display());
     fixture.run(SERVE).expect(2, &both);
 
-    bootstrap().call(&[b"SET", b"key", b"new"]);
-    let mut node = fixture.spawn("n1", fixture.command(SERVE));
-    assert_eq!(node.call(&[b"GET", b"key"]).text(), "new");
+    bootstrap().call_until_ok(&[b"SET", b"key", b"new"]);
+    let node = fixture.spawn("n1", fixture.command(SERVE));
+    assert_eq!(node.call_until_ok(&[b"GET", b"key"]).text(), "new");
     node.wait_for_log(&both);
 }
 

@@ -24,7 +24,7 @@ fn migrated() -> Fixture {
     let mut node = fixture.start("n1");
     node.wait_for_log("\"serving\"");
     assert!(node.log().contains("from format 1 to log 2, tree 3"), "{}", node.log());
-    node.terminate();
+    node.stop();
     fixture
 }
 
@@ -65,7 +65,7 @@ fn newer_tree_beside_an_old_log_is_not_replaced() {
 fn migrated_data_is_never_rebuilt_from_the_new_log_alone() {
     let fixture = migrated();
     fs::remove_dir_all(fixture.path("n1.data/tree")).unwrap();
-    let mut node = fixture.start("n1");
+    let node = fixture.start("n1");
     node.wait_for_log("this node's copy of all keys is lost");
 }
 

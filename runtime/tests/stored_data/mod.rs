@@ -6,7 +6,6 @@
 
 mod backup;
 mod check_config;
-mod client;
 mod expected;
 mod finalization;
 mod fixture;
@@ -15,6 +14,5 @@ mod interrupted;
 mod location;
 mod marker;
 mod migration;
-mod node;
 mod releases;
 mod small_files;

@@ -1,5 +1,6 @@
 //! Every key that a release stored can be read, at the first start and after restarts.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use quorate_node::cluster::{ClusterState, ClusterVersion};
@@ -11,28 +12,40 @@ use quorate_storage::alarms::Alarms;
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{LsmOptions, LsmTree};
 
-use super::client::poll;
 use super::fixture::{Fixture, entries, fixtures_dir};
-use super::node::Node;
+use crate::support::{Node, poll};
 
 const NODE_NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
+
+/// Returns the keys in a node's own replicas. Unlike a read, this neither contacts nor repairs other replicas.
+fn own_keys(node: &Node) -> BTreeSet<Vec<u8>> {
+    let (mut keys, mut cursor) = (BTreeSet::new(), b"0".to_vec());
+    loop {
+        let reply = node.call_until_ok(&[b"SCAN", &cursor, b"COUNT", b"1000", b"LOCAL"]);
+        keys.extend(reply.items()[1].items().iter().map(|key| key.bytes().to_vec()));
+        cursor = reply.items()[0].bytes().to_vec();
+        if cursor == b"0" {
+            return keys;
+        }
+    }
+}
 
 /// Verifies the keys through every node, writes a key with each prefix, restarts, and verifies both again. The first
 /// node shuts down gracefully and the others are killed.
 fn verify_across_restart(fixture: &Fixture, mut nodes: Vec<Node>, prefixes: &[&str]) {
     let new_keys: Vec<_> = prefixes.iter().map(|prefix| format!("{prefix}new").into_bytes()).collect();
-    nodes.iter_mut().for_each(|node| fixture.verify(node));
+    nodes.iter().for_each(|node| fixture.verify(node));
     for key in &new_keys {
-        nodes[0].call(&[b"SET", key, b"written by this build"]);
+        nodes[0].call_until_ok(&[b"SET", key, b"written by this build"]);
     }
     let names = &NODE_NAMES[..nodes.len()];
-    nodes.remove(0).terminate();
+    nodes.remove(0).stop();
     drop(nodes);
-    let mut nodes: Vec<_> = names.iter().map(|name| fixture.start(name)).collect();
-    for node in &mut nodes {
+    let nodes: Vec<_> = names.iter().map(|name| fixture.start(name)).collect();
+    for node in &nodes {
         fixture.verify(node);
         for key in &new_keys {
-            assert_eq!(node.call(&[b"GET", key]).text(), "written by this build");
+            assert_eq!(node.call_until_ok(&[b"GET", key]).text(), "written by this build");
         }
         assert!(!node.log().contains("disk.migrate") && !node.log().contains("disk.corrupt"), "{}", node.log());
     }
@@ -40,13 +53,13 @@ fn verify_across_restart(fixture: &Fixture, mut nodes: Vec<Node>, prefixes: &[&s
 
 fn verify_single(commit: &str, scenario: &str) {
     let fixture = Fixture::unpack(commit, scenario);
-    let mut node = fixture.start("n1");
+    let node = fixture.start("n1");
     let keys = fixture.expected.held_by("n1");
     // After a start, a chain's latest writes are listed only once they have been reapplied.
     poll(|| {
-        let (listed, count) = (node.own_keys(), node.call(&[b"DBSIZE"]));
-        let is_complete = listed == keys && count.text() == keys.len().to_string();
-        if is_complete { Ok(()) } else { Err(format!("{} keys are listed, {} counted", listed.len(), count.text())) }
+        let (listed, count) = (own_keys(&node), node.call_until_ok(&[b"DBSIZE"]));
+        let is_complete = listed == keys && count.integer() == keys.len() as i64;
+        if is_complete { Ok(()) } else { Err(format!("{} keys are listed, {count} counted", listed.len())) }
     });
     verify_across_restart(&fixture, vec![node], &[""]);
 }
@@ -78,23 +91,27 @@ fn single_node_of_753466d5_keeps_every_key() {
 
 /// Includes keyspaces with `n < rf`, which 303aaef placed on other nodes than a new cluster would.
 #[test]
+#[ignore = "slow"]
 fn cluster_of_303aaef_keeps_every_key() {
     let fixture = Fixture::unpack("303aaef", "cluster");
     verify_across_restart(&fixture, NODE_NAMES.map(|name| fixture.start(name)).into(), &["", "lin:", "two:", "one:"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_of_c59d46f_keeps_every_key_its_hints_and_its_joined_member() {
     verify_cluster("c59d46f", &["", "lin:", "sib:", "cas:", "sloppy:"]);
 }
 
 /// The keyspace `added:` is known to n1, n2 and n3 only from their unflushed WALs.
 #[test]
+#[ignore = "slow"]
 fn cluster_of_8616ce8_keeps_every_key_its_hints_and_its_added_keyspace() {
     verify_cluster("8616ce8", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_of_753466d5_keeps_every_key_its_hints_and_its_added_keyspace() {
     verify_cluster("753466d5", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
 }
@@ -107,7 +124,7 @@ fn directories_of_753466d5_have_blob_files_and_an_unflushed_wal() {
         assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
         assert!(!entries(&fixture.path("n1.data/tree/large")).is_empty(), "{scenario}");
 
-        let mut node = fixture.start("n1");
+        let node = fixture.start("n1");
         node.wait_for_log("\"replayed\":");
         assert!(!node.log().contains("\"replayed\":0"), "{scenario}: {}", node.log());
     }
@@ -134,13 +151,13 @@ fn verify_cluster(commit: &str, prefixes: &[&str]) {
     let fixture = Fixture::unpack(commit, "cluster");
     let mut nodes = Vec::from(["n1", "n2", "n4"].map(|name| fixture.start(name)));
     // Check each node's own keys, because quorum reads would hide a loss on a single node.
-    for (node, name) in nodes.iter_mut().zip(["n1", "n2", "n4"]) {
+    for (node, name) in nodes.iter().zip(["n1", "n2", "n4"]) {
         let held = fixture.expected.held_by(name);
-        poll(|| if node.own_keys().is_superset(&held) { Ok(()) } else { Err(format!("{name} has lost keys")) });
+        poll(|| if own_keys(node).is_superset(&held) { Ok(()) } else { Err(format!("{name} has lost keys")) });
     }
     // Anti-entropy is off and nothing has been read, so only the stored hints can deliver these.
-    let (mut late, hinted) = (fixture.start("n3"), fixture.expected.hinted_for("n3"));
-    poll(|| if late.own_keys().is_superset(&hinted) { Ok(()) } else { Err("hints were not replayed".to_owned()) });
+    let (late, hinted) = (fixture.start("n3"), fixture.expected.hinted_for("n3"));
+    poll(|| if own_keys(&late).is_superset(&hinted) { Ok(()) } else { Err("hints were not replayed".to_owned()) });
     nodes.insert(2, late);
     verify_across_restart(&fixture, nodes, prefixes);
 }
@@ -161,11 +178,11 @@ fn example_configuration_of_each_release_is_accepted() {
 #[test]
 fn info_reports_disk_bytes_as_in_303aaef() {
     let fixture = Fixture::unpack("303aaef", "single");
-    let mut node = fixture.start("n1");
+    let node = fixture.start("n1");
     // The value is refreshed once a second.
     poll(|| {
-        let info = node.call(&[b"INFO", b"quorate"]);
-        let bytes = info.text().lines().find_map(|line| line.strip_prefix("disk_bytes:")).expect("the field exists");
+        let info = node.call_until_ok(&[b"INFO", b"quorate"]).text();
+        let bytes = info.lines().find_map(|line| line.strip_prefix("disk_bytes:")).expect("the field exists");
         if bytes.parse::<u64>().unwrap() > 0 { Ok(()) } else { Err("disk_bytes is 0".to_owned()) }
     });
 }

@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use super::client::poll;
 use super::fixture::{Fixture, corrupt};
+use crate::support::poll;
 
 /// Starts a node until `--check-config` finds no damage and the files exist, and then stops it.
 fn run_until_intact(fixture: &Fixture, name: &str, files: &[&str]) -> String {
@@ -15,7 +15,7 @@ fn run_until_intact(fixture: &Fixture, name: &str, files: &[&str]) -> String {
         let has_files = files.iter().all(|file| fixture.path(&format!("{name}.data/{file}")).exists());
         if has_files && !report.contains("damaged") { Ok(()) } else { Err(report) }
     });
-    node.terminate();
+    node.stop();
     node.log()
 }
 
@@ -37,7 +37,7 @@ fn single_node_repairs_each_damaged_file_and_keeps_every_key() {
         }
     }
     assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 2\n");
-    fixture.verify(&mut fixture.start("n1"));
+    fixture.verify(&fixture.start("n1"));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn marker_with_a_flipped_digit_is_refused_with_a_step_that_works() {
     refused.expect(74, "its file FORMAT is damaged");
     refused.expect(74, "delete FORMAT");
     fs::remove_file(fixture.path("n1.data/FORMAT")).unwrap();
-    fixture.verify(&mut fixture.start("n1"));
+    fixture.verify(&fixture.start("n1"));
 }
 
 #[test]

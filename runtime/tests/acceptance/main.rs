@@ -1,0 +1,11 @@
+//! Tests on real `quorate serve` processes. `cargo test` builds them only with `--test acceptance`, and `.ci/run` runs
+//! them against the release binary; see `docs/testing.md`.
+#![cfg(unix)]
+
+mod cluster;
+mod operators;
+mod protocols;
+mod released_names;
+mod security;
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,51 @@
+//! End-to-end tests of `quorate bench`: reads find the preloaded keys, and password authentication works.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use super::{configure, start};
+use crate::support::{binary, wait_until};
+
+#[test]
+fn every_workload_reads_preloaded_keys() {
+    let cluster = configure(1).each(|node| node.set_file("auth.password_file", "secret\n")).start();
+    let bench =
+        |flags: &str| cluster[0].client_command(&format!("bench --keys 500 --time 300ms --warmup 0s -q{flags}"));
+    let (code, output) = bench("");
+    assert!(code == 77 && output.contains("NOAUTH"), "{output}");
+    for workload in ["a", "b", "c", "d", "f"] {
+        let (code, output) = bench(&format!(" --password-file auth.password_file --ycsb {workload} --format json"));
+        assert_eq!(code, 0, "{output}");
+        let measured: serde_json::Value = serde_json::from_str(&output).unwrap();
+        assert!(measured["reads"]["count"].as_u64() > Some(0), "{workload}: {output}");
+        assert_eq!(measured["writes"]["count"].as_u64() > Some(0), workload != "c", "{workload}: {output}");
+        for error_counter in ["missing", "errors", "wrong_values"] {
+            assert_eq!(measured[error_counter], 0, "{workload}: {output}");
+        }
+    }
+}
+
+#[test]
+fn interrupted_bench_prints_partial_stats() {
+    let cluster = start(1);
+    let mut bench = binary::command()
+        .args("bench --keys 100 --time 1h --warmup 0s --rate 200".split(' '))
+        .arg(format!("--addr={}", cluster[0].addresses.client))
+        .args(["--format", "json"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stderr_lines = BufReader::new(bench.stderr.take().unwrap()).lines();
+    assert!(stderr_lines.next().unwrap().unwrap().contains("keys written"));
+    let served = || cluster[0].metric("quorate_requests_total");
+    let before = served();
+    // The metric may not have counted the 100 keys yet.
+    wait_until("the node has served a second of the load", || served() >= before + 300.0);
+    assert!(Command::new("kill").args(["-INT", &bench.id().to_string()]).status().unwrap().success());
+    let output = bench.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(130));
+    let measured: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let elapsed = measured["elapsed_us"].as_u64().unwrap();
+    assert!(measured["answered"].as_u64() > Some(0) && (500_000..60_000_000).contains(&elapsed), "{measured}");
+}

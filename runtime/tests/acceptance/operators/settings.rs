@@ -1,0 +1,43 @@
+//! Tests that settings which differ between members are reported.
+
+use super::start;
+use crate::support::wait_until;
+
+#[test]
+fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
+    let mut cluster = start(3);
+    cluster[2].kill();
+    cluster[2].spawn_with(&["timeouts.lease=2s", "storage.max_value=1KiB"]);
+    let output = cluster.wait_for_status("the status names the differing setting", |_, output| {
+        output.contains("timeouts.lease differs")
+    });
+    assert!(output.contains("250ms on n1, n2") && output.contains("2s on n3"), "{output}");
+    assert!(output.contains("storage.max_value differs") && !output.contains("timeouts.election differs"), "{output}");
+    wait_until("n1 logs the difference", || cluster[0].log().contains("or on release 0.1.0: n3"));
+
+    cluster[2].kill();
+    cluster[2].spawn();
+    cluster.wait_for_status("the settings are equal on all members", |_, output| {
+        output.starts_with("OK") && !output.contains("differs")
+    });
+    assert!(cluster[2].log().contains("this node starts in 2.3 s"), "{}", cluster[2].log());
+
+    cluster[2].kill();
+    cluster[2].spawn();
+    wait_until("n3 serves requests", || cluster[2].log().contains("serving"));
+    assert!(!cluster[2].log().contains("lease.wait"), "unchanged settings must not delay the start");
+}
+
+#[test]
+fn reload_reports_as_changed_only_what_it_applies() {
+    let mut cluster = start(1);
+    cluster[0].set("limits.hints", "1KiB");
+    cluster[0].set("limits.refill", "5%");
+    cluster[0].set("limits.max_batch", 7);
+    cluster[0].set("timeouts.idle_client", "1h");
+    cluster[0].reload();
+    wait_until("the file is reloaded", || cluster[0].log().contains("need a restart"));
+    let log = cluster[0].log();
+    assert!(log.contains("changed: timeouts.idle_client, limits.max_batch\""), "{log}");
+    assert!(log.contains("need a restart: limits.hints, limits.refill\""), "{log}");
+}
