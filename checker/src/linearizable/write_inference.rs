@@ -46,7 +46,7 @@ pub(crate) fn attribute(history: &History, ids: &[OperationId], rules: &Rules) -
             Ok(_) if key.undecided => return Inference::Undecided,
             Ok(ReturnOutcome::Checked(group)) => group_of[at as usize] = group.unwrap_or(NONE),
             Ok(ReturnOutcome::Unchecked) => {
-                debug_assert!(rules.failed_cas == FailedCas::Mismatch && operation.outcome == Outcome::Fail);
+                assert!(rules.failed_cas == FailedCas::Mismatch && operation.outcome == Outcome::Fail);
                 inequalities.push(id);
             }
             Err(stop) => return Inference::Illegal(id, stop),

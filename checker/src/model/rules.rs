@@ -59,6 +59,6 @@ pub(crate) fn role<'a>(history: &'a History, id: OperationId, rules: &Rules) -> 
 /// Returns the start and end of an operation. An operation with an unknown outcome never ends.
 pub(crate) fn interval(history: &History, id: OperationId) -> (Time, Time) {
     let operation = history.operation(id);
-    debug_assert!(operation.invoke >= TIME_MIN);
+    assert!(operation.invoke >= TIME_MIN);
     (operation.invoke, if operation.outcome == Outcome::Unknown { NEVER } else { operation.ret })
 }

@@ -206,7 +206,7 @@ impl Explainer<'_> {
                 let mut before = write.previous;
                 while before != NONE {
                     let earlier = self.parsed.mops[before as usize];
-                    debug_assert!(earlier.txn == step.to);
+                    assert!(earlier.txn == step.to);
                     if earlier.call == Call::Read && earlier.value == one.value {
                         let (value, written) = (one.value.clone(), write.value.clone());
                         return Some(Evidence::SawReplaced { key: self.key(one), value, written });

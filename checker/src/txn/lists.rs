@@ -208,11 +208,11 @@ impl Lists {
         trusted: usize,
         committed: &[u32],
     ) {
-        debug_assert!(trusted <= longest.writes.len());
+        assert!(trusted <= longest.writes.len());
         for summary in summaries {
             let is_trusted = summary.is_prefix && summary.elements <= trusted;
             self.prefix_len[summary.mop as usize] = if is_trusted { committed[summary.elements] } else { UNTRUSTED };
-            debug_assert!(parsed.mops[summary.mop as usize].call == Call::Read);
+            assert!(parsed.mops[summary.mop as usize].call == Call::Read);
         }
     }
 
