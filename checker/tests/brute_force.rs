@@ -1,12 +1,13 @@
 //! Compares every verdict with a brute-force oracle that tries all orders, and verifies every certificate.
 //!
-//! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated (default 20,000).
+//! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated.
 
 use crate::common::{Random, generate_history, generate_shape, is_linearizable};
+use crate::counts;
 use quorate_checker::{FailedCas, Identity, Method, Options, Verdict, check_history, verify, write_jsonl};
 
 fn histories() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(20_000)
+    counts::histories(4_000, 20_000)
 }
 
 /// Seeds outside the default range that are the only ones to kill a mutant: one in which a configuration with fewer
@@ -43,7 +44,10 @@ fn verdicts_equal_brute_force_and_certificates_verify() {
     // Both methods must have been exercised, with both verdicts.
     for method in [Method::Zones, Method::Search] {
         for verdict in [Verdict::Ok, Verdict::Violation] {
-            assert!(tally.get(&(method, Identity::Value, verdict)).is_some_and(|count| *count > 100), "{tally:?}");
+            assert!(
+                tally.get(&(method, Identity::Value, verdict)).is_some_and(|count| *count > histories() / 200),
+                "{tally:?}"
+            );
         }
     }
     assert!(tally.keys().any(|(_, identity, _)| *identity == Identity::Version));

@@ -1,6 +1,7 @@
 //! Tests that the verifier rejects tampered certificates.
 
 use crate::common::{Random, generate_history, generate_shape};
+use crate::scaled::scaled;
 use quorate_checker::{
     CertificateError, History, KeyReport, Kind, ModelKind, Operation, Options, Value, Verdict, check_history, verify,
 };
@@ -45,7 +46,7 @@ fn tamper(random: &mut Random, history: &History, witness: &mut Vec<u32>) -> Opt
 #[test]
 fn tampered_witnesses_are_rejected() {
     let (mut rejected, mut seed) = (0, 0);
-    while rejected < 10_000 {
+    while rejected < scaled(1_000, 10_000) {
         seed += 1;
         let mut random = Random(seed);
         let shape = generate_shape(&mut random);
@@ -61,7 +62,7 @@ fn tampered_witnesses_are_rejected() {
 #[test]
 fn witness_is_rejected_after_a_result_changes() {
     let (mut rejected, mut seed) = (0, 0);
-    while rejected < 3_000 {
+    while rejected < scaled(300, 3_000) {
         seed += 1;
         let mut random = Random(seed);
         let mut shape = generate_shape(&mut random);
@@ -91,7 +92,7 @@ fn witness_is_rejected_after_a_result_changes() {
 #[test]
 fn incomplete_counterexample_is_rejected() {
     let (mut rejected, mut seed) = (0, 0);
-    while rejected < 2_000 {
+    while rejected < scaled(200, 2_000) {
         seed += 1;
         let mut random = Random(seed);
         let mut shape = generate_shape(&mut random);

@@ -7,6 +7,7 @@ use crate::common::Random;
 use crate::common::generators::{generate_for_types, with_mixed_reads};
 use crate::common::reference_models::{calls, is_linearizable};
 use crate::levels::{expected, inferred_types, model};
+use crate::scaled::scaled;
 use quorate_checker::levels::{Level, Object, check_level, ladder};
 use quorate_checker::{
     History, Kind, ModelKind, NilReads, Operation, Options, Outcome, ReadOptions, Value, Verdict, check_history,
@@ -178,10 +179,10 @@ fn assert_formats_agree(history: &History, object: Object) -> bool {
 
 #[test]
 fn corrupted_result_changes_the_verdict_in_every_format() {
-    const SEEDS: u64 = 200;
+    let seeds = scaled(30, 200);
     for object in Object::ALL {
         let mut noticed = 0;
-        for seed in 0..SEEDS {
+        for seed in 0..seeds {
             let mut random = Random(seed);
             let valid = with_distinct_times(&generate_for_types(&mut random, &[object], 7));
             let Some(corrupted) = corrupt(&valid, object, &mut random) else { continue };
@@ -189,14 +190,14 @@ fn corrupted_result_changes_the_verdict_in_every_format() {
                 noticed += u64::from(assert_formats_agree(&corrupted, object));
             }
         }
-        assert!(noticed >= SEEDS / 30, "{object:?}: {noticed}");
+        assert!(noticed >= seeds / 30, "{object:?}: {noticed}");
     }
 }
 
 #[test]
 fn linearizability_check_leaves_out_exactly_the_weak_reads() {
     for object in Object::ALL.into_iter().filter(|object| *object != Object::TotalQueue) {
-        for seed in 0..300 {
+        for seed in 0..scaled(50, 300) {
             let mut random = Random(seed);
             let history = with_mixed_reads(&generate_for_types(&mut random, &[object], 7), &mut random);
             let mut strong = calls(&history);
@@ -221,7 +222,7 @@ fn with_unrelated_key(history: &History, other: &History) -> History {
 #[test]
 fn unrelated_key_does_not_change_a_verdict() {
     for object in Object::ALL {
-        for seed in 0..200 {
+        for seed in 0..scaled(15, 200) {
             let mut random = Random(seed);
             let mut generate =
                 |object| with_mixed_reads(&generate_for_types(&mut random, &[object], 6), &mut Random(seed));

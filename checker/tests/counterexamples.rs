@@ -1,6 +1,7 @@
 //! Tests of which operations a counterexample may omit.
 
 use crate::common::{Random, Shape, generate_history, generate_shape};
+use crate::scaled::scaled;
 use quorate_checker::{
     Anomaly, CertificateError, History, KeyReport, Kind, Operation, Options, Value, Verdict, Violation, check_history,
     minimize, verify,
@@ -17,7 +18,8 @@ fn check_first_key(history: &History) -> KeyReport {
 #[test]
 fn no_subset_of_linearizable_history_verifies_as_counterexample() {
     let mut orderable = 0;
-    for seed in 0..40_000 {
+    let seeds = scaled(2_000, 40_000);
+    for seed in 0..seeds {
         let mut random = Random(seed);
         let shape = Shape { wrong_results: 0, ..generate_shape(&mut random) };
         let history = generate_history(&mut random, shape);
@@ -32,7 +34,7 @@ fn no_subset_of_linearizable_history_verifies_as_counterexample() {
             other => panic!("seed {seed}: {other:?} {report:?}\n{:?}", history.operations()),
         }
     }
-    assert!(orderable > 2_000, "only {orderable} subsets contained all the writes they depend on");
+    assert!(orderable > seeds / 20, "only {orderable} subsets contained all the writes they depend on");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::common::Random;
 use crate::common::objects::{Object, is_linearizable};
+use crate::counts;
 use quorate_checker::{
     Anomaly, History, Kind, Level, Method, ModelKind, NEVER, Operation, Options, Outcome, Report, Value, Verdict,
     check_history, verify, write_jsonl,
@@ -11,7 +12,7 @@ use quorate_checker::{
 
 /// Returns the number of histories to generate per model.
 fn history_count() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
+    counts::histories(1_500, 30_000)
 }
 
 fn options(model: ModelKind) -> Options {

@@ -174,14 +174,18 @@ fn compare(lists: bool) {
     assert!(different.is_empty(), "{} histories disagree:\n{}", different.len(), different.join("\n"));
 }
 
-#[test]
-#[ignore = "needs Elle; set QUORATE_ELLE to its class path"]
-fn list_verdicts_match_elle() {
-    compare(true);
-}
+mod by_hand {
+    use super::compare;
 
-#[test]
-#[ignore = "needs Elle; set QUORATE_ELLE to its class path"]
-fn register_verdicts_match_elle() {
-    compare(false);
+    #[test]
+    #[ignore = "needs Elle; set QUORATE_ELLE to its class path"]
+    fn list_verdicts_match_elle() {
+        compare(true);
+    }
+
+    #[test]
+    #[ignore = "needs Elle; set QUORATE_ELLE to its class path"]
+    fn register_verdicts_match_elle() {
+        compare(false);
+    }
 }

@@ -1,9 +1,10 @@
 //! Tests every level of every data type against a brute-force implementation of its definition, and verifies all
 //! evidence.
 //!
-//! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated per data type (default 2,000). Each is checked at
-//! every level defined for its type, so every cell of the level table gets that many.
+//! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated per data type. Each is checked at every level
+//! defined for its type, so every cell of the level table gets that many.
 
+use crate::counts;
 use crate::support_page;
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use quorate_checker::levels::{CheckMethod, Ladder, Level, LevelReport, Object, c
 use quorate_checker::{History, Kind, ModelKind, Options, Verdict, check_history, verify_all, write_jsonl};
 
 fn history_count() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)
+    counts::histories(400, 2_000)
 }
 
 pub(crate) fn model(object: Object) -> ModelKind {

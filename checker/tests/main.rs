@@ -1,4 +1,5 @@
-//! The checker's integration tests, in one executable. `common`, `options` and `support_page` are support code.
+//! The checker's integration tests, in one executable. `common`, `counts`, `options`, `scaled` and `support_page` are
+//! support code.
 
 mod brute_force;
 mod cancellation;
@@ -7,6 +8,7 @@ mod certificates;
 mod common;
 mod corruption;
 mod counterexamples;
+mod counts;
 mod direct;
 mod elle;
 mod elle_itself;
@@ -23,6 +25,7 @@ mod reading;
 mod register_rules;
 mod released_api;
 mod replies;
+mod scaled;
 mod support_page;
 mod transaction_rules;
 mod transactions;

@@ -2,6 +2,7 @@
 
 use crate::common::Random;
 use crate::common::objects::{Object, generate_for_model, is_linearizable};
+use crate::counts;
 use quorate_checker::{
     Anomaly, CertificateError, History, Kind, ModelKind, Operation, Options, Value, Verdict, Violation, check_history,
     minimize, verify, write_jsonl,
@@ -9,7 +10,7 @@ use quorate_checker::{
 
 /// Returns the number of histories to generate per model.
 fn history_count() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
+    counts::histories(1_500, 30_000)
 }
 
 #[test]
@@ -83,8 +84,12 @@ fn every_model_agrees_with_brute_force_and_only_valid_certificates_verify() {
                 );
             }
         }
-        assert!(violations > 100, "{model:?}: {violations} violations");
-        assert!(orderable > 100, "{model:?}: only {orderable} subsets contained all the writes they depend on");
+        let least = history_count() / 300;
+        assert!(violations > least, "{model:?}: {violations} violations");
+        assert!(
+            orderable as u64 > least,
+            "{model:?}: only {orderable} subsets contained all the writes they depend on"
+        );
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests the multi-register model against a brute-force oracle.
 
 use crate::common::Random;
+use crate::counts;
 use quorate_checker::{
     History, Kind, ModelKind, Operation, Options, Outcome, Value, Verdict, check_history, verify, write_jsonl,
 };
 
 fn history_count() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(5_000)
+    counts::histories(500, 5_000)
 }
 
 /// A micro-operation: the register, the value, and whether it is a write.

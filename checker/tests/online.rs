@@ -2,6 +2,8 @@
 //! for open operations.
 
 use crate::common::{Random, generate_history, generate_shape, is_linearizable};
+use crate::counts;
+use crate::scaled::scaled;
 use quorate_checker::{
     Anomaly, ClientId, FailedCas, History, KeyId, Kind, Level, NEVER, Online, Operation, Options, Time, Value, Verdict,
     write_jsonl,
@@ -43,7 +45,7 @@ fn prefix(history: &History, events: &[(Time, bool, u64)], last: usize, exclusiv
 
 #[test]
 fn online_checker_matches_brute_force_and_reports_first_illegal_return() {
-    let count = std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(20_000);
+    let count = counts::histories(1_500, 20_000);
     let (mut legal, mut illegal, mut undecided) = (0, 0, 0);
     for seed in 0..count {
         let mut random = Random(seed ^ 0x00c0_ffee);
@@ -111,7 +113,7 @@ fn memory_depends_on_open_operations_not_history_length() {
         let mut online = Online::new(&Options::default());
         let mut current = Value::Absent;
         let mut peak = 0;
-        for step in 0..100_000i64 {
+        for step in 0..scaled(5_000, 100_000i64) {
             let (invoke, ret) = (10 * step, 10 * step + 8);
             let operation = if random.chance(50) {
                 Operation::new(client, key, Kind::Read, current.clone(), invoke, ret)

@@ -1,5 +1,6 @@
 //! Parser tests: every format gives its known verdict, and bad input is reported with its line.
 
+use crate::scaled::scaled;
 use quorate_checker::levels::eventual::{Conflicts, Dump, check_end};
 use quorate_checker::{
     FailedCas, Format, Kind, Level, NEVER, Online, Options, Outcome, ReadError, Recorded, RequestedLevel, RunOptions,
@@ -228,7 +229,7 @@ fn corrupted_input_never_panics() {
         (state >> 33) as usize % bound
     };
     for seed in seeds {
-        for _ in 0..5_000 {
+        for _ in 0..scaled(300, 5_000) {
             let mut bytes = seed.as_bytes().to_vec();
             for _ in 0..1 + next(3) {
                 if bytes.is_empty() {

@@ -1,6 +1,7 @@
 //! One test for each rule of register checking and each known pitfall.
 
 use crate::common::{Random, generate_history, generate_shape};
+use crate::scaled::scaled;
 use quorate_checker::levels;
 use quorate_checker::levels::staleness;
 use quorate_checker::{
@@ -300,7 +301,8 @@ fn first_attempt_of_retried_write_may_still_take_effect() {
 #[test]
 fn widening_intervals_never_creates_a_violation() {
     let (mut widened, mut hidden) = (0, 0);
-    for seed in 0..3_000 {
+    let seeds = scaled(600, 3_000);
+    for seed in 0..seeds {
         let mut random = Random(seed);
         let shape = generate_shape(&mut random);
         let exact = generate_history(&mut random, shape);
@@ -326,7 +328,7 @@ fn widening_intervals_never_creates_a_violation() {
             _ => {}
         }
     }
-    assert!(widened > 1_000 && hidden > 50, "{widened} {hidden}");
+    assert!(widened > seeds / 3 && hidden > seeds / 60, "{widened} {hidden}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::common::Random;
 use crate::common::txns::{ALL_MODES, Mop, Tx, Workload, generate_txns, history};
+use crate::scaled::scaled;
 use quorate_checker::txn::{
     Dependency, Evidence, FORBIDDEN, Finding, Level, Order, Shape, TxnOptions, TxnReport, check_transactions, verify,
 };
@@ -228,7 +229,8 @@ fn tampered(finding: &Finding, operations: u32) -> Vec<Finding> {
 #[test]
 fn tampered_finding_is_rejected() {
     let (mut rejected, mut shapes) = (0, std::collections::BTreeSet::new());
-    for seed in 0..3_000 {
+    let seeds = scaled(450, 3_000);
+    for seed in 0..seeds {
         let mut random = Random(seed);
         let load = Workload {
             txns: 6,
@@ -258,7 +260,7 @@ fn tampered_finding_is_rejected() {
             }
         }
     }
-    assert!(rejected > 20_000, "{rejected}");
+    assert!(rejected > seeds * 20 / 3, "{rejected}");
     assert_eq!(
         shapes.len(),
         FORBIDDEN.len() - 1,
@@ -289,7 +291,7 @@ fn exhausted_budget_keeps_findings_and_leaves_the_rest_unknown() {
     let none = check_with_budget(Budget { bytes: 1_000, ..Budget::default() });
     assert_eq!((none.ended, none.verdict(Level::STRICT_SERIALIZABLE)), (Some("memory"), Verdict::Unknown));
     let mut unknowns = 0;
-    for kilobytes in 1..200 {
+    for kilobytes in (1..200).step_by(scaled(5, 1)) {
         let some = check_with_budget(Budget { bytes: kilobytes << 10, ..Budget::default() });
         for level in Level::all() {
             let verdict = some.verdict(level);

@@ -3,11 +3,12 @@
 use crate::common::Random;
 use crate::common::isolation::holds;
 use crate::common::txns::{ALL_MODES, ExecutionMode, Mop, Tx, Workload, generate_txns, history};
+use crate::counts;
 use quorate_checker::txn::{Isolation, Level, TxnOptions, TxnReport, check_transactions, verify};
 use quorate_checker::{Outcome, Verdict};
 
 fn count() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(2_000)
+    counts::histories(200, 2_000)
 }
 
 fn format_txs(txs: &[Tx]) -> String {

@@ -1,6 +1,7 @@
 //! Tests of the weaker levels: known histories, and brute force for the levels with a simple definition.
 
 use crate::common::Random;
+use crate::scaled::scaled;
 use quorate_checker::levels::{Level, Staleness, staleness};
 use quorate_checker::{History, Kind, ModelKind, Operation, Options, Value, Verdict, strongest};
 
@@ -224,7 +225,8 @@ fn is_causal(history: &History) -> bool {
 #[test]
 fn sequential_and_causal_agree_with_brute_force() {
     let (mut tally, mut coherent) = ([0; 4], 0);
-    for seed in 0..4_000 {
+    let seeds = scaled(600, 4_000);
+    for seed in 0..seeds {
         let mut random = Random(seed);
         let history = generate(&mut random);
         let ladder = strongest(&history, &Options::deterministic(1_000_000));
@@ -249,7 +251,7 @@ fn sequential_and_causal_agree_with_brute_force() {
         });
         assert_eq!(holds(Level::PerKeySequential), per_key, "seed {seed}: {:#?}", history.operations());
         assert!(!sequential || per_key);
-        coherent += u32::from(per_key && !sequential);
+        coherent += u64::from(per_key && !sequential);
         // Check the implications between levels.
         assert!(!holds(Level::Linearizable) || sequential);
         assert!(!sequential || holds(Level::CausalConvergence));
@@ -261,5 +263,6 @@ fn sequential_and_causal_agree_with_brute_force() {
         }
         tally[usize::from(sequential) + 2 * usize::from(causal)] += 1;
     }
-    assert!(tally[0] > 300 && tally[2] > 20 && tally[3] > 300 && coherent > 20, "{tally:?} {coherent}");
+    let (often, rarely) = (seeds * 3 / 40, seeds / 200);
+    assert!(tally[0] > often && tally[2] > rarely && tally[3] > often && coherent > rarely, "{tally:?} {coherent}");
 }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use crate::common::Random;
+use crate::counts;
 use quorate_checker::{
     Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history,
     read_edn_value, verify,
 };
 
 fn history_count() -> u64 {
-    std::env::var("QUORATE_CHECKER_HISTORIES").ok().and_then(|count| count.parse().ok()).unwrap_or(30_000)
+    counts::histories(3_000, 30_000)
 }
 
 fn options(model: ModelKind, strict: bool) -> Options {

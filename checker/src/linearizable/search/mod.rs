@@ -220,4 +220,8 @@ fn best_answer(broad: Answer, deep: Answer) -> Answer {
 mod common;
 
 #[cfg(test)]
+#[path = "../../../tests/scaled.rs"]
+mod scaled;
+
+#[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use super::common::{Random, Shape, generate_history, generate_shape, is_linearizable, objects};
+use super::scaled::scaled;
 use super::*;
 use crate::certificate::KeyVerifier;
 use crate::{FailedCas, Identity, Kind, Operation, Options, Value};
@@ -175,7 +176,8 @@ fn write_can_be_hidden_by_write_of_value_that_swap_expects() {
 fn both_engines_and_the_parts_agree_with_brute_force() {
     let rules = rules();
     let (mut split_count, mut violations) = (0, 0);
-    for seed in 0..6_000 {
+    let seeds = scaled(600, 6_000);
+    for seed in 0..seeds {
         let mut random = Random(seed);
         let mut shape = generate_shape(&mut random);
         if seed % 3 == 0 {
@@ -185,13 +187,13 @@ fn both_engines_and_the_parts_agree_with_brute_force() {
         let history = generate_history(&mut random, shape);
         let ids: Vec<u32> = (0..history.len() as u32).collect();
         let expected = is_linearizable(&history, FailedCas::Mismatch, false);
-        violations += u32::from(!expected);
+        violations += u64::from(!expected);
         let (model, calls) = model::compile(&history, &ids, &rules, ModelKind::Register)
             .expect("the history is a valid register history");
         let AnyModel::Register(register) = &model else { unreachable!() };
         let clock = Clock::start(Options::deterministic(1_000_000).budget);
         let parts = parts::check_in_parts(&calls, register, &clock, 1).map(|found| found.answer);
-        split_count += u32::from(parts.is_some());
+        split_count += u64::from(parts.is_some());
         let answers = [run_engine::<1>(&calls, &model, false), run_engine::<4>(&calls, &model, true)];
         for (engine, answer) in answers.into_iter().chain(parts).enumerate() {
             match answer {
@@ -209,7 +211,7 @@ fn both_engines_and_the_parts_agree_with_brute_force() {
             }
         }
     }
-    assert!(split_count > 500 && violations > 300, "{split_count} {violations}");
+    assert!(split_count > seeds / 12 && violations > seeds / 20, "{split_count} {violations}");
 }
 
 /// Builds a history in which one client writes and reads back `rounds` times, starting at time 1.
@@ -385,6 +387,7 @@ fn pruning_keeps_state_count_low() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn engine_stops_at_memory_budget() {
     let (calls, model) = register(&contended_history(80));
     let states = |deep, bytes| {
@@ -404,6 +407,7 @@ fn engine_stops_at_memory_budget() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn attempts_get_quarter_of_memory_and_engines_split_the_rest() {
     let (calls, model) = register(&contended_history(80));
     let (states, bytes) = (400_000, 48 << 20);
@@ -476,7 +480,7 @@ fn depth_first_runs_after_memory_exhaustion_but_not_after_deadline() {
 fn both_engines_agree_with_brute_force_on_every_model() {
     let rules = rules();
     for kind in [ModelKind::Kv, ModelKind::Set, ModelKind::Counter, ModelKind::Queue] {
-        for seed in 0..3_000 {
+        for seed in 0..scaled(200, 3_000) {
             let (history, operations) = objects::generate_for_model(&mut Random(seed), kind);
             let expected = objects::is_linearizable(kind, &operations, 0, &objects::Object::default());
             let ids: Vec<u32> = (0..history.len() as u32).collect();

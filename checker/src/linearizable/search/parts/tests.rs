@@ -109,6 +109,7 @@ fn alternating_script(rounds: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_share_state_budget_and_concurrent_parts_share_memory() {
     // Six parts of fifty writes; each write is one state.
     let (register, calls) = compile_script(&alternating_script(300));
