@@ -77,9 +77,14 @@ fn check_key(
     };
     let kind = options.model.resolved(history, ids);
     report.model = kind;
+    // A sequential model finds a value of the wrong type itself. A workload checker would take it for an empty one.
+    let is_understood = |id: &OperationId| {
+        let operation = history.operation(*id);
+        if kind.is_workload() { kind.understands(operation) } else { kind.supports(operation.kind) }
+    };
     if options.stop.is_set() {
         report.mark_unknown("a signal");
-    } else if let Some(id) = ids.iter().find(|id| !kind.supports(history.operation(**id).kind)) {
+    } else if let Some(id) = ids.iter().find(|id| !is_understood(id)) {
         report.verdict = Verdict::Unknown;
         report.blocked = Some(unsupported_operation(*id));
     } else if kind == ModelKind::TotalQueue {

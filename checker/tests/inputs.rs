@@ -19,13 +19,13 @@ fn with_file<T>(content: &[u8], action: impl FnOnce(PathBuf) -> T) -> T {
     result
 }
 
-fn check(input: &[u8], options: &RunOptions) -> RunReport {
+pub(crate) fn check(input: &[u8], options: &RunOptions) -> RunReport {
     with_file(input, |path| run(&[Source::File(path)], options, &|_| {}))
 }
 
 /// Asserts the exit code and a part of the report, and returns the report.
 #[track_caller]
-fn expect(input: impl AsRef<[u8]>, flags: &str, exit: u8, says: &str) -> String {
+pub(crate) fn expect(input: impl AsRef<[u8]>, flags: &str, exit: u8, says: &str) -> String {
     let report = check(input.as_ref(), &options(flags));
     let (text, input) = (report.text(), String::from_utf8_lossy(input.as_ref()));
     assert!(report.exit_code() == exit && text.contains(says), "expected {exit}, {says}: {flags}\n{input}\n{text}");
@@ -162,6 +162,74 @@ fn error_fields_are_not_ignored() {
     expect(native(&["'f':'cas','from':null,'to':1,'r':'fail','error':''"]), "", 1, "could not swap");
     expect("op,from,to,start,end,result,error\ncas,,1,1,2,fail,None", "", 1, "could not swap");
     expect(edn(&[":f :write :value 1 :error :denied"]), "", 0, "ok but have an error");
+}
+
+#[test]
+fn read_of_a_missing_key_has_read_absent() {
+    let after_put = |error: &str| native(&["'f':'put','v':1", &format!("'f':'get','r':'fail','error':'{error}'")]);
+    for error in ["key does not exist", "Key not found: x", "NoSuchKey", "ErrNoKey", "NOT_FOUND"] {
+        expect(after_put(error), "", 1, "1 read of a key that does not exist (first on line 2)");
+    }
+    for error in ["leader not found", "not found in the routing table", "timeout"] {
+        expect(after_put(error), "", 0, "left out: 1 read without a result");
+    }
+    let swap = "'f':'cas','from':1,'to':2,'r':'fail','error':'key-does-not-exist'";
+    expect(native(&["'f':'put','v':1", swap]), "", 1, "could not swap");
+    expect(native(&["'f':'put','v':1", swap]), "--failed-cas never", 0, "linearizable");
+}
+
+#[test]
+fn value_that_a_failed_swap_saw_counts_whatever_its_error() {
+    let events = |seen: &str| {
+        let lines = [
+            "{'p':0,'f':'put','v':1,'inv':1}\n{'p':0,'ret':2}\n{'p':0,'f':'cas','from':5,'to':6,'inv':3}",
+            &format!("{{'p':0,'ret':4,'r':'fail','error':'unavailable','seen':{seen}}}"),
+        ];
+        lines.join("\n").replace('\'', "\"")
+    };
+    for flags in ["", "--stream", "--failed-cas never", "--level eventual"] {
+        expect(events("9"), flags, 1, "FAIL");
+        expect(events("1"), flags, 0, "OK");
+        expect(events("null"), flags, 0, "OK");
+    }
+}
+
+#[test]
+fn unknown_fields_are_named_unless_they_are_known_to_be_irrelevant() {
+    let input =
+        "{'p':0,'f':'put','v':1,'inv':1,'via':'n1'}\n{'p':0,'ret':2,'r':'ok','x-applied':false,'retried':false}";
+    for flags in ["", "--stream"] {
+        let text = expect(input.replace('\'', "\""), flags, 0, "unknown fields are not checked: \"retried\"");
+        assert!(!text.contains("via") && !text.contains("applied"), "{text}");
+    }
+    expect(native(&["'f':'cas','from':null,'to':1,'r':'ok','won':false"]), "", 2, "\"won\" is false");
+    expect(native(&["'f':'get','v':null,'r':'ok','status':404,'found':false"]), "", 0, "linearizable");
+    expect(native(&["'f':'get','v':0,'r':'ok','found':false"]), "", 2, "\"found\" denies it");
+}
+
+#[test]
+fn result_of_the_wrong_type_is_not_taken_for_an_empty_one() {
+    let counter = native(&["'f':'add','v':1", "'f':'get','v':'many'"]);
+    expect(counter, "--level eventual", 3, "does not support");
+    expect(native(&["'f':'drain','v':7"]), "", 3, "not supported");
+}
+
+#[test]
+fn empty_field_is_absent_if_every_text_is_quoted() {
+    let quoted = |rows: &str| format!("op,value,version,start,end\n{}", rows.replace('\'', "\""));
+    expect(quoted("'get','','',1,2\n'put','a','',3,4\n'get','a','',5,6"), "", 0, "linearizable");
+    expect(quoted("'put','a','','1','2'\n'get','','','3','4'"), "", 1, "overlap");
+    expect(quoted("'put','','','1','2'\n'get','','','3','4'\n'put','a','','5','6'"), "", 0, "linearizable");
+    expect(quoted("get,'',,1,2"), "", 1, "never written");
+}
+
+#[test]
+fn return_at_infinity_is_no_return() {
+    for infinity in ["inf", "+Inf", "Infinity"] {
+        expect(format!("op,value,start,end\nput,1,1,{infinity}\nget,,2,3"), "", 0, "linearizable");
+    }
+    let input = "{'f':'put','v':1,'inv':1,'ret':Infinity}\n{'f':'get','v':null,'inv':2,'ret':3}";
+    expect(input.replace('\'', "\""), "", 0, "linearizable");
 }
 
 #[test]

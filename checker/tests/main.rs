@@ -12,6 +12,7 @@ mod counts;
 mod direct;
 mod elle;
 mod elle_itself;
+mod fields;
 mod forms;
 mod inputs;
 mod jepsen_store;

@@ -149,7 +149,7 @@ pub enum FailedCas {
     /// At some point in its interval, the key held a value other than the expected one.
     #[default]
     Mismatch,
-    /// It never happened and implies nothing, like Jepsen's `:fail`.
+    /// It never happened, like Jepsen's `:fail`. It implies nothing, unless it reports a value that it saw.
     Never,
 }
 

@@ -20,7 +20,7 @@ pub(crate) use micro::{MicroOpKind, parse_micro_op};
 pub use names::Names;
 pub(crate) use notation::TimeNotation;
 pub use operation::Operation;
-pub(crate) use operation::{is_no_error, is_weak_read};
+pub(crate) use operation::{FailedSwap, is_no_error, is_weak_read};
 
 /// A point in time, in the recorder's unit. Negative times are allowed.
 pub type Time = i64;

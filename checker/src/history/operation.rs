@@ -1,6 +1,6 @@
 //! A single operation of a history.
 
-use super::{ClientId, KeyId, Kind, Level, NEVER, Outcome, Time};
+use super::{ClientId, FailedCas, KeyId, Kind, Level, NEVER, Outcome, Time};
 use crate::Value;
 use std::sync::Arc;
 
@@ -24,6 +24,17 @@ impl Extras {
 
 const NO_EXTRAS: Extras =
     Extras { expected: Value::Absent, seen: None, version: None, error: None, follows_seek: false };
+
+/// What a failed compare-and-set shows about its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailedSwap<'a> {
+    /// It may have failed for any reason.
+    Nothing,
+    /// The key held this value.
+    Saw(&'a Value),
+    /// The key held another value than the expected one.
+    Differed,
+}
 
 /// One operation, with its time interval and outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,10 +144,27 @@ impl Operation {
         self.extras().error.as_ref().map(|error| error.as_str())
     }
 
-    /// Returns whether a failed compare-and-set implies a value mismatch: its error names one, or it has no error. Any
-    /// other error means that it never happened.
+    /// Returns whether a failed compare-and-set implies a value mismatch: its error names one, or it has no error.
     pub fn implies_mismatch(&self) -> bool {
         self.error().is_none_or(is_mismatch)
+    }
+
+    /// Returns what a failed compare-and-set shows about its key.
+    pub(crate) fn failed_swap(&self, meaning: FailedCas) -> FailedSwap<'_> {
+        let is_mismatch = meaning == FailedCas::Mismatch && self.implies_mismatch();
+        match self.seen() {
+            Some(seen) if is_mismatch && seen == self.expected() => FailedSwap::Differed,
+            // Recorders that write every field have null here after any error, so only a mismatch makes it a result.
+            Some(seen) if is_mismatch || !seen.is_absent() => FailedSwap::Saw(seen),
+            None if is_mismatch => FailedSwap::Differed,
+            _ if meaning == FailedCas::Mismatch && self.has_missing_key_error() => FailedSwap::Saw(&Value::Absent),
+            _ => FailedSwap::Nothing,
+        }
+    }
+
+    /// Returns whether the error says that the key does not exist.
+    pub(crate) fn has_missing_key_error(&self) -> bool {
+        self.error().is_some_and(is_missing_key)
     }
 
     /// Returns the latest time at which it can take effect: its return if it succeeded or failed, otherwise [`NEVER`].
@@ -214,6 +242,14 @@ fn is_mismatch(error: &str) -> bool {
     MISMATCH_ERRORS
         .iter()
         .any(|known| normalized.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')))
+}
+
+/// Returns whether an error says that the key does not exist. A bare "not found" counts, but not "leader not found".
+fn is_missing_key(error: &str) -> bool {
+    let letters: String = error.chars().filter(char::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase()).collect();
+    let name = letters.strip_prefix("error").or(letters.strip_prefix("err")).unwrap_or(&letters);
+    ["keydoesnotexist", "keynotfound", "nosuchkey"].iter().any(|known| name.starts_with(known))
+        || ["notfound", "nokey"].contains(&name)
 }
 
 /// Returns whether the linearizability check skips the operation because of its consistency level.

@@ -175,7 +175,7 @@ impl<'a> LevelChecker<'a> {
         }
         let unsupported = self.history.operations().iter().zip(0..).find(|(operation, _)| {
             let object = self.report.keys.get(operation.key.0 as usize);
-            object.is_some_and(|key| !key.model.supports(operation.kind))
+            object.is_some_and(|key| !key.model.understands(operation))
         });
         if let Some((_, id)) = unsupported {
             let message = "the model does not support one of the operations".to_string();

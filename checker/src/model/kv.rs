@@ -9,9 +9,9 @@ use std::borrow::Cow;
 
 use crate::Value;
 use crate::history::value::FastMap;
-use crate::history::{History, Kind, OperationId, Outcome};
+use crate::history::{FailedSwap, History, Kind, OperationId, Outcome};
 use crate::model;
-use crate::model::rules::{FailedCas, Rules};
+use crate::model::rules::Rules;
 use crate::model::{Call, CallsBuilder, Model, StateTable};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -149,18 +149,17 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], rules: &Rules) -> 
                 (Op::Get(value), true)
             }
             (Kind::Read, _) => continue,
-            (Kind::Cas, Outcome::Fail) if rules.failed_cas == FailedCas::Mismatch && operation.implies_mismatch() => {
-                match operation.seen() {
-                    Some(seen) if seen != operation.expected() => {
-                        record_observed(seen);
-                        (Op::Get(seen.clone()), true)
-                    }
-                    _ => {
-                        record_observed(operation.expected());
-                        (Op::Differ(operation.expected().clone()), true)
-                    }
+            (Kind::Cas, Outcome::Fail) => match operation.failed_swap(rules.failed_cas) {
+                FailedSwap::Nothing => continue,
+                FailedSwap::Saw(seen) => {
+                    record_observed(seen);
+                    (Op::Get(seen.clone()), true)
                 }
-            }
+                FailedSwap::Differed => {
+                    record_observed(operation.expected());
+                    (Op::Differ(operation.expected().clone()), true)
+                }
+            },
             (_, Outcome::Fail) => continue,
             (Kind::Write, _) => (Op::Put(value), false),
             (Kind::Append, _) => (Op::Append(value), false),

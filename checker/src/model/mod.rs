@@ -16,8 +16,9 @@ pub(crate) mod rules;
 pub(crate) mod set;
 pub(crate) mod writers;
 
+use crate::Value;
 use crate::history::value::FastMap;
-use crate::history::{History, Kind, OperationId, Outcome, Time};
+use crate::history::{History, Kind, Operation, OperationId, Outcome, Time};
 use crate::model::rules::{Rules, interval};
 
 /// The kind of object that a key is checked as.
@@ -120,6 +121,19 @@ impl ModelKind {
             ModelKind::Kafka => &[Kind::Send, Kind::Poll],
         };
         kind == Kind::Read || mutations.contains(&kind)
+    }
+
+    /// Returns whether the model supports the operation, and its value has the type that the model needs.
+    pub(crate) fn understands(self, operation: &Operation) -> bool {
+        let value = &operation.value;
+        let has_result = operation.outcome == Outcome::Ok && !matches!(value, Value::Absent | Value::Any);
+        let has_right_type = match (self.sequential(), operation.kind) {
+            (ModelKind::Counter, Kind::Add) if operation.outcome != Outcome::Fail => value.as_integer().is_some(),
+            (ModelKind::Counter, Kind::Read) if has_result => value.as_integer().is_some(),
+            (ModelKind::Set | ModelKind::Queue, Kind::Read) | (_, Kind::Drain) if has_result => value.items().is_some(),
+            _ => true,
+        };
+        has_right_type && self.supports(operation.kind)
     }
 
     /// Returns whether the model is checked for one property of its workload, so that a pass does not mean linearizable.

@@ -2,7 +2,7 @@
 
 use crate::Value;
 pub use crate::history::FailedCas;
-use crate::history::{History, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
+use crate::history::{FailedSwap, History, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time};
 
 /// Checker settings that are not part of the history itself.
 #[derive(Clone, Debug)]
@@ -46,12 +46,11 @@ pub(crate) fn role<'a>(history: &'a History, id: OperationId, rules: &Rules) -> 
         (Kind::Read, Outcome::Ok) => Role::Observe(&operation.value),
         (Kind::Write, Outcome::Ok | Outcome::Unknown) => Role::Write(&operation.value),
         (Kind::Cas, Outcome::Ok | Outcome::Unknown) => Role::Swap(operation.expected(), &operation.value),
-        (Kind::Cas, Outcome::Fail) if rules.failed_cas == FailedCas::Mismatch && operation.implies_mismatch() => {
-            match operation.seen() {
-                Some(seen) if seen != operation.expected() => Role::Observe(seen),
-                _ => Role::Differ(operation.expected()),
-            }
-        }
+        (Kind::Cas, Outcome::Fail) => match operation.failed_swap(rules.failed_cas) {
+            FailedSwap::Nothing => Role::Nothing,
+            FailedSwap::Saw(seen) => Role::Observe(seen),
+            FailedSwap::Differed => Role::Differ(operation.expected()),
+        },
         _ => Role::Nothing,
     }
 }

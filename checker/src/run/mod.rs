@@ -168,7 +168,8 @@ fn check_source(
         // A pipe has no size, and cannot be read again.
         let illegal = details.first_illegal.as_ref().filter(|_| opened.bytes.is_some());
         let remark = illegal.and_then(|illegal| initial_value::suggest_stream_init(illegal, is_valid_with));
-        let remarks: Vec<String> = Coverage::of_stream(&details.skipped).remark().into_iter().chain(remark).collect();
+        let mut remarks = Vec::from_iter(Coverage::of_stream(&details.skipped).remark());
+        remarks.extend(details.notes.iter().map(|note| crate::escape(note)).chain(remark));
         let took = started.elapsed();
         return Ok(FileVerdict {
             verdict: report.verdict,

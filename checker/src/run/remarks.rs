@@ -4,7 +4,7 @@ use super::RunOptions;
 use super::initial_value::suggest_init;
 use crate::check::check_history;
 use crate::format::read::{NilReads, ReadLimits, Recorded, outcome_of_error};
-use crate::history::{History, Kind, Operation, OperationId, Outcome, is_weak_read};
+use crate::history::{FailedSwap, History, Kind, Operation, OperationId, Outcome, is_weak_read};
 use crate::model::ModelKind;
 use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
@@ -119,7 +119,7 @@ fn operations_verdict(history: &History, effective: &Options, asked: RequestedLe
 pub(super) fn is_observation(operation: &Operation, failed_cas: FailedCas) -> bool {
     match (operation.kind, operation.outcome) {
         (Kind::Read, Outcome::Ok) => operation.value != Value::Any,
-        (Kind::Cas, Outcome::Fail) => failed_cas == FailedCas::Mismatch && operation.implies_mismatch(),
+        (Kind::Cas, Outcome::Fail) => operation.failed_swap(failed_cas) != FailedSwap::Nothing,
         (Kind::Txn, Outcome::Ok) => {
             let reads = |micro: &Value| micro.items().is_some_and(|parts| parts.first() == Some(&Value::text("r")));
             operation.value.items().is_some_and(|all| all.iter().any(reads))

@@ -174,12 +174,25 @@ fn execute(random: &mut Random, shape: Shape, planned: &mut [Planned]) {
 /// Checks one key by trying every order. With `by_version`, a result that carries a write's version must come from that
 /// write.
 pub(crate) fn is_linearizable(history: &History, failed_cas: FailedCas, by_version: bool) -> bool {
+    // Even where a failure implies nothing, a swap that reports a value has read it.
+    let mut with_reads = history.subset(&[]);
+    for mut operation in history.operations().iter().cloned() {
+        let seen = operation.seen().filter(|seen| failed_cas == FailedCas::Never && !seen.is_absent());
+        if let Some(seen) = seen.cloned() {
+            (operation.kind, operation.outcome, operation.value) = (Kind::Read, Outcome::Ok, seen);
+        }
+        with_reads.push(operation);
+    }
+    let history = &with_reads;
+
     let ids: Vec<OperationId> = (0..history.len() as OperationId)
         .filter(|id| {
             let operation = history.operation(*id);
             match (operation.kind, operation.outcome) {
                 (Kind::Read, outcome) => outcome == Outcome::Ok && operation.value != Value::Any,
-                (Kind::Cas, Outcome::Fail) => failed_cas == FailedCas::Mismatch,
+                (Kind::Cas, Outcome::Fail) => {
+                    failed_cas == FailedCas::Mismatch || operation.seen().is_some_and(|seen| !seen.is_absent())
+                }
                 (_, outcome) => outcome != Outcome::Fail,
             }
         })

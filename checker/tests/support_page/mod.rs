@@ -1,10 +1,10 @@
-//! Maintains `runtime/docs/checker-support.md`. `levels.rs` and `forms.rs` each generate one section of it.
+//! Maintains `runtime/docs/checker-support.md`. `levels.rs`, `forms.rs` and `fields.rs` each generate one section of it.
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/checker-support.md");
 
 /// Asserts that the section under `heading` equals `body`. With `QUORATE_CHECKER_PAGE=write`, rewrites it instead.
 pub(crate) fn assert_section(heading: &str, body: &str) {
-    // Both sections may be rewritten at the same time.
+    // Several sections may be rewritten at the same time.
     static PAGE: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _lock = PAGE.lock();
     let mut page = std::fs::read_to_string(PATH).expect("the page should be readable");

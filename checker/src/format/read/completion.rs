@@ -187,7 +187,8 @@ fn complete_swap(
         (Outcome::Fail, None) if matches!(value, Value::Token(_)) && operation.error().is_none() => {
             operation.set_error(Some(&value.to_string()));
         }
-        (_, None) => {}
+        (Outcome::Ok, None) => reply::check_swap_result(&operation.value, &value)?,
+        (Outcome::Fail, None) => reply::check_swap_failure(&operation.value, &value)?,
     }
     Ok(())
 }

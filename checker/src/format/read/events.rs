@@ -14,6 +14,7 @@ use super::limits::ReadLimits;
 use super::micro_operations::{is_transaction, normalize_micro_operations};
 use super::missing_keys::{EmptyKey, check_keys};
 use super::missing_values::check_values;
+use super::result_fields::reconcile;
 use super::time_scale::{TimeScale, TimeUnit};
 use super::{Keys, NilReads, Order, ReadError, ReadOptions, no_effect, reply};
 use crate::Value;
@@ -337,10 +338,10 @@ impl Pairing<'_> {
         if extras.level != crate::Level::Unspecified {
             operation.level = extras.level;
         }
-        if event.value_field == ValueField::Unused {
-            return Ok(());
+        if event.value_field != ValueField::Unused {
+            complete(operation, id, value, self.nil, &mut self.tracker, event.line).map_err(error_at)?;
         }
-        complete(operation, id, value, self.nil, &mut self.tracker, event.line).map_err(error_at)
+        reconcile(operation).map_err(error_at)
     }
 
     /// Removes the key from the value of a completion whose invocation was a tuple. A completion without a key uses its

@@ -21,6 +21,8 @@ use super::limits::ReadLimits;
 use super::lookalike::UnknownFields;
 use super::micro_operations::normalize_micro_operations;
 use super::missing_values::check_field_names;
+use super::result_fields::parse_flag;
+use super::unknown_fields::IgnoredFields;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::format::print::EDN_HEADER_PREFIX;
@@ -32,10 +34,11 @@ pub(crate) fn read(
     options: &ReadOptions,
     limits: &mut ReadLimits,
 ) -> Result<(PairedHistory, bool), ReadError> {
-    let mut events = EventCollector { parsed: Vec::new(), skipped_events: 0, limits };
+    let mut events =
+        EventCollector { parsed: Vec::new(), skipped_events: 0, ignored: IgnoredFields::default(), limits };
     let mut reader = Reader::new(bytes);
     collect_events(&mut reader, &mut events)?;
-    let EventCollector { parsed: parsed_events, skipped_events, .. } = events;
+    let EventCollector { parsed: parsed_events, skipped_events, ignored, .. } = events;
     let has_keys = parsed_events.iter().any(|event| event.key().is_some());
     let mut defaults = if has_keys {
         let meaning = Meaning { init: Value::text(""), failed_cas: FailedCas::Mismatch };
@@ -45,7 +48,9 @@ pub(crate) fn read(
         FormatDefaults { nil: NilReads::Any, meaning, skipped_events, order: Order::Events, unit: JEPSEN_TIME_UNIT }
     };
     apply_export_header(bytes, &mut defaults)?;
-    Ok((pair_events(parsed_events, defaults, options, limits)?, has_keys))
+    let mut paired = pair_events(parsed_events, defaults, options, limits)?;
+    paired.notes.extend(ignored.note());
+    Ok((paired, has_keys))
 }
 
 /// Applies the settings in the header comment of a Quorate export, if there is one.
@@ -83,13 +88,14 @@ const FORM_BYTES_PER_INPUT_BYTE: usize = 6;
 struct EventCollector<'a, 'r> {
     parsed: Vec<Event<'a>>,
     skipped_events: u64,
+    ignored: IgnoredFields,
     limits: &'r mut ReadLimits,
 }
 
 impl<'a> EventCollector<'a, '_> {
     fn add_form(&mut self, form: Edn<'a>, line: u64) -> Result<(), ReadError> {
         match form {
-            Edn::Map(pairs) => match event(pairs, line)? {
+            Edn::Map(pairs) => match event(pairs, line, &mut self.ignored)? {
                 Some(event) => {
                     self.limits.charge(event.bytes(), line)?;
                     self.parsed.push(event);
@@ -162,27 +168,34 @@ fn extract_history(form: Edn<'_>) -> Result<Vec<Edn<'_>>, Edn<'_>> {
 }
 
 /// Converts a map to an event. Returns `None` for a nemesis event.
-pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Option<Event<'a>>, ReadError> {
+pub(crate) fn event<'a>(
+    pairs: Vec<(Edn<'a>, Edn<'a>)>,
+    line: u64,
+    ignored: &mut IgnoredFields,
+) -> Result<Option<Event<'a>>, ReadError> {
     let error_at = |reason: String| ReadError::at(line, reason);
     let (mut process, mut phase, mut function, mut time, mut index) = (None, None, None, None, None);
     let (mut value, mut is_final, mut extras) = (None, false, None::<Box<EventExtras<'a>>>);
     let mut unknown = UnknownFields::default();
     for (name, field_value) in pairs {
-        let name = match &name {
-            Edn::Keyword(name) | Edn::Text(name) => name.as_ref(),
-            _ => continue,
+        let name = match name {
+            Edn::Keyword(name) => name,
+            other => name_of(other),
         };
-        match name {
+        match &*name {
             "process" => process = Some(field_value),
             "type" => phase = Some(field_value),
             "f" => function = Some(field_value),
             "time" => time = Some(field_value),
             "index" => index = Some(field_value),
             "value" => value = Some(field_value),
-            "final?" => is_final = field_value == Edn::Token("true"),
+            "final?" => is_final = parse_flag(&name, &name_of(field_value)).map_err(error_at)?,
             "seen" => extras.get_or_insert_default().seen = Some(field_value.value()),
             _ if field_value == Edn::Nil => {}
-            "seek?" => extras.get_or_insert_default().follows_seek = field_value == Edn::Token("true"),
+            "seek?" => {
+                extras.get_or_insert_default().follows_seek =
+                    parse_flag(&name, &name_of(field_value)).map_err(error_at)?
+            }
             "client" => extras.get_or_insert_default().client = Some(name_of(field_value)),
             "key" => extras.get_or_insert_default().key = Some(name_of(field_value)),
             "error" => extras.get_or_insert_default().error = Some(error_name(&field_value)),
@@ -191,7 +204,10 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
                 let level = field_value.as_name().and_then(Level::from_name);
                 extras.get_or_insert_default().level = level.ok_or_else(|| error_at("unknown :level".to_string()))?;
             }
-            _ => unknown.add(name.as_bytes()),
+            _ => {
+                unknown.add(name.as_bytes());
+                unknown.claims.add(name.as_bytes(), &name_of(field_value));
+            }
         }
     }
     let client = match process {
@@ -222,6 +238,7 @@ pub(crate) fn event<'a>(pairs: Vec<(Edn<'a>, Edn<'a>)>, line: u64) -> Result<Opt
         extras,
     };
     check_field_names(&event, &unknown).map_err(error_at)?;
+    ignored.add(&unknown.claims);
     Ok(Some(event.with_function(function.unwrap_or_default())))
 }
 

@@ -13,17 +13,22 @@ use super::lookalike::UnknownFields;
 use super::micro_operations::normalize_micro_operations;
 use super::missing_values::check_field_names;
 use super::objects::ObjectSplitter;
+use super::result_fields::parse_flag;
+use super::unknown_fields::IgnoredFields;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
 use crate::history::{FailedCas, Kind, Level, Meaning};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<PairedHistory, ReadError> {
     let (mut events, mut skipped_events) = (Vec::new(), 0);
+    let mut ignored = IgnoredFields::default();
     let mut objects = ObjectSplitter::new(bytes);
     while let Some((line, object)) = objects.next_object()? {
         limits.check_json_fits(object, line)?;
         let mut scanner = Scanner::new(object);
-        match event(&mut scanner, line).map_err(|reason| objects.locate_error(line, object, &scanner, &reason))? {
+        match event(&mut scanner, line, &mut ignored)
+            .map_err(|reason| objects.locate_error(line, object, &scanner, &reason))?
+        {
             Some(event) => {
                 limits.charge(event.bytes(), line)?;
                 events.push(event);
@@ -38,12 +43,12 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
         options,
         limits,
     )?;
-    paired.notes.extend(objects.note());
+    paired.notes.extend(objects.note().into_iter().chain(ignored.note()));
     Ok(paired)
 }
 
 /// Parses one event. Returns `None` for a nemesis event.
-fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, String> {
+fn event<'a>(scanner: &mut Scanner<'_>, line: u64, ignored: &mut IgnoredFields) -> Result<Option<Event<'a>>, String> {
     let (mut process, mut phase, mut function) = (None, None, None);
     let (mut time, mut index, mut value) = (None, None, None);
     let (mut is_final, mut extras) = (false, None::<Box<EventExtras<'a>>>);
@@ -59,18 +64,23 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
             b"type" => phase = Some(field_value),
             b"f" => function = Some(field_value),
             b"value" => value = Some(field_value),
-            b"final?" | b"final" => is_final = field_value == Value::token("true"),
+            b"final?" | b"final" => is_final = parse_flag("final", &name_of(&field_value))?,
             _ if field_value.is_absent() => {}
             b"key" => extras.get_or_insert_default().key = Some(name_of(&field_value).into()),
             b"error" => extras.get_or_insert_default().error = Some(error_name(&field_value)),
-            b"seek?" | b"seek" => extras.get_or_insert_default().follows_seek = field_value == Value::token("true"),
+            b"seek?" | b"seek" => {
+                extras.get_or_insert_default().follows_seek = parse_flag("seek", &name_of(&field_value))?
+            }
             b"version" => extras.get_or_insert_default().version = Some(field_value),
             b"seen" => extras.get_or_insert_default().seen = Some(field_value),
             b"level" => {
                 let level = Level::from_name(&name_of(&field_value));
                 extras.get_or_insert_default().level = level.ok_or_else(|| format!("unknown level {field_value}"))?;
             }
-            _ => unknown.add(name),
+            _ => {
+                unknown.add(name);
+                unknown.claims.add(name, &name_of(&field_value));
+            }
         }
         Ok(())
     })?;
@@ -100,6 +110,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64) -> Result<Option<Event<'a>>, 
     let index = index.and_then(RawTime::as_integer);
     let event = Event { line, client: client.into(), phase, kind, is_final, value, value_field, time, index, extras };
     check_field_names(&event, &unknown)?;
+    ignored.add(&unknown.claims);
     Ok(Some(event.with_function(function.as_deref().unwrap_or_default())))
 }
 

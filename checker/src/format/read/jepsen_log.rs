@@ -15,6 +15,7 @@ use super::event::{Event, EventExtras, Phase, ValueField, event_kind};
 use super::events::{FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, pair_events};
 use super::limits::ReadLimits;
 use super::micro_operations::normalize_micro_operations;
+use super::unknown_fields::IgnoredFields;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::history::value::FastSet;
 use crate::history::{Kind, Meaning};
@@ -25,9 +26,10 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     // If the lines have no logger prefix, every line must be an event.
     let bare = is_bare(bytes);
     let mut follows_error = false;
+    let mut ignored = IgnoredFields::default();
     for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let number = number as u64 + 1;
-        match event(line, number, &seen_processes)? {
+        match event(line, number, &seen_processes, &mut ignored)? {
             Line::Other if bare && !follows_error && !line.trim_ascii().is_empty() => {
                 return Err(ReadError::at(number, "the line is not an event (column 1)"));
             }
@@ -51,7 +53,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     if events.is_empty() && skipped_events == 0 && !is_log(bytes) {
         return Err(ReadError::at(1, "the log contains no events"));
     }
-    pair_events(
+    let mut paired = pair_events(
         events,
         FormatDefaults {
             nil: NilReads::Absent,
@@ -62,7 +64,9 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
         },
         options,
         limits,
-    )
+    )?;
+    paired.notes.extend(ignored.note());
+    Ok(paired)
 }
 
 /// Returns whether the first line is an event without a logger prefix, as in `history.txt`.
@@ -89,9 +93,10 @@ pub(crate) fn is_log(text: &[u8]) -> bool {
 
 /// Returns whether some line looks like an event.
 pub(crate) fn has_events(text: &[u8]) -> bool {
-    let seen_processes = FastSet::default();
-    text.split(|byte| *byte == b'\n')
-        .any(|line| find_event_type(line).is_some_and(|_| !matches!(event(line, 1, &seen_processes), Ok(Line::Other))))
+    let (seen_processes, mut ignored) = (FastSet::default(), IgnoredFields::default());
+    text.split(|byte| *byte == b'\n').any(|line| {
+        find_event_type(line).is_some_and(|_| !matches!(event(line, 1, &seen_processes, &mut ignored), Ok(Line::Other)))
+    })
 }
 
 enum Line<'a> {
@@ -142,7 +147,7 @@ fn unknown_event_type(line: &[u8]) -> Option<&str> {
 
 /// Parses an event that is printed as a map, at the start of the line or directly after a logger name. Maps elsewhere
 /// in a line, and indented lines, are analysis output and are ignored.
-fn event_map<'a>(line: &'a [u8], number: u64) -> Result<Option<Line<'a>>, ReadError> {
+fn event_map<'a>(line: &'a [u8], number: u64, ignored: &mut IgnoredFields) -> Result<Option<Line<'a>>, ReadError> {
     let has = |wanted: &[u8]| line.windows(wanted.len()).any(|window| window == wanted);
     if !has(b":process") || !has(b":type") {
         return Ok(None);
@@ -156,7 +161,7 @@ fn event_map<'a>(line: &'a [u8], number: u64) -> Result<Option<Line<'a>>, ReadEr
     if !has_field("process") || !has_field("type") {
         return Ok(None);
     }
-    Ok(Some(super::jepsen::event(pairs, number)?.map_or(Line::Nemesis, |event| Line::Event("", event))))
+    Ok(Some(super::jepsen::event(pairs, number, ignored)?.map_or(Line::Nemesis, |event| Line::Event("", event))))
 }
 
 /// Returns whether a map that follows the text `before` is a top-level form of its line. Tags are part of the map.
@@ -166,8 +171,13 @@ fn is_top_level(before: &str) -> bool {
     before.is_empty() || before.starts_with('#') && last.is_none() || last.is_some_and(is_logger)
 }
 
-fn event<'a>(line: &'a [u8], number: u64, seen_processes: &FastSet<&str>) -> Result<Line<'a>, ReadError> {
-    if let Some(found) = event_map(line, number)? {
+fn event<'a>(
+    line: &'a [u8],
+    number: u64,
+    seen_processes: &FastSet<&str>,
+    ignored: &mut IgnoredFields,
+) -> Result<Line<'a>, ReadError> {
+    if let Some(found) = event_map(line, number, ignored)? {
         return Ok(found);
     }
     let Some((at, phase)) = find_event_type(line) else {

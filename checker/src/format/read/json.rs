@@ -403,6 +403,15 @@ impl<'a> Scanner<'a> {
         self.peek() == b'"'
     }
 
+    /// Consumes positive infinity, as Python and JavaScript print it. JSON itself has no such number.
+    pub(crate) fn is_infinity(&mut self) -> bool {
+        self.skip_space();
+        let spellings = ["Infinity", "\"Infinity\"", "\"inf\""];
+        let found = spellings.into_iter().find(|spelling| self.rest.starts_with(spelling.as_bytes()));
+        self.advance(found.map_or(0, str::len));
+        found.is_some()
+    }
+
     pub(crate) fn is_null(&mut self) -> bool {
         self.skip_space();
         let null = self.rest.starts_with(b"null");

@@ -1,6 +1,8 @@
 //! Recognizes unknown fields that were probably meant as the value, the key or the result.
 //!
-//! Unknown fields are ignored. That is unsafe if the field that they resemble is missing, because its default applies.
+//! Ignoring such a field is unsafe if the field that it resembles is missing, because its default applies.
+
+use super::unknown_fields::Claims;
 
 /// The known field that an unknown one resembles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +52,7 @@ fn is_within_one_edit(one: &[u8], other: &[u8]) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct UnknownFields {
     pub(super) has_any: bool,
+    pub(super) claims: Claims,
     lookalikes: Vec<(Lookalike, String)>,
 }
 

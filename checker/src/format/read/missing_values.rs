@@ -6,7 +6,7 @@ use super::lookalike::{Lookalike, UnknownFields, misnamed_field};
 use crate::history::value::FastMap;
 use crate::history::{Kind, Outcome};
 
-/// Fails if an unknown field of one event seems to hold the value or key that the event lacks.
+/// Fails if an unknown field of one event seems to hold the value or key that the event lacks, or another result.
 pub(super) fn check_field_names(event: &Event<'_>, unknown: &UnknownFields) -> Result<(), String> {
     // A list may hold the key itself.
     if let Some(name) = unknown.resembling(Lookalike::Key)
@@ -15,16 +15,21 @@ pub(super) fn check_field_names(event: &Event<'_>, unknown: &UnknownFields) -> R
     {
         return Err(format!("the event has no key, and {}", misnamed_field(name, "key")));
     }
-    let Some(name) = unknown.resembling(Lookalike::Value) else { return Ok(()) };
     let is_nil = match event.value.items() {
         Some([_, inner]) => inner.is_absent(),
         _ => event.value.is_absent(),
     };
-    if is_nil && (reports_result(event) || event.phase == Phase::Invoke && is_write(event)) {
+    if let Some(name) = unknown.resembling(Lookalike::Value)
+        && is_nil
+        && (reports_result(event) || event.phase == Phase::Invoke && is_write(event))
+    {
         let noun = if is_write(event) { "write" } else { "result" };
         return Err(format!("the {noun} has no value, and {}", misnamed_field(name, "value")));
     }
-    Ok(())
+    let Phase::Completed(outcome) = event.phase else { return Ok(()) };
+    // The completion of a write need not repeat its value.
+    let is_nil = event.value_field == ValueField::Unused || is_nil && !is_write(event);
+    unknown.claims.check(event.kind, outcome, is_nil)
 }
 
 /// Fails if the ordered events of a history lack values that the verdict depends on.

@@ -28,9 +28,11 @@ mod missing_keys;
 mod missing_values;
 mod objects;
 mod reply;
+mod result_fields;
 pub(crate) mod stream;
 mod text;
 mod time_scale;
+mod unknown_fields;
 mod zstd;
 
 use std::error::Error;
@@ -299,10 +301,18 @@ fn is_ok_read(operation: &Operation) -> bool {
     operation.kind == Kind::Read && operation.outcome == Outcome::Ok
 }
 
+fn set_nil(read: &mut Operation, meaning: NilReads) {
+    read.value = meaning.value();
+    // In an export, this error would make the read absent again.
+    if read.has_missing_key_error() {
+        read.set_error(None);
+    }
+}
+
 fn reinterpret_nil(history: &mut History, from: NilReads, to: NilReads) {
     for call in history.operations_mut() {
         if is_ok_read(call) && call.value == from.value() {
-            call.value = to.value();
+            set_nil(call, to);
         } else if committed_steps(call).iter().any(|step| is_read_of(step, &from.value())) {
             let convert = |step: &Value| match step.items() {
                 Some([name, register, ..]) if is_read_of(step, &from.value()) => {
@@ -341,6 +351,7 @@ pub(crate) fn read_within(
 ) -> Result<Recorded, ReadError> {
     let mut recorded = parse(input, options, limits)?;
     recorded.notes.extend(error_field::contradiction(&recorded.history));
+    recorded.notes.extend(result_fields::missing_key_note(&recorded.history));
     if options.columns.is_some() && recorded.format != Format::Csv {
         recorded.notes.push(no_effect("--columns", "the format is not csv"));
     }
@@ -417,6 +428,11 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     let is_nil_stated = options.nil.is_some() || bytes.trim_ascii_start().starts_with(EDN_HEADER_PREFIX.as_bytes());
     if joined.nil == NilReads::Any && !is_nil_stated {
         limit_wildcards_to_registers(&mut joined.history);
+    }
+    // The reads that found no key are absent even where nil is not, unless the caller says otherwise.
+    if options.nil == Some(NilReads::Any) {
+        let reads = joined.history.operations_mut().iter_mut().filter(|read| is_ok_read(read));
+        reads.filter(|read| read.value.is_absent()).for_each(|read| set_nil(read, NilReads::Any));
     }
     Ok(Recorded { history: joined.history, format, notes, nil: Some(joined.nil) })
 }

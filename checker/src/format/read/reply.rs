@@ -4,6 +4,7 @@
 //! rejected.
 
 use super::micro_operations::is_transaction;
+use super::result_fields::{is_blank, is_word};
 use crate::Value;
 use crate::format::print::pluralize;
 use crate::history::log_messages::is_step;
@@ -38,6 +39,26 @@ pub(super) fn check_value(invocation: &Operation, reply: &Value) -> Result<(), S
     }
 }
 
+/// Fails if a successful compare-and-set returned a single value that does not confirm it.
+pub(super) fn check_swap_result(new: &Value, reply: &Value) -> Result<(), String> {
+    let repeats_new_value = reply == new && !is_word(reply, "false");
+    if is_blank(reply) || is_acknowledgement(reply) || is_word(reply, "true") || repeats_new_value {
+        return Ok(());
+    }
+    Err(format!(
+        "the completion of a cas is ok with {reply}, which is neither its arguments nor OK; record a cas that did \
+         not swap as failed"
+    ))
+}
+
+/// Fails if a failed compare-and-set returned a single value that may be the one that it saw.
+pub(super) fn check_swap_failure(new: &Value, reply: &Value) -> Result<(), String> {
+    if is_blank(reply) || reply == new || is_word(reply, "false") || matches!(reply, Value::Token(_)) {
+        return Ok(());
+    }
+    Err(format!("the completion of a failed cas has {reply}; put a value in \"seen\", and a reason in \"error\""))
+}
+
 /// Fails if the invocation specified an argument, and the reply has another.
 pub(super) fn check_argument(name: &str, requested: &Value, reply: &Value) -> Result<(), String> {
     if is_open(requested) || requested == reply {
@@ -64,8 +85,8 @@ pub(super) fn check_level(requested: Level, reply: Level) -> Result<(), String> 
 }
 
 /// Returns whether a value only says that the operation succeeded, as the reply to Redis's `SET` does.
-fn is_acknowledgement(value: &Value) -> bool {
-    value.as_bytes().is_some_and(|text| text.eq_ignore_ascii_case(b"ok")) || *value == Value::token(":ok")
+pub(super) fn is_acknowledgement(value: &Value) -> bool {
+    is_word(value, "ok")
 }
 
 fn is_open(value: &Value) -> bool {

@@ -11,6 +11,7 @@ use super::clock_time::RawTime;
 use super::jsonl::{self, Chunk, ExactTimes, Item, PresentFields};
 use super::limits::ReadLimits;
 use super::missing_keys::missing_key;
+use super::unknown_fields::IgnoredFields;
 use super::{ReadError, archive};
 use crate::Value;
 use crate::history::value::FastMap;
@@ -50,6 +51,8 @@ pub(crate) struct StreamDetails {
     /// The operation of the first illegal return.
     pub(crate) first_illegal: Option<Operation>,
     pub(crate) skipped: SkippedReads,
+    /// Notes on other input that was left out.
+    pub(crate) notes: Vec<String>,
 }
 
 /// Counts of the reads that the check of a stream leaves out.
@@ -92,6 +95,7 @@ struct StreamChecker<'a> {
     illegal: Vec<(Illegal, String)>,
     first_illegal: Option<Operation>,
     skipped: SkippedReads,
+    ignored: IgnoredFields,
     operations: u64,
     /// The first line with the empty key.
     keyless_line: Option<u64>,
@@ -120,6 +124,7 @@ pub(crate) fn check_stream_with(
         illegal: Vec::new(),
         first_illegal: None,
         skipped: SkippedReads::default(),
+        ignored: IgnoredFields::default(),
         operations: 0,
         keyless_line: None,
         names_empty_key: false,
@@ -137,7 +142,7 @@ pub(crate) fn check_stream_with(
             limits.clone().charge(names.saturating_add(held.saturating_mul(BYTES_PER_ITEM)), first_line + 1)
         })
     });
-    let StreamChecker { online, keys, illegal, first_illegal, mut skipped, operations, open, .. } = checker;
+    let StreamChecker { online, keys, illegal, first_illegal, mut skipped, ignored, operations, open, .. } = checker;
     let ended = match read {
         Err(ReadError::Ended(cause)) => Some(cause),
         // A violation that was already found stands, whatever input would have followed.
@@ -159,7 +164,7 @@ pub(crate) fn check_stream_with(
     let (illegal, times) = illegal.into_iter().unzip();
     Ok((
         StreamReport { verdict, operations, standing, held_max, illegal, keys, ended },
-        StreamDetails { times, first_illegal, skipped },
+        StreamDetails { times, first_illegal, skipped, notes: Vec::from_iter(ignored.note()) },
     ))
 }
 
@@ -170,6 +175,7 @@ impl StreamChecker<'_> {
         let key_of: Vec<KeyId> =
             (0..chunk.keys.len()).map(|at| KeyId(self.keys.number(chunk.keys.name(at as u32)))).collect();
         let empty_key = self.keys.find("").map(KeyId);
+        self.ignored.append(&mut chunk.ignored);
         self.names_empty_key |= chunk.names_empty_key;
         let [mut exact_invoke, mut exact_ret] = ExactTimes::default();
         for item in chunk.items.drain(..) {

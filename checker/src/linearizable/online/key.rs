@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use super::CallId;
 use crate::Value;
 use crate::history::value::{FastMap, FastSet};
-use crate::history::{Kind, NEVER, Operation, Outcome, Time};
+use crate::history::{FailedSwap, Kind, NEVER, Operation, Outcome, Time};
 use crate::model::ModelKind;
 use crate::model::rules::FailedCas;
 use crate::report::Anomaly;
@@ -206,11 +206,13 @@ impl OnlineKey {
                 self.on_write_ok(id, group, call.version())
             }
             (Kind::Write, Outcome::Fail) => self.on_write_failed(group),
-            (Kind::Cas, Outcome::Fail) => self.on_write_failed(group).and_then(|outcome| match call.seen() {
-                _ if failed_cas == FailedCas::Never || !call.implies_mismatch() => Ok(outcome),
-                Some(seen) if seen != call.expected() => self.observe(id, start, seen, call.version()),
-                _ => Ok(ReturnOutcome::Unchecked),
-            }),
+            (Kind::Cas, Outcome::Fail) => {
+                self.on_write_failed(group).and_then(|outcome| match call.failed_swap(failed_cas) {
+                    FailedSwap::Nothing => Ok(outcome),
+                    FailedSwap::Saw(seen) => self.observe(id, start, seen, call.version()),
+                    FailedSwap::Differed => Ok(ReturnOutcome::Unchecked),
+                })
+            }
             _ => Ok(ReturnOutcome::Checked(None)),
         };
         self.pending.remove(&id);

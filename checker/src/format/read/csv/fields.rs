@@ -24,6 +24,7 @@ impl Field {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Rows<'a> {
     bytes: &'a [u8],
     at: usize,

@@ -8,13 +8,15 @@
 //! Case, spaces and unit suffixes (`start_ms`, `End (ns)`) are ignored when matching names. If all relevant columns are
 //! present, unknown ones are skipped with a note.
 //!
-//! An empty field is absent, a quoted empty field is the empty string, and an unquoted integer is a number. Times are
-//! integers, decimals or ISO 8601 dates. An empty `return` means that the operation never ended. Without a `result`
-//! column, an operation that ended without an error is ok. A row without a client is its own client.
+//! An empty field is absent, a quoted empty field is the empty string unless every text is quoted, and an unquoted
+//! integer is a number. Times are integers, decimals or ISO 8601 dates. An empty or infinite `return` means that the
+//! operation never ended. Without a `result` column, an operation that ended without an error is ok. A row without a
+//! client is its own client.
 
 mod columns;
 mod digit_grouping;
 mod fields;
+mod quoting;
 mod row;
 mod spellings;
 
@@ -24,6 +26,7 @@ pub(crate) use columns::is_header;
 use columns::{Column, Table, declared_separator, header};
 use digit_grouping::DigitGrouping;
 use fields::{Field, Rows};
+use quoting::QuotedEmpty;
 use row::Row;
 use spellings::{Spellings, parse_numbers};
 
@@ -34,6 +37,7 @@ use super::missing_keys::{EmptyKey, check_keys};
 use super::text::without_escapes;
 use super::time_scale::TimeScale;
 use super::{Keys, NilReads, Order, ParsedHistory, ReadError, ReadOptions, no_effect};
+use crate::history::value::FastSet;
 use crate::history::{History, Meaning, NEVER, Outcome};
 
 pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits) -> Result<ParsedHistory, ReadError> {
@@ -103,9 +107,12 @@ fn for_each_row(
 ) -> Result<Spellings, ReadError> {
     let mut spellings = Spellings::default();
     let mut grouping = DigitGrouping::default();
+    let quoted_empty = QuotedEmpty::of(rows.clone(), table);
+    let mut incremented_keys = FastSet::default();
     loop {
         let line = rows.line;
         let Some(mut fields) = rows.next_row()? else { return grouping.finish("time").map(|()| spellings) };
+        quoted_empty.apply(&mut fields, table);
         let is_empty = |field: &Field| field.text.is_empty() && !field.quoted;
         if fields.iter().all(is_empty) {
             continue;
@@ -124,6 +131,7 @@ fn for_each_row(
         }
         row.value_fields().for_each(|field| spellings.observe(field));
         each(row, line)?;
+        row.check_unused_fields(&mut incremented_keys).map_err(|reason| ReadError::at(line, reason))?;
     }
 }
 

@@ -6,8 +6,13 @@ use crate::Value;
 use crate::format::read::clock_time::RawTime;
 use crate::format::read::error_field::outcome_of_error;
 use crate::format::read::event::{Event, EventExtras, Phase, ValueField};
+use crate::format::read::reply;
+use crate::format::read::result_fields::{check_expected, is_blank, is_word, parse_flag, reconcile};
+use crate::format::read::unknown_fields::Claims;
+use crate::history::value::FastSet;
 use crate::history::{Kind, Level, NEVER, Operation, Outcome};
 
+#[derive(Clone, Copy)]
 pub(super) struct Row<'a> {
     pub(super) table: &'a Table,
     pub(super) fields: &'a [Field],
@@ -109,8 +114,7 @@ impl<'a> Row<'a> {
         let invoke = self
             .time(Column::Invoke)?
             .ok_or_else(|| self.column_error(Column::Invoke, "the invocation time is missing"))?;
-        // Recorders for Porcupine write the largest integer for an operation that never returned.
-        let ret = self.time(Column::Return)?.filter(|ret| ret.whole != NEVER);
+        let ret = self.return_time()?;
         let outcome = self.outcome(ret.is_some())?;
         if outcome != Outcome::Unknown && ret.is_none() {
             return Err(self.column_error(Column::Return, "the operation has an outcome but no return time"));
@@ -133,7 +137,8 @@ impl<'a> Row<'a> {
             operation.set_error(Some(self.text(Column::Error)));
         }
         operation.level = self.level()?;
-        operation.is_final = self.text(Column::Final).eq_ignore_ascii_case("true");
+        operation.is_final = parse_flag("final", self.text(Column::Final))?;
+        reconcile(&mut operation)?;
         Ok((operation, (invoke, ret)))
     }
 
@@ -142,18 +147,93 @@ impl<'a> Row<'a> {
         Level::from_name(level).ok_or_else(|| self.column_error(Column::Level, &format!("unknown level \"{level}\"")))
     }
 
+    fn is_nemesis(&self) -> bool {
+        self.table.holds_events() && self.text(Column::Client).trim_start_matches(':') == "nemesis"
+    }
+
+    fn return_time(&self) -> Result<Option<RawTime>, String> {
+        let text = self.text(Column::Return).trim_start_matches('+');
+        if text.eq_ignore_ascii_case("inf") || text.eq_ignore_ascii_case("infinity") {
+            return Ok(None);
+        }
+        // Recorders for Porcupine write the largest integer for an operation that never returned.
+        Ok(self.time(Column::Return)?.filter(|ret| ret.whole != NEVER))
+    }
+
+    /// Returns the type of an event. A row that holds a whole operation counts as its completion.
+    fn phase(&self) -> Result<Phase, String> {
+        if !self.table.holds_events() {
+            return self.outcome(self.return_time()?.is_some()).map(Phase::Completed);
+        }
+        let phase = self.text(Column::EventType).trim_start_matches(':').to_ascii_lowercase();
+        Phase::from_name(&phase)
+            .ok_or_else(|| self.column_error(Column::EventType, &format!("unknown event type \"{phase}\"")))
+    }
+
+    /// Returns whether the row gives an empty field as the value to write.
+    pub(super) fn writes_empty_text(&self) -> bool {
+        let has_argument = !self.table.holds_events() || self.phase() == Ok(Phase::Invoke);
+        let is_write = self.kind().is_ok_and(|kind| !kind.needs_no_value()) && !self.is_delete();
+        has_argument && is_write && self.text(Column::Value).is_empty()
+    }
+
+    /// Fails if a field that the operation or event does not take from the row holds a result. `incremented_keys` has
+    /// the keys of the earlier adds that completed.
+    pub(super) fn check_unused_fields(&self, incremented_keys: &mut FastSet<String>) -> Result<(), String> {
+        if self.is_nemesis() {
+            return Ok(());
+        }
+        let kind = self.kind()?;
+        check_expected(kind, &self.value(Column::Expected))?;
+        let Phase::Completed(outcome) = self.phase()? else { return Ok(()) };
+
+        let mut claims = Claims::default();
+        for (name, field) in self.table.names.iter().zip(self.fields) {
+            if self.table.skipped_columns.iter().any(|skipped| skipped == name.trim()) {
+                claims.add(name.trim().as_bytes(), &field.text);
+            }
+        }
+        let is_nil = self.is_delete() || kind.value_comes_from_result() && is_blank(&self.value_of(kind));
+        claims.check(kind, outcome, is_nil)?;
+
+        if !self.table.has(Column::Output) || self.is_delete() {
+            return Ok(());
+        }
+        let is_later_add = kind == Kind::Add && !incremented_keys.insert(self.text(Column::Key).to_string());
+        self.check_output(kind, outcome, is_later_add).map_err(|reason| self.column_error(Column::Output, &reason))
+    }
+
+    /// Fails if the check would use only one of the input and the output, and the other may be a result.
+    fn check_output(&self, kind: Kind, outcome: Outcome, is_later_add: bool) -> Result<(), String> {
+        let (input, output) = (self.value(Column::Value), self.value(Column::Output));
+        let is_acknowledged = is_blank(&output) || reply::is_acknowledgement(&output) || is_word(&output, "true");
+        match (kind, outcome) {
+            (Kind::Cas, Outcome::Ok) => reply::check_swap_result(&input, &output),
+            (Kind::Cas, Outcome::Fail) => reply::check_swap_failure(&input, &output),
+            (_, Outcome::Fail | Outcome::Unknown) => Ok(()),
+            _ if kind.value_comes_from_result() && is_blank(&output) && !is_blank(&input) => {
+                Err(format!("the {} has the value {input}, but its result is blank", kind.name()))
+            }
+            _ if kind.value_comes_from_result() || is_acknowledged => Ok(()),
+            // Only the first add of a key returns the same number whether that is its amount or the total.
+            _ if output == input && !is_later_add => Ok(()),
+            _ => Err(format!(
+                "the {} returned {output}, but the result of a write cannot be checked; leave this field blank",
+                kind.name()
+            )),
+        }
+    }
+
     /// Converts the row to an event. Returns `None` for a nemesis event.
     pub(super) fn event(&self, line: u64) -> Result<Option<Event<'static>>, String> {
         let client = self.text(Column::Client);
-        if client.trim_start_matches(':') == "nemesis" {
+        if self.is_nemesis() {
             return Ok(None);
         }
         if client.is_empty() {
             return Err(self.column_error(Column::Client, "the process is missing"));
         }
-        let phase = self.text(Column::EventType).trim_start_matches(':').to_ascii_lowercase();
-        let phase = Phase::from_name(&phase)
-            .ok_or_else(|| self.column_error(Column::EventType, &format!("unknown event type \"{phase}\"")))?;
+        let phase = self.phase()?;
         let kind = self.kind()?;
         let mut value = match phase {
             Phase::Invoke if kind.value_comes_from_result() => self.value(Column::Value),
@@ -177,7 +257,7 @@ impl<'a> Row<'a> {
             client: client.to_string().into(),
             phase,
             kind,
-            is_final: self.text(Column::Final).eq_ignore_ascii_case("true"),
+            is_final: parse_flag("final", self.text(Column::Final))?,
             value,
             value_field: ValueField::new(self.text(Column::Function), true, false),
             time: self.time(Column::Time)?,

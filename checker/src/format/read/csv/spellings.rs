@@ -9,11 +9,9 @@ use super::fields::Field;
 use crate::Value;
 use crate::format::read::ReadError;
 use crate::format::read::clock_time::RawTime;
+use crate::format::read::result_fields::is_null_word;
 use crate::history::value::{FastMap, FastSet};
 use crate::history::{History, Kind, Operation, Outcome};
-
-/// What other programs print for a missing value.
-const NULL_WORDS: [&str; 9] = ["null", "nil", "none", "(nil)", "<nil>", "nan", "na", "n/a", "\\N"];
 
 /// The texts that may stand for another value, each with that value. It is `None` if the text also occurs in quotes.
 #[derive(Default)]
@@ -21,7 +19,7 @@ pub(super) struct Spellings(FastMap<Value, Option<Value>>);
 
 impl Spellings {
     pub(super) fn observe(&mut self, field: &Field) {
-        let is_null = NULL_WORDS.iter().any(|word| field.text.eq_ignore_ascii_case(word));
+        let is_null = is_null_word(&field.text);
         let integer = || {
             let whole = field.text.strip_suffix(".0").or(field.text.strip_suffix(".00"))?;
             whole.parse().ok().filter(|number: &i64| number.to_string() == whole).map(Value::Int)

@@ -4,8 +4,11 @@ use super::times::{enforce_event_order, scale_times};
 use super::{Chunk, ExactTimes, Item, NO_CLIENT};
 use crate::Value;
 use crate::format::read::limits::ReadLimits;
+use crate::format::read::lookalike::UnknownFields;
 use crate::format::read::micro_operations::{is_transaction, rename_transactions};
 use crate::format::read::missing_keys::{EmptyKey, check_keys};
+use crate::format::read::result_fields::{check_expected, reconcile};
+use crate::format::read::unknown_fields::IgnoredFields;
 use crate::format::read::{Order, ParsedHistory, ReadError, no_effect, reply};
 use crate::history::log_messages::reported_messages;
 use crate::history::value::FastMap;
@@ -14,7 +17,7 @@ use crate::history::{
 };
 
 /// The fields present on a completion line. The others are taken from the invocation.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct PresentFields {
     pub(super) kind: bool,
     pub(super) is_delete: bool,
@@ -28,15 +31,22 @@ pub(crate) struct PresentFields {
     pub(super) level: bool,
     pub(super) is_final: bool,
     pub(super) error: bool,
+    pub(super) unknown: Option<Box<UnknownFields>>,
 }
 
 impl PresentFields {
     /// Fails if the operation's result seems to be in a misnamed field.
-    pub(super) fn check_result(self, kind: Kind, outcome: Outcome) -> Result<(), &'static str> {
+    pub(super) fn check_result(&self, kind: Kind, outcome: Outcome) -> Result<(), &'static str> {
         if self.misnamed_value && outcome == Outcome::Ok && kind.value_comes_from_result() {
             return Err("the result has no value, but an unknown field resembles one; name it \"v\"");
         }
         Ok(())
+    }
+
+    /// Fails if an unknown field holds a result of the completed operation.
+    pub(super) fn check_unknown_fields(&self, operation: &Operation) -> Result<(), String> {
+        let Some(unknown) = &self.unknown else { return Ok(()) };
+        unknown.claims.check(operation.kind, operation.outcome, operation.value.is_absent())
     }
 }
 
@@ -55,6 +65,7 @@ pub(super) struct HistoryAssembler {
     complete_lines: u64,
     anonymous_clients: u64,
     comments: u64,
+    ignored: IgnoredFields,
     empty_key: EmptyKey,
     clock: Option<Clock>,
 }
@@ -71,6 +82,7 @@ impl HistoryAssembler {
             complete_lines: 0,
             anonymous_clients: 0,
             comments: 0,
+            ignored: IgnoredFields::default(),
             empty_key: EmptyKey::Missing,
             clock: None,
         }
@@ -91,6 +103,7 @@ impl HistoryAssembler {
             self.empty_key = EmptyKey::Named;
         }
         self.comments += std::mem::take(&mut chunk.comments);
+        self.ignored.append(&mut chunk.ignored);
         history.operations_mut().reserve(chunk.items.len());
         let mut exact = None;
         for item in chunk.items.drain(..) {
@@ -228,6 +241,7 @@ impl HistoryAssembler {
                 self.anonymous_clients
             ));
         }
+        notes.extend(self.ignored.note());
         if self.comments > 0 {
             notes.push(format!("{} comment or padding lines skipped", self.comments));
         }
@@ -285,6 +299,7 @@ pub(crate) fn complete_operation(
         reply::check_kind(open, completion.kind, present.is_delete)?;
     }
     reply::check_level(open.level, completion.level)?;
+    check_expected(open.kind, completion.expected())?;
     let matches_invocation = reply::check_value(open, &completion.value);
     let keeps_value = matches_invocation.is_err();
     if completion.outcome == Outcome::Ok {
@@ -309,16 +324,22 @@ pub(crate) fn complete_operation(
     if present.seen {
         open.set_seen(completion.seen().cloned());
     }
-    if present.expected && open.expected() == &Value::Any {
+    let is_open = |value: &Value| *value == Value::Any || value.is_absent() && completion.outcome == Outcome::Ok;
+    if present.expected && is_open(open.expected()) {
         open.set_expected(completion.expected().clone());
     }
     // A read gets its value at completion. A write gives it at invocation, or leaves it to the completion.
-    if present.value && !keeps_value && (open.kind.value_comes_from_result() || open.value == Value::Any) {
+    // A write of null is a delete, whose completion may have the old value or a count.
+    let is_delete = open.kind == Kind::Write && open.value.is_absent();
+    let takes_value = open.kind.value_comes_from_result() || is_open(&open.value) && !is_delete;
+    if present.value && !keeps_value && takes_value {
         open.value = completion.value;
     } else if open.kind == Kind::Read && completion.outcome == Outcome::Ok && !present.value {
         return Err("the read completed ok without a value".to_string());
     }
-    resolve_missing_values(open)
+    resolve_missing_values(open)?;
+    reconcile(open)?;
+    present.check_unknown_fields(open)
 }
 
 /// Resolves values that neither the invocation nor the completion supplied. Fails if the verdict could depend on one.

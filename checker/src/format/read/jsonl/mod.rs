@@ -11,8 +11,8 @@
 //! A line with `inv` and either `ret` or `r` is a complete operation. A line with only `inv` is an invocation, and a
 //! line without `inv` completes its client's open operation. The outcome is unknown if the operation has `"ret":null`
 //! or `"r":"info"`, or never completes. A failed compare-and-set may report the value it observed (`"seen"`). The
-//! completion may supply fields that the invocation omits (`v`, `from`, `k`). Unknown fields are ignored. Any other
-//! kind of line is an error, unless its first field starts with `x-` and it has no operation fields.
+//! completion may supply fields that the invocation omits (`v`, `from`, `k`). Any other kind of line is an error,
+//! unless its first field starts with `x-` and it has no operation fields.
 //!
 //! When operations take two lines, line order is the event order and breaks ties between equal times. When one line
 //! holds a complete operation, events with equal times are concurrent.
@@ -35,6 +35,8 @@ use super::json::Scanner;
 use super::limits::{ReadLimits, drop_in_background};
 use super::lookalike::{Lookalike, UnknownFields, misnamed_field};
 use super::objects::ObjectSplitter;
+use super::result_fields::{check_expected, parse_flag, reconcile};
+use super::unknown_fields::{IgnoredFields, is_irrelevant};
 use super::{Order, ParsedHistory, ReadError};
 use crate::Value;
 use crate::history::{
@@ -70,6 +72,7 @@ pub(crate) struct Chunk {
     pub(crate) keys: Names,
     /// Whether a line names the empty string as its key.
     pub(crate) names_empty_key: bool,
+    pub(crate) ignored: IgnoredFields,
     lines: u64,
     /// Number of comment or padding lines skipped.
     comments: u64,
@@ -174,8 +177,7 @@ struct Fields {
     error: Option<Value>,
     /// The first unknown field, unless the line was already known to have a completion.
     first_unknown: Option<Box<str>>,
-    /// Unknown fields that resemble known ones.
-    lookalikes: Option<Box<UnknownFields>>,
+    unknown: Option<Box<UnknownFields>>,
     /// Fields that are only valid in the header line.
     header: Option<Box<Header>>,
     /// Whether the first field is an extension field (`x-` prefix).
@@ -195,7 +197,7 @@ struct Header {
 
 impl Fields {
     fn resembling(&self, wanted: Lookalike) -> Option<&str> {
-        self.lookalikes.as_ref()?.resembling(wanted)
+        self.unknown.as_ref()?.resembling(wanted)
     }
 
     /// Returns the outcome of an operation that returned without a result.
@@ -251,7 +253,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         None if has_completion && !lacks_invoke => NO_CLIENT,
         None => return Err("\"p\" (the client) is missing".to_string()),
     };
-    let given = PresentFields {
+    let mut given = PresentFields {
         kind: fields.kind.is_some(),
         is_delete: fields.delete,
         key: fields.key.is_some(),
@@ -263,6 +265,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         level: fields.level != Level::Unspecified,
         is_final: fields.is_final,
         error: fields.error.is_some(),
+        unknown: None,
     };
     let key = match fields.key {
         Some(key) => key,
@@ -287,6 +290,10 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     }
     if !kind.needs_no_value() && !fields.delete && fields.value.is_none() && has_completion && !lacks_invoke {
         return Err("the written value is missing".to_string());
+    }
+    if let Some(unknown) = fields.unknown {
+        chunk.ignored.add(&unknown.claims);
+        given.unknown = Some(unknown);
     }
     if !lacks_invoke {
         given.check_result(kind, outcome)?;
@@ -317,7 +324,13 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         operation.ret = if lacks_invoke { ret } else { NEVER };
     }
     match fields.expected {
-        Some(expected) => operation.set_expected(expected),
+        Some(expected) => {
+            // A completion need not name its operation, so it is checked with its invocation.
+            if !lacks_invoke {
+                check_expected(kind, &expected)?;
+            }
+            operation.set_expected(expected);
+        }
         None if kind == Kind::Cas && is_invocation => operation.set_expected(Value::Any),
         None if kind == Kind::Cas && !lacks_invoke => {
             return Err("\"from\" (the expected value) of the cas is missing".to_string());
@@ -336,7 +349,11 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     Ok(Some(match (lacks_invoke, has_completion) {
         (true, true) => Item::Return(operation, given),
         (true, false) => return Err("neither \"inv\" nor \"ret\" is given".to_string()),
-        (false, true) => Item::Complete(operation),
+        (false, true) => {
+            reconcile(&mut operation)?;
+            given.check_unknown_fields(&operation)?;
+            Item::Complete(operation)
+        }
         (false, false) => Item::Invoke(operation, fields.first_unknown),
     }))
 }
@@ -417,7 +434,7 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         }
         b"final" => {
             fields.mark_present(11, name)?;
-            fields.is_final = scanner.value()? == Value::token("true");
+            fields.is_final = parse_flag("final", &String::from_utf8_lossy(scanner.raw_value()?))?;
         }
         b"error" => {
             fields.mark_present(12, name)?;
@@ -453,7 +470,7 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         }
         b"seek" => {
             fields.mark_present(17, name)?;
-            fields.follows_seek = scanner.value()? == Value::token("true");
+            fields.follows_seek = parse_flag("seek", &String::from_utf8_lossy(scanner.raw_value()?))?;
         }
         b"quorate_trace" => {
             return Err("this is a simulator trace, not a history; check it with `quorate replay`".to_string());
@@ -469,18 +486,23 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
     Ok(())
 }
 
-/// Skips an unknown field, but remembers it if ignoring it could change the operation.
+/// Skips an unknown field, but remembers it unless it is known to be irrelevant.
 fn skip_unknown_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields) -> Result<(), String> {
-    let is_complete = fields.outcome.is_some() && fields.value.is_some() && fields.key.is_some();
-    let Some(lookalike) = (if is_complete { None } else { Lookalike::of(name) }) else { return scanner.skip_value() };
+    if is_irrelevant(name) {
+        return scanner.skip_value();
+    }
     let text = String::from_utf8_lossy(scanner.raw_value()?).trim_matches('"').to_ascii_lowercase();
-    let is_harmless = match lookalike {
-        Lookalike::Value | Lookalike::Key => text == "null",
-        Lookalike::Result => matches!(text.as_str(), "ok" | "success" | "succeeded" | "true" | "200"),
-        Lookalike::Error => outcome_of_error(&text) == Some(Outcome::Ok),
+    let unknown = fields.unknown.get_or_insert_default();
+    unknown.claims.add(name, &text);
+
+    let is_harmless = match Lookalike::of(name) {
+        None => true,
+        Some(Lookalike::Value | Lookalike::Key) => text == "null",
+        Some(Lookalike::Result) => matches!(text.as_str(), "ok" | "success" | "succeeded" | "true" | "200"),
+        Some(Lookalike::Error) => outcome_of_error(&text) == Some(Outcome::Ok),
     };
     if !is_harmless {
-        fields.lookalikes.get_or_insert_default().add(name);
+        unknown.add(name);
     }
     Ok(())
 }
@@ -488,6 +510,7 @@ fn skip_unknown_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Field
 fn time(scanner: &mut Scanner<'_>, fields: &mut Fields, is_return: bool) -> Result<Time, String> {
     let time = match scanner.plain_integer() {
         Some(time) => time,
+        None if is_return && scanner.is_infinity() => NEVER,
         None => {
             let exact = scanner.timestamp()?.ok_or("the time is out of range, rounded, or not a number or a date")?;
             if exact.whole != NEVER {
