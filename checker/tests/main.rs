@@ -1,6 +1,7 @@
 //! The checker's integration tests, in one executable. `common`, `counts`, `options`, `scaled` and `support_page` are
 //! support code.
 
+mod agreement;
 mod brute_force;
 mod cancellation;
 mod cases;

@@ -172,7 +172,7 @@ const WORKLOAD_EXAMPLES: &str = r#"
  {"process":2,"type":"ok","f":"txn","value":[["r","x",1]]}]
 ```
 
-```edn check="stale.edn" exit="1" says="not linearizable"
+```edn check="stale.edn" exit="1" says="not strict-serializable"
 {:process 0, :type :invoke, :f :txn, :value [[:w :x 1] [:w :y 1]]}
 {:process 0, :type :ok, :f :txn, :value [[:w :x 1] [:w :y 1]]}
 {:process 0, :type :invoke, :f :txn, :value [[:w :x 2]]}

@@ -282,7 +282,12 @@ impl<'a> KeyVerifier<'a> {
         if matches!(operation.kind, Kind::Read | Kind::Write | Kind::Cas) {
             return matches!(role(self.history, id, self.rules), Role::Nothing);
         }
-        operation.outcome == Outcome::Fail || matches!(self.model, ModelKind::Auto | ModelKind::Register)
+        let is_unreported_read = |step| matches!(parse_micro_op(step), Some((MicroOpKind::Read, _, Value::Any)));
+        let is_empty_transaction = operation.kind == Kind::Txn
+            && operation.value.items().is_some_and(|steps| steps.iter().all(is_unreported_read));
+        is_empty_transaction
+            || operation.outcome == Outcome::Fail
+            || matches!(self.model, ModelKind::Auto | ModelKind::Register)
     }
 
     /// Returns whether operation `id` may have observed `writer`. A result that carries a version must come from the

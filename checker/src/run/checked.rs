@@ -4,7 +4,7 @@ use crate::history::{History, KeyId, OperationId};
 use crate::levels::Ladder;
 use crate::report::{KeyReport, Report, Verdict};
 use crate::run::criterion::RequestedLevel;
-use crate::txn::{self, TxnReport};
+use crate::txn::{self, Assessment};
 
 /// A checked history with its findings.
 #[derive(Debug, Default)]
@@ -62,14 +62,20 @@ impl CheckedHistory {
     }
 
     /// Collects the findings for transactions at one isolation level.
-    pub(super) fn from_transactions(report: &TxnReport, level: txn::Level) -> Self {
-        let findings = report.against(level).map(|finding| Finding {
+    pub(super) fn from_transactions(assessment: &Assessment, level: txn::Level) -> Self {
+        let findings = assessment.against(level).into_iter().map(|finding| Finding {
             name: finding.anomaly.name(),
             key: None,
             words: finding.words.clone(),
-            operations: finding.operations.clone(),
+            operations: finding.distinct_operations(),
         });
-        CheckedHistory { findings: findings.collect(), ..CheckedHistory::default() }
+        let no_order = assessment.no_order(level).map(|violation| Finding {
+            name: violation.anomaly.name().to_string(),
+            key: None,
+            words: violation.words.clone(),
+            operations: violation.operations.clone(),
+        });
+        CheckedHistory { findings: findings.chain(no_order).collect(), ..CheckedHistory::default() }
     }
 }
 

@@ -13,6 +13,7 @@ mod outcome;
 mod remarks;
 pub(crate) mod render;
 mod source;
+mod transactions;
 mod unused_options;
 
 pub use checked::{CheckedHistory, Finding};
@@ -33,8 +34,7 @@ use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
 use crate::format::read::{self, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background};
 use crate::format::write;
-use crate::history::value::FastSet;
-use crate::history::{History, Kind, Meaning, MicroOpKind, parse_micro_op};
+use crate::history::{History, Kind, Meaning};
 use crate::levels;
 use crate::levels::Ladder;
 use crate::levels::eventual::{Conflicts, Dump, EndReport, check_end};
@@ -45,7 +45,7 @@ use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
 use crate::report::{Report, Verdict};
 use crate::run::criterion::RequestedLevel;
-use crate::txn::{self, RegisterOrder, TxnOptions, TxnQuery};
+use crate::txn::RegisterOrder;
 
 /// Options for [`run`].
 #[derive(Clone, Debug, Default)]
@@ -227,13 +227,9 @@ fn check_recorded(
     };
     effective.budget.time = time_left(&effective);
     if is_transactional {
-        let found = check_transactional_history(recorded, name, options, &effective, started)?;
-        if found.verdict != Verdict::Ok || !has_no_serial_order(history, options.asked, &effective) {
-            return Ok(found);
-        }
-        // The search found a violation. Report it through the multi-register check below.
-        effective.model = ModelKind::MultiRegister;
-    } else if let RequestedLevel::Isolation(level) = options.asked {
+        return transactions::check(recorded, name, options, &effective, started);
+    }
+    if let RequestedLevel::Isolation(level) = options.asked {
         let defined = levels::Level::ALL.iter().map(|level| level.name().to_string());
         return Err(not_defined(&level.name(), "non-transactional operations", defined));
     }
@@ -255,6 +251,14 @@ fn check_recorded(
     coverage.check_weak_reads(history, &mut report, &effective);
     effective.budget.time = time_left(&effective);
     let ladder = match options.asked {
+        // As a level, linearizability also keeps each client's order at equal times.
+        RequestedLevel::Linearizable
+            if options.options.strict && report.verdict == Verdict::Ok && !coverage.has_weak_reads() =>
+        {
+            let level = levels::Level::Linearizable;
+            let ladder = levels::check_level(history, &report, &effective, level);
+            Some(ladder).filter(|ladder| ladder.levels.iter().any(|found| found.verdict != Verdict::Ok))
+        }
         RequestedLevel::Linearizable | RequestedLevel::Isolation(_) => None,
         RequestedLevel::Weaker(level) => Some(levels::check_level(history, &report, &effective, level)),
         RequestedLevel::Strongest => Some(levels::ladder(history, &report, &effective)),
@@ -326,7 +330,9 @@ fn conclude(
     let verdict = match (options.asked, ladder, top) {
         (RequestedLevel::Weaker(level), Some(ladder), _) => ladder.verdict(level),
         // Reads at an eventual level may be stale, so they lower the strongest level but do not fail the run.
-        (RequestedLevel::Strongest, _, Some(top)) if !coverage.has_weak_reads() => top.verdict.max(report.verdict),
+        (RequestedLevel::Strongest | RequestedLevel::Linearizable, _, Some(top)) if !coverage.has_weak_reads() => {
+            top.verdict.max(report.verdict)
+        }
         _ => report.verdict,
     };
     let has_log = || report.keys.iter().any(|key| key.model == ModelKind::Kafka);
@@ -340,88 +346,6 @@ fn conclude(
         None
     };
     (if caveat.is_some() { Verdict::Unknown } else { verdict }, caveat)
-}
-
-/// Returns whether a transaction reads a list that is not the value of a register.
-fn reads_list(history: &History) -> bool {
-    let steps = || history.operations().iter().filter_map(|txn| txn.value.items()).flatten().filter_map(parse_micro_op);
-    let registers: FastSet<&Value> =
-        steps().filter_map(|(kind, key, _)| (kind == MicroOpKind::Write).then_some(key)).collect();
-    steps().any(|(_, key, value)| matches!(value, Value::List(_)) && !registers.contains(key))
-}
-
-/// Returns whether a search proves that register transactions have no valid serial order although no cycle was found.
-/// Cycle detection needs the version order, which register reads reveal only in part.
-fn has_no_serial_order(history: &History, asked: RequestedLevel, effective: &Options) -> bool {
-    const MAX_OPERATIONS: usize = 20_000;
-    const STATES_MAX: u64 = 200_000;
-    let needs_total_order =
-        matches!(asked, RequestedLevel::Linearizable | RequestedLevel::Isolation(txn::Level::STRICT_SERIALIZABLE));
-    if !needs_total_order || history.len() > MAX_OPERATIONS || reads_list(history) {
-        return false;
-    }
-    let budget = Budget { states: effective.budget.states.min(STATES_MAX), ..effective.budget };
-    let options = Options { model: ModelKind::MultiRegister, budget, certificates: false, ..effective.clone() };
-    check_history(history, &options).verdict == Verdict::Violation
-}
-
-/// Checks a transactional history as a whole, because transactions span keys.
-fn check_transactional_history(
-    recorded: &Recorded,
-    name: &str,
-    options: &RunOptions,
-    effective: &Options,
-    started: Instant,
-) -> Result<FileVerdict, RunError> {
-    let undefined = |asked: &str| Err(not_defined(asked, "transactions", txn::Level::all().map(|level| level.name())));
-    let asked = match options.asked {
-        RequestedLevel::Linearizable => TxnQuery::Level(txn::Level::STRICT_SERIALIZABLE),
-        RequestedLevel::Isolation(level) => TxnQuery::Level(level),
-        RequestedLevel::Strongest => TxnQuery::Strongest,
-        RequestedLevel::Weaker(level) => return undefined(level.name()),
-    };
-    if options.dump.is_some() {
-        return undefined("a replica dump");
-    }
-    let (history, format, mut notes) = (&recorded.history, recorded.format, recorded.notes.clone());
-    let txn_options = TxnOptions {
-        order: txn::Order::Realtime,
-        init: effective.init.clone(),
-        registers: options.registers,
-        budget: effective.budget,
-        stop: effective.stop.clone(),
-    };
-    let report = txn::check_transactions(history, &txn_options)?;
-    let verified = if options.verify { txn::verify(history, &report, &txn_options)? } else { 0 };
-    let evidence: Vec<_> = report.against(asked.level()).flat_map(|finding| &finding.operations).copied().collect();
-    notes.extend(timeout_note(history, &evidence));
-    notes.extend(initial_value::suggest_init(history, &evidence, &effective.init, |init| {
-        let other = options.for_recheck(effective, init.clone(), started);
-        let again = txn::check_transactions(history, &TxnOptions { init, budget: other.budget, ..txn_options });
-        again.is_ok_and(|again| again.verdict(asked.level()) == Verdict::Ok)
-            && !has_no_serial_order(history, options.asked, &other)
-    }));
-    let shown = txn::TxnReportView {
-        name,
-        format,
-        notes: &notes,
-        history,
-        report: &report,
-        query: asked,
-        verified,
-        took: started.elapsed(),
-    };
-    let (text, json, took) = (shown.text(), shown.json(), shown.took);
-    let effective = options.keep.then(|| CheckedHistory::from_transactions(&report, asked.level()));
-    Ok(FileVerdict {
-        verdict: shown.verdict(),
-        operations: history.len(),
-        text,
-        json,
-        verified,
-        took,
-        judged: effective,
-    })
 }
 
 fn not_defined(asked: &str, of: &str, defined: impl Iterator<Item = String>) -> RunError {

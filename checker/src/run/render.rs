@@ -14,8 +14,8 @@ use crate::format::print::{format_duration, pluralize};
 use crate::format::read::{Format, StreamDetails, StreamReport};
 use crate::format::write::{push_json_operation, push_json_time_decimals, push_quoted};
 use crate::history::{History, KeyId, NEVER, OperationId};
-use crate::levels::Ladder;
 use crate::levels::eventual::EndReport;
+use crate::levels::{Ladder, Level};
 use crate::model::rules::Identity;
 use crate::report::{Blocked, KeyReport, Method, Report, Verdict, Violation};
 use crate::run::coverage::Coverage;
@@ -62,6 +62,14 @@ fn key_prefix(history: &History, key: KeyId) -> String {
     match history.key_name(key) {
         "" => String::new(),
         name => format!("key {}  ", escape(name)),
+    }
+}
+
+fn summarize_level(ladder: &Ladder, level: Level) -> String {
+    match ladder.verdict(level) {
+        Verdict::Ok => level.name().to_string(),
+        Verdict::Violation => format!("not {}", level.name()),
+        Verdict::Unknown => format!("could not determine whether it is {}", level.name()),
     }
 }
 
@@ -200,12 +208,9 @@ impl HistoryView<'_> {
     fn conclusion(&self) -> String {
         let operations_summary = match (self.requested, self.ladder) {
             _ if self.coverage.is_empty && self.verdict == Verdict::Unknown => "nothing was checked".to_string(),
-            (RequestedLevel::Linearizable | RequestedLevel::Isolation(_), _) | (_, None) => self.summarize_keys(),
-            (RequestedLevel::Weaker(level), Some(ladder)) => match ladder.verdict(level) {
-                Verdict::Ok => level.name().to_string(),
-                Verdict::Violation => format!("not {}", level.name()),
-                Verdict::Unknown => format!("could not determine whether it is {}", level.name()),
-            },
+            (RequestedLevel::Isolation(_), _) | (_, None) => self.summarize_keys(),
+            (RequestedLevel::Linearizable, Some(ladder)) => summarize_level(ladder, Level::Linearizable),
+            (RequestedLevel::Weaker(level), Some(ladder)) => summarize_level(ladder, level),
             (RequestedLevel::Strongest, Some(ladder)) => match ladder.strongest() {
                 Some(level) => format!("strongest level that holds: {}", level.name()),
                 None if ladder.levels.is_empty() => format!("{}; no level is defined", self.summarize_keys()),

@@ -1,6 +1,7 @@
 //! Warns about options that cannot affect the check of a history. The parsers warn about their own options.
 
 use super::RunOptions;
+use super::criterion::RequestedLevel;
 use crate::Value;
 use crate::format::read::{Recorded, no_effect};
 use crate::history::{History, KeyId, Kind, MicroOpKind, Operation, parse_micro_op};
@@ -28,6 +29,9 @@ pub(super) fn warnings(recorded: &Recorded, options: &RunOptions) -> Vec<String>
     let mut versions = history.operations().iter().filter_map(Operation::version);
     if options.options.versions_grow && !versions.any(|version| version.as_integer().is_some()) {
         warn("--versions-grow", "no operation has an integer version");
+    } else if options.options.versions_grow && (is_transactional || matches!(options.asked, RequestedLevel::Weaker(_)))
+    {
+        warn("--versions-grow", "it is part of the check for linearizability");
     }
     if is_transactional && model != ModelKind::Auto {
         warn("--model", "the history is checked for transaction isolation");

@@ -2,6 +2,7 @@
 
 use crate::Value;
 use crate::history::OperationId;
+use crate::history::value::FastSet;
 
 use super::level::Anomaly;
 
@@ -132,4 +133,12 @@ pub struct Finding {
     pub times: usize,
     /// A one-sentence description.
     pub words: String,
+}
+
+impl Finding {
+    /// Returns each of the operations once. A cycle of versions lists two for each of its steps.
+    pub(crate) fn distinct_operations(&self) -> Vec<OperationId> {
+        let mut listed = FastSet::default();
+        self.operations.iter().copied().filter(|id| listed.insert(*id)).collect()
+    }
 }

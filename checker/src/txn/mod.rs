@@ -19,6 +19,7 @@
 //!
 //! See Kingsbury and Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations* (VLDB 2020).
 
+mod assessment;
 mod budget;
 mod components;
 mod cycles;
@@ -41,6 +42,7 @@ pub use crate::compat::txn_aliases::*;
 use crate::format::read::ReadError;
 use crate::history::{History, Kind};
 
+pub(crate) use assessment::{Assessment, RegisterCheck, SerialSearch};
 pub use finding::{Dependency, Edge, Evidence, Finding};
 pub use level::{Anomaly, FORBIDDEN, Isolation, Level, Order, Row, Shape};
 pub use render::TxnQuery;

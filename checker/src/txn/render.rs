@@ -21,12 +21,12 @@ use crate::format::print::{format_duration, pluralize};
 use crate::format::read::Format;
 use crate::format::write::{push_json_operation, push_json_time_decimals, push_json_value, push_quoted};
 use crate::history::{History, OperationId, Outcome};
-use crate::report::Verdict;
+use crate::report::{Verdict, Violation};
 
+use super::assessment::{Assessment, SerialSearch};
 use super::explain::{abbreviate, transaction_name};
 use super::finding::Finding;
-use super::level::Level;
-use super::report::TxnReport;
+use super::level::{Level, Order};
 use super::transactions::{Call, parse_mop};
 
 /// The check requested for a transactional history.
@@ -54,6 +54,8 @@ const MAX_FINDINGS_SHOWN: usize = 6;
 const MAX_MOPS_SHOWN: usize = 8;
 /// Maximum number of operations shown per finding.
 const MAX_OPERATIONS_SHOWN: usize = 24;
+/// Maximum number of operations of a search's counterexample in the JSON.
+const JSON_OPERATIONS_MAX: usize = 400;
 
 /// A report and the context needed to render it.
 pub(crate) struct TxnReportView<'a> {
@@ -62,7 +64,7 @@ pub(crate) struct TxnReportView<'a> {
     /// Parser notes on guessed or skipped input.
     pub(crate) notes: &'a [String],
     pub(crate) history: &'a History,
-    pub(crate) report: &'a TxnReport,
+    pub(crate) assessment: &'a Assessment,
     pub(crate) query: TxnQuery,
     pub(crate) verified: usize,
     pub(crate) took: Duration,
@@ -85,17 +87,17 @@ fn level_names(levels: &[Level]) -> String {
 
 impl TxnReportView<'_> {
     pub(crate) fn verdict(&self) -> Verdict {
-        self.report.verdict(self.query.level())
+        self.assessment.verdict(self.query.level())
     }
 
     /// Returns the counts of transactions, keys and clients for the header line.
     fn counts(&self) -> String {
-        let [ok, failed, unknown] = self.report.outcomes;
+        let [ok, failed, unknown] = self.assessment.report.outcomes;
         format!(
             "{} ({ok} ok, {failed} failed, {unknown} unknown), {}, {}, {}",
             pluralize(ok + failed + unknown, "transaction"),
-            pluralize(self.report.lists, "list"),
-            pluralize(self.report.registers, "register"),
+            pluralize(self.assessment.report.lists, "list"),
+            pluralize(self.assessment.report.registers, "register"),
             pluralize(self.history.clients().len(), "client"),
         )
     }
@@ -107,10 +109,15 @@ impl TxnReportView<'_> {
             let _ = writeln!(text, "  {note}");
         }
         let level = self.query.level();
-        for finding in self.report.against(level).take(MAX_FINDINGS_SHOWN) {
+        let findings = self.assessment.against(level);
+        if let Some((order, _)) = self.assessment.refuting_check(level) {
+            let property = if order == Order::Realtime { "linearizable" } else { "sequentially consistent" };
+            let _ = writeln!(text, "  {} implies that each register is {property}", level.name());
+        }
+        for finding in findings.iter().take(MAX_FINDINGS_SHOWN) {
             self.write_finding(finding, level, &mut text);
         }
-        let more = self.report.against(level).count().saturating_sub(MAX_FINDINGS_SHOWN);
+        let more = findings.len().saturating_sub(MAX_FINDINGS_SHOWN);
         if more > 0 {
             let _ = writeln!(
                 text,
@@ -118,18 +125,24 @@ impl TxnReportView<'_> {
                 if more == 1 { "one more anomaly type".to_string() } else { format!("{more} more anomaly types") }
             );
         }
-        let allowed = self.report.findings.iter().filter(|finding| !level.forbids(finding.anomaly));
+        if let Some(violation) = self.assessment.no_order(level) {
+            self.write_no_order(violation, &mut text);
+        }
+        let allowed = self.assessment.report.findings.iter().filter(|finding| !level.forbids(finding.anomaly));
         let allowed: Vec<String> = allowed.map(|finding| finding.anomaly.name()).collect();
         if !allowed.is_empty() {
             let _ = writeln!(text, "  also found, but allowed by {}: {}", level.name(), allowed.join(", "));
         }
-        if let Some(budget) = self.report.ended {
+        if let Some(budget) = self.assessment.ended() {
             let _ = writeln!(text, "UNKNOWN  the budget ran out ({budget}) before all dependencies were examined");
+        }
+        if let Some(reason) = self.unfinished_search() {
+            let _ = writeln!(text, "UNKNOWN  the search for a serial order did not run to the end: {reason}");
         }
         if self.query == TxnQuery::Strongest {
             self.write_level_table(&mut text);
         }
-        if self.report.registers > 0 && self.verdict() == Verdict::Ok {
+        if self.assessment.report.registers > 0 && !self.assessment.strongest().is_empty() {
             text.push_str(
                 "  the version order of registers is only partly known: ok means that no anomaly was found\n",
             );
@@ -156,10 +169,38 @@ impl TxnReportView<'_> {
     fn write_level_table(&self, text: &mut String) {
         text.push_str("levels\n");
         for level in Level::all() {
-            let violations: Vec<String> = self.report.against(level).map(|finding| finding.anomaly.name()).collect();
-            let line =
-                format!("  {:<36} {:<9}  {}", level.name(), self.report.verdict(level).name(), violations.join(", "));
+            let violations = self.assessment.anomaly_names(level);
+            let line = format!(
+                "  {:<36} {:<9}  {}",
+                level.name(),
+                self.assessment.verdict(level).name(),
+                violations.join(", ")
+            );
             let _ = writeln!(text, "{}", line.trim_end());
+        }
+    }
+
+    /// Returns why the search is unfinished, if the verdict depends on it.
+    fn unfinished_search(&self) -> Option<&'static str> {
+        let is_needed = self.query.level() == Level::STRICT_SERIALIZABLE && self.verdict() == Verdict::Unknown;
+        match self.assessment.search {
+            SerialSearch::Unfinished(reason) => {
+                Some(reason).filter(|_| is_needed && self.assessment.report.outcomes[0] > 0)
+            }
+            SerialSearch::Passed | SerialSearch::Refuted(_) => None,
+        }
+    }
+
+    fn write_no_order(&self, violation: &Violation, text: &mut String) {
+        let level = Level::STRICT_SERIALIZABLE.name();
+        let _ = writeln!(text, "FAIL  {}  (forbidden by {level})\n  {}", violation.anomaly.name(), violation.words);
+        // A search lists the transaction that it could not explain last.
+        let earlier = violation.operations.len().saturating_sub(MAX_OPERATIONS_SHOWN);
+        if earlier > 0 {
+            let _ = writeln!(text, "    … {}", pluralize(earlier, "earlier transaction"));
+        }
+        for id in &violation.operations[earlier..] {
+            let _ = writeln!(text, "    {}", self.format_transaction(*id));
         }
     }
 
@@ -168,7 +209,7 @@ impl TxnReportView<'_> {
         let _ = writeln!(text, "FAIL  {}  (forbidden by {}{times})", finding.anomaly.name(), level.name());
         let _ = writeln!(text, "  {}", finding.words);
         if finding.edges.is_empty() {
-            for id in finding.operations.iter().take(MAX_OPERATIONS_SHOWN) {
+            for id in finding.distinct_operations().iter().take(MAX_OPERATIONS_SHOWN) {
                 let _ = writeln!(text, "    {}", self.format_transaction(*id));
             }
             return;
@@ -203,30 +244,36 @@ impl TxnReportView<'_> {
     /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
         let level = self.query.level().name();
-        let strongest = self.report.strongest();
+        let strongest = self.assessment.strongest();
         let holds = match strongest.as_slice() {
-            [] => "no level holds".to_string(),
+            [] if Level::all().all(|level| self.assessment.verdict(level) == Verdict::Violation) => {
+                "no level holds".to_string()
+            }
+            [] => "no level is known to hold".to_string(),
             [one] => format!("strongest level that holds: {}", one.name()),
             levels => format!("strongest levels that hold: {}", level_names(levels)),
         };
         let mut summary = match (self.query, self.verdict()) {
-            (_, Verdict::Unknown) if self.report.ended.is_none() && self.report.outcomes[0] == 0 => {
+            (_, Verdict::Unknown)
+                if self.assessment.report.ended.is_none() && self.assessment.report.outcomes[0] == 0 =>
+            {
                 "nothing was checked: no transaction succeeded".to_string()
             }
+            (TxnQuery::Strongest, Verdict::Unknown) => format!("could not decide whether it is {level}; {holds}"),
             (TxnQuery::Strongest, _) => holds,
             (_, Verdict::Ok) => level,
-            (_, Verdict::Violation) if self.report.ended.is_some() => format!("not {level}"),
+            (_, Verdict::Violation) if self.assessment.ended().is_some() => format!("not {level}"),
             (_, Verdict::Violation) => format!("not {level}; {holds}"),
             (_, Verdict::Unknown) => format!("could not decide whether it is {level}"),
         };
-        if self.report.answers == 0 && self.verdict() == Verdict::Ok {
+        if self.assessment.report.answers == 0 && self.verdict() == Verdict::Ok {
             summary.push_str("; no answer was observed");
         }
         summary
     }
 
     pub(crate) fn json(&self) -> String {
-        let (report, level, verdict) = (self.report, self.query.level(), self.verdict());
+        let (report, level, verdict) = (&self.assessment.report, self.query.level(), self.verdict());
         let [ok, failed, unknown] = report.outcomes;
         let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
         push_quoted(self.name, &mut json);
@@ -256,29 +303,48 @@ impl TxnReportView<'_> {
             report.circles.0,
             report.circles.1,
         );
-        match report.ended {
+        match self.assessment.ended().or(self.unfinished_search()) {
             Some(budget) => push_quoted(budget, &mut json),
             None => json.push_str("null"),
         }
         json.push_str(",\"strongest\":[");
-        put_list(&report.strongest(), &mut json, |level, json| push_quoted(&level.name(), json));
+        put_list(&self.assessment.strongest(), &mut json, |level, json| push_quoted(&level.name(), json));
         json.push_str("],\"levels\":[");
         let levels: Vec<Level> = Level::all().collect();
         put_list(&levels, &mut json, |level, json| {
-            let _ = write!(json, "{{\"level\":\"{}\",\"verdict\":\"{}\"", level.name(), report.verdict(*level).name());
+            let _ = write!(
+                json,
+                "{{\"level\":\"{}\",\"verdict\":\"{}\"",
+                level.name(),
+                self.assessment.verdict(*level).name()
+            );
             json.push_str(",\"against\":[");
-            let violations: Vec<&Finding> = report.against(*level).collect();
-            put_list(&violations, json, |finding, json| push_quoted(&finding.anomaly.name(), json));
+            put_list(&self.assessment.anomaly_names(*level), json, |name, json| push_quoted(name, json));
             json.push_str("]}");
         });
         json.push_str("],\"violations\":[");
-        let violations: Vec<&Finding> = report.against(level).collect();
-        put_list(&violations, &mut json, |finding, json| self.put_finding(finding, json));
+        // The search runs only if no other check has a finding.
+        match self.assessment.no_order(level) {
+            Some(violation) => self.put_no_order(violation, &mut json),
+            None => {
+                put_list(&self.assessment.against(level), &mut json, |finding, json| self.put_finding(finding, json))
+            }
+        }
         json.push_str("],\"allowed\":[");
         let allowed: Vec<&Finding> = report.findings.iter().filter(|found| !level.forbids(found.anomaly)).collect();
         put_list(&allowed, &mut json, |finding, json| self.put_finding(finding, json));
         json.push_str("]}");
         json
+    }
+
+    fn put_no_order(&self, violation: &Violation, json: &mut String) {
+        let _ = write!(json, "{{\"anomaly\":\"{}\",\"times\":1,\"key\":null,", violation.anomaly.name());
+        json.push_str("\"values\":[],\"shortest\":false,\"words\":");
+        push_quoted(&violation.words, json);
+        json.push_str(",\"operations\":[");
+        let last = &violation.operations[violation.operations.len().saturating_sub(JSON_OPERATIONS_MAX)..];
+        put_list(last, json, |id, json| push_json_operation(self.history, *id, json));
+        json.push_str("],\"edges\":[]}");
     }
 
     fn put_finding(&self, finding: &Finding, json: &mut String) {

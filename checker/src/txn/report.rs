@@ -35,7 +35,8 @@ impl Default for TxnOptions {
     }
 }
 
-/// The result of checking a transactional history.
+/// The result of checking the dependency graph of a transactional history. For registers, a verdict of `Ok` means only
+/// that this graph shows no anomaly; [`run`](crate::run()) checks them further.
 #[derive(Clone, Debug)]
 pub struct TxnReport {
     /// One finding per anomaly, starting with those that violate the weakest levels.
@@ -71,13 +72,18 @@ impl TxnReport {
 
     /// Returns the strongest levels that hold. There is more than one if they are incomparable.
     pub fn strongest(&self) -> Vec<Level> {
-        let holding: Vec<Level> = Level::all().filter(|level| self.verdict(*level) == Verdict::Ok).collect();
-        let is_implied = |level: &Level| holding.iter().any(|other| other != level && other.implies(*level));
-        holding.iter().copied().filter(|level| !is_implied(level)).collect()
+        strongest_of(|level| self.verdict(level))
     }
 
     /// Returns the findings that violate a level, most severe first.
     pub fn against(&self, level: Level) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(move |finding| level.forbids(finding.anomaly))
     }
+}
+
+/// Returns the levels that hold and are implied by no other that does.
+pub(super) fn strongest_of(verdict: impl Fn(Level) -> Verdict) -> Vec<Level> {
+    let holding: Vec<Level> = Level::all().filter(|level| verdict(*level) == Verdict::Ok).collect();
+    let is_implied = |level: &Level| holding.iter().any(|other| other != level && other.implies(*level));
+    holding.iter().copied().filter(|level| !is_implied(level)).collect()
 }

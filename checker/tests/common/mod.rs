@@ -190,9 +190,7 @@ pub(crate) fn is_linearizable(history: &History, failed_cas: FailedCas, by_versi
             let operation = history.operation(*id);
             match (operation.kind, operation.outcome) {
                 (Kind::Read, outcome) => outcome == Outcome::Ok && operation.value != Value::Any,
-                (Kind::Cas, Outcome::Fail) => {
-                    failed_cas == FailedCas::Mismatch || operation.seen().is_some_and(|seen| !seen.is_absent())
-                }
+                (Kind::Cas, Outcome::Fail) => failed_cas == FailedCas::Mismatch,
                 (_, outcome) => outcome != Outcome::Fail,
             }
         })
