@@ -110,6 +110,7 @@ fn check_key(
 /// Checks only the final accounting of a queue (the `total-queue` model), not the order of its elements.
 fn check_total_queue(history: &History, ids: &[OperationId], rules: &Rules, report: &mut KeyReport) {
     report.method = Method::Direct;
+    report.told.push("not checked: the order of the elements, and that each is dequeued only once".to_string());
     match total_queue::check(history, ids, rules, UnknownDequeue::DeliversNothing) {
         TotalQueueOutcome::Complete => {}
         TotalQueueOutcome::Violation(Conflict { anomaly, operations }, description) => {

@@ -358,8 +358,9 @@ const LEGEND: &str = "
   writes of the key completed. Without one, the verdict is unknown. This check uses real time, so a sequentially
   consistent history can fail it.
 - **total queue**: every enqueue acknowledged before the last drain began was delivered, and every delivered element was
-  enqueued. Without a completed drain, the remaining contents are unknown. A dequeue with an unknown outcome delivers nothing
-  in the `total-queue` model; in the other queue models it may have removed one element.
+  enqueued. Without a completed drain, the remaining contents are unknown. In the `total-queue` model, a later element that
+  was not delivered makes the verdict unknown, and a dequeue with an unknown outcome delivers nothing; in the other queue
+  models it may have removed one element.
 ";
 
 #[test]

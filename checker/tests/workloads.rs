@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use crate::common::Random;
 use crate::counts;
+use crate::inputs::expect;
 use quorate_checker::{
-    Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history,
-    read_edn_value, verify,
+    Anomaly, History, Kind, ModelKind, Operation, Options, Outcome, Report, Value, Verdict, check_history, read,
+    read_edn_value, verify, write_jsonl,
 };
 
 fn history_count() -> u64 {
@@ -187,7 +188,7 @@ fn duplicate_id_is_a_violation() {
     let lost = (Kind::Generate, Value::Absent, 4, 5, Outcome::Unknown);
     let report = check_and_verify(&history(&[id("a", 0), id("b", 2), lost.clone(), lost]), &Options::deterministic(10));
     assert_eq!((report.verdict, report.keys[0].model), (Verdict::Ok, ModelKind::UniqueIds));
-    assert_eq!(report.keys[0].told, ["2 ids generated, all unique"]);
+    assert_eq!(report.keys[0].told, ["2 ids generated, all unique", "not checked: the order of the ids"]);
     let report = check_and_verify(&history(&[id("a", 0), id("b", 2), id("a", 2)]), &Options::deterministic(10));
     let violation = report.violations().next().expect("the report has a violation");
     assert_eq!((violation.anomaly, &violation.operations[..]), (Anomaly::GivenTwice, &[0, 2][..]));
@@ -220,8 +221,9 @@ fn log_must_keep_every_message_once_and_in_order() {
     };
     let (a, b, c) = (send("a", Some(0), 0, 1), send("b", Some(1), 2, 3), send("c", Some(5), 2, 3));
     assert_eq!(found(&[a.clone(), b.clone(), c.clone(), poll(&[(0, "a"), (1, "b"), (5, "c")], 4, 5)]), None);
-    // The last message sent may not have been polled yet.
-    assert_eq!(found(&[a.clone(), b.clone(), poll(&[(0, "a")], 4, 5)]), None);
+    // The last message is unseen only if a poll began after its send.
+    assert_eq!(found(&[a.clone(), b.clone(), poll(&[(0, "a")], 3, 5)]), None);
+    assert_eq!(found(&[a.clone(), b.clone(), poll(&[(0, "a")], 4, 5)]), Some((Anomaly::Lost, vec![1, 2])));
     assert_eq!(found(&[a.clone(), b.clone(), poll(&[(1, "b")], 4, 5)]), Some((Anomaly::Lost, vec![0, 2])));
     let holes = [a.clone(), b.clone(), c.clone(), poll(&[(0, "a"), (5, "c")], 4, 5)];
     assert_eq!(found(&holes), Some((Anomaly::Missing, vec![3, 1])));
@@ -280,7 +282,7 @@ struct LogCall {
 }
 
 /// Decides the `kafka` check by comparing all pairs of operations. Every send has its own message.
-fn is_valid_log(calls: &[LogCall]) -> bool {
+fn log_verdict(calls: &[LogCall]) -> Verdict {
     let ok = |kind| calls.iter().filter(move |call: &&LogCall| call.kind == kind && call.outcome == Outcome::Ok);
     let known: Vec<(i64, i64)> = ok(Kind::Send).chain(ok(Kind::Poll)).flat_map(|call| call.messages.clone()).collect();
     let polled: Vec<(i64, i64)> = ok(Kind::Poll).flat_map(|poll| poll.messages.clone()).collect();
@@ -293,19 +295,29 @@ fn is_valid_log(calls: &[LogCall]) -> bool {
     let was_sent = ok(Kind::Poll)
         .all(|poll| poll.messages.iter().all(|one| send_of(one.1).is_some_and(|send| send.span.0 <= poll.span.1)));
     let precedes = |a: i64, b: i64| {
-        send_of(a).zip(send_of(b)).is_some_and(|(a, b)| a.outcome == Outcome::Ok && a.span.1 < b.span.0)
+        send_of(a).zip(send_of(b)).is_some_and(|(a, b)| {
+            a.outcome == Outcome::Ok && (a.span.1 < b.span.0 || a.client == b.client && a.span.1 == b.span.0)
+        })
     };
     let follows_real_time = known.iter().all(|a| known.iter().all(|b| !precedes(a.1, b.1) || a.0 < b.0));
     let is_complete = known.iter().all(|one| polled.contains(one) || polled.iter().all(|other| other.0 < one.0));
     let is_continuous = calls.iter().all(|of| {
-        let polls: Vec<&LogCall> =
-            calls.iter().filter(|poll| poll.kind == Kind::Poll && poll.client == of.client).collect();
+        let polls: Vec<&LogCall> = calls
+            .iter()
+            .filter(|poll| poll.kind == Kind::Poll && poll.client == of.client && poll.outcome != Outcome::Fail)
+            .collect();
         polls.split(|poll| poll.outcome != Outcome::Ok).all(|run| {
             let offsets: Vec<i64> = run.iter().flat_map(|poll| &poll.messages).map(|one| one.0).collect();
             offsets.windows(2).all(|two| two[0] < two[1] && !known.iter().any(|one| two[0] < one.0 && one.0 < two[1]))
         })
     });
-    is_one_to_one && was_sent && follows_real_time && is_complete && is_continuous
+    let unseen = || ok(Kind::Send).filter(|send| !polled.contains(&send.messages[0]));
+    let is_delivered = unseen().all(|send| ok(Kind::Poll).all(|poll| poll.span.0 <= send.span.1));
+    match is_one_to_one && was_sent && follows_real_time && is_complete && is_continuous && is_delivered {
+        false => Verdict::Violation,
+        true if unseen().next().is_some() => Verdict::Unknown,
+        true => Verdict::Ok,
+    }
 }
 
 /// Generates a correct run of a log with sparse offsets, in which some polls begin too early or too late.
@@ -339,7 +351,7 @@ fn generate_log_calls(random: &mut Random) -> Vec<LogCall> {
 
 #[test]
 fn kafka_agrees_with_its_definition() {
-    let mut count = [0u64; 2];
+    let mut count = [0u64; 3];
     for seed in 0..history_count() / 5 {
         let calls = generate_log_calls(&mut Random(seed));
         let mut history = History::new();
@@ -357,11 +369,60 @@ fn kafka_agrees_with_its_definition() {
                 (Outcome::Unknown, _) => operation.unknown(),
             });
         }
-        let (report, is_valid) = (check_and_verify(&history, &options(ModelKind::Kafka, false)), is_valid_log(&calls));
-        assert_eq!(report.verdict == Verdict::Ok, is_valid, "seed {seed}: {report:?}\n{:#?}", history.operations());
-        count[usize::from(is_valid)] += 1;
+        let (report, expected) = (check_and_verify(&history, &options(ModelKind::Kafka, false)), log_verdict(&calls));
+        assert_eq!(report.verdict, expected, "seed {seed}: {report:?}\n{:#?}", history.operations());
+        count[expected as usize] += 1;
     }
     assert!(count.iter().all(|count| *count > history_count() / 50), "{count:?}");
+}
+
+/// Returns EDN in which client 0 sends offsets 0 to 2 to the logs a and b, client 2 polls them all, and client 1 polls
+/// offset 0 of both, runs `between`, and polls `next`.
+fn polls_around(between: &[(&str, &str)], next: &str) -> String {
+    let operation = |process, outcome: &str, call: &str, reply: &str| {
+        format!("{{:process {process} :type :invoke {call}}}\n{{:process {process} :type {outcome} {reply}}}\n")
+    };
+    let poll = |process, logs: &str| {
+        operation(process, ":ok", ":f :poll :value [[:poll]]", &format!(":f :poll :value [[:poll {{{logs}}}]]"))
+    };
+    let mut text = String::new();
+    for (log, at) in [":a", ":b"].into_iter().flat_map(|log| (0..3).map(move |at| (log, at))) {
+        let send = |message: String| format!(":f :send :value [[:send {log} {message}]]");
+        text += &operation(0, ":ok", &send(at.to_string()), &send(format!("[{at} {at}]")));
+    }
+    text += &(poll(2, ":a [[0 0] [1 1] [2 2]] :b [[0 0] [1 1] [2 2]]") + &poll(1, ":a [[0 0]] :b [[0 0]]"));
+    text.extend(between.iter().map(|(outcome, call)| operation(1, outcome, call, call)));
+    text + &poll(1, next)
+}
+
+#[test]
+fn consumer_moves_only_in_the_logs_that_it_gives_up_or_rewinds() {
+    let (only_a, both) = ((":ok", ":f :assign :value [:a]"), (":ok", ":f :assign :value [:a :b]"));
+    for (between, next, exit) in [
+        (&[both][..], ":a [[2 2]]", 1),
+        (&[both], ":a [[0 0]]", 1),
+        (&[only_a, both], ":a [[1 1]] :b [[2 2]]", 0),
+        (&[only_a, both], ":a [[2 2]] :b [[2 2]]", 1),
+        (&[(":fail", only_a.1)], ":b [[2 2]]", 1),
+        (&[(":ok", ":f :assign :value [:a] :seek-to-beginning? true")], ":a [[0 0]]", 0),
+        (&[(":info", ":f :crash")], ":a [[0 0]]", 0),
+        (&[(":fail", ":f :poll :value [[:poll]]")], ":a [[2 2]]", 1),
+        (&[(":info", ":f :poll :value [[:poll]]")], ":a [[2 2]]", 0),
+    ] {
+        let text = polls_around(between, next);
+        expect(&text, "", exit, "not checked: transactions");
+        let mut export = Vec::new();
+        write_jsonl(&read(text.as_bytes(), None, None).unwrap().history, &mut export).unwrap();
+        expect(export, "", exit, "the kafka check");
+    }
+}
+
+#[test]
+fn element_enqueued_after_the_last_drain_leaves_the_total_queue_unknown() {
+    let (drain, enqueue) = ((Kind::Drain, ints(&[]), 0, 1, Outcome::Ok), (Kind::Enqueue, 1.into(), 2, 3, Outcome::Ok));
+    let verdict = |calls: &[_]| check_history(&history(calls), &options(ModelKind::TotalQueue, false)).verdict;
+    assert_eq!(verdict(&[drain.clone(), enqueue.clone()]), Verdict::Unknown);
+    assert_eq!(verdict(&[drain, enqueue, (Kind::Dequeue, 1.into(), 4, 5, Outcome::Ok)]), Verdict::Ok);
 }
 
 #[test]

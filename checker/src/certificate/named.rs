@@ -57,8 +57,8 @@ impl KeyVerifier<'_> {
         reported_messages(operation.kind, &operation.value, operation.version()).unwrap_or_default()
     }
 
-    /// Returns the messages of one client's polls from `earlier` to `later`, in order. Returns none if its consumer may
-    /// have moved in between.
+    /// Returns the messages of one client's polls from `earlier` to `later`, in order. Leaves out the logs in which its
+    /// consumer may have moved in between.
     fn polled_since(&self, earlier: OperationId, later: OperationId) -> Vec<LogMessage<'_>> {
         let position = |id: OperationId| (interval(self.history, id), id);
         let is_between = |id: &OperationId| {
@@ -69,11 +69,15 @@ impl KeyVerifier<'_> {
         };
         let mut polls: Vec<OperationId> = self.ids.iter().copied().filter(is_between).collect();
         polls.sort_by_key(|id| position(*id));
-        let is_continuous = polls.iter().all(|id| {
-            let poll = self.history.operation(*id);
-            poll.outcome == Outcome::Ok && (*id == earlier || !poll.follows_seek())
-        });
-        polls.into_iter().filter(|_| is_continuous).flat_map(|id| self.log_messages(id)).collect()
+        let is_continuous = |message: &LogMessage<'_>| {
+            polls.iter().all(|id| {
+                let poll = self.history.operation(*id);
+                let has_moved = *id != earlier && poll.seek().is_some_and(|seek| seek.covers(message.log));
+                poll.outcome != Outcome::Unknown && !has_moved
+            })
+        };
+        let succeeded = polls.iter().filter(|id| self.history.operation(**id).outcome == Outcome::Ok);
+        succeeded.flat_map(|id| self.log_messages(*id)).filter(is_continuous).collect()
     }
 
     /// Returns whether `calls` exhibit an anomaly of the Kafka workload, or `None` for any other anomaly.
@@ -128,31 +132,41 @@ impl KeyVerifier<'_> {
                 })
             }
             Anomaly::OutOfOrder => {
-                let second = *calls.get(1)?;
-                let follows = interval(self.history, first).1 < interval(self.history, second).0;
                 // A message's offset may be known only from a poll that returned it.
                 let with_offsets = |id: OperationId| {
-                    let own = self.log_messages(id);
-                    let is_own = |candidate: &&LogMessage<'_>| {
-                        own.iter().any(|one| (one.log, one.message) == (candidate.log, candidate.message))
+                    let is_placed = |one: &LogMessage<'_>, placed: &LogMessage<'_>| {
+                        (one.log, one.message) == (placed.log, placed.message) && placed.offset.is_some()
                     };
-                    all.iter().filter(is_own).copied().collect::<Vec<_>>()
+                    let own = self.log_messages(id).into_iter();
+                    own.filter_map(|one| all.iter().find(|placed| is_placed(&one, placed))).collect::<Vec<_>>()
                 };
-                let (one, other) = (with_offsets(first), with_offsets(second));
-                let goes_backwards = |one: &LogMessage<'_>, other: &LogMessage<'_>| {
-                    one.log == other.log && other.offset.is_some() && one.offset > other.offset
+                let follows = |second: &OperationId| {
+                    let (end, start) = (interval(self.history, first).1, interval(self.history, *second).0);
+                    let (one, other) = (self.history.operation(first), self.history.operation(*second));
+                    let is_next =
+                        one.client == other.client && (one.invoke, end, first) < (start, other.end(), *second);
+                    other.kind == Kind::Send && (end < start || end == start && is_next)
                 };
-                follows && one.iter().any(|one| other.iter().any(|other| goes_backwards(one, other)))
+                let earlier = with_offsets(first);
+                let later = calls.get(1).copied().filter(follows).map(with_offsets).unwrap_or_default();
+                earlier.iter().enumerate().any(|(at, one)| {
+                    earlier[at + 1..]
+                        .iter()
+                        .chain(&later)
+                        .any(|other| one.log == other.log && one.offset > other.offset)
+                })
             }
-            Anomaly::Lost => {
-                let lost = self.log_messages(first).into_iter().find(is_relevant)?;
+            Anomaly::Lost => self.log_messages(first).into_iter().filter(is_relevant).any(|lost| {
                 let polled = |id: &OperationId| has_outcome(*id, Outcome::Ok) && reports(*id, Kind::Poll, &lost);
-                let later = |one: &LogMessage<'_>| one.log == lost.log && one.offset > lost.offset;
+                let later =
+                    |one: &LogMessage<'_>| one.log == lost.log && lost.offset.is_some() && one.offset > lost.offset;
+                let follows = interval(self.history, first).1 < interval(self.history, last).0;
                 has_outcome(first, Outcome::Ok)
-                    && lost.offset.is_some()
+                    && has_outcome(last, Outcome::Ok)
+                    && self.history.operation(last).kind == Kind::Poll
                     && !self.ids.iter().any(polled)
-                    && self.log_messages(last).iter().any(later)
-            }
+                    && (follows || self.log_messages(last).iter().any(later))
+            }),
             _ => return None,
         })
     }

@@ -198,8 +198,8 @@ fn optional_edn_fields(operation: &Operation, is_end: bool, client: Option<u32>)
     if operation.is_final {
         fields.push_str(", :final? true");
     }
-    if operation.follows_seek() {
-        fields.push_str(", :seek? true");
+    if let Some(seek) = operation.seek() {
+        fields.push_str(&format!(", :seek? {}", edn(&seek.to_value())));
     }
     if operation.level != Level::Unspecified {
         fields.push_str(&format!(", :level :{}", operation.level.name()));
@@ -264,8 +264,9 @@ fn write_operation(history: &History, operation: &Operation, line: &mut String) 
     if operation.is_final {
         line.push_str(",\"final\":true");
     }
-    if operation.follows_seek() {
-        line.push_str(",\"seek\":true");
+    if let Some(seek) = operation.seek() {
+        line.push_str(",\"seek\":");
+        push_json_value(&seek.to_value(), line);
     }
     if operation.level != Level::Unspecified {
         line.push_str(",\"level\":\"");

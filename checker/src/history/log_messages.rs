@@ -6,6 +6,30 @@ use crate::history::Kind;
 /// The name of a log, or `None` if the key identifies it.
 pub(crate) type Log<'a> = Option<&'a Value>;
 
+/// The logs in which a consumer may have moved since its previous poll.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Seek {
+    AllLogs,
+    Logs(Vec<Value>),
+}
+
+impl Seek {
+    pub(crate) fn covers(&self, log: Log<'_>) -> bool {
+        match self {
+            Seek::AllLogs => true,
+            Seek::Logs(logs) => log.is_none_or(|log| logs.contains(log)),
+        }
+    }
+
+    /// Returns the value of the field `seek`.
+    pub(crate) fn to_value(&self) -> Value {
+        match self {
+            Seek::AllLogs => Value::token("true"),
+            Seek::Logs(logs) => Value::list(logs.clone()),
+        }
+    }
+}
+
 /// One log message, as reported by a send or a poll.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogMessage<'a> {

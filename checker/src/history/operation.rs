@@ -1,5 +1,6 @@
 //! A single operation of a history.
 
+use super::log_messages::Seek;
 use super::{ClientId, FailedCas, KeyId, Kind, Level, NEVER, Outcome, Time};
 use crate::Value;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ struct Extras {
     seen: Option<Value>,
     version: Option<Value>,
     error: Option<Arc<String>>,
-    follows_seek: bool,
+    seek: Option<Box<Seek>>,
 }
 
 impl Extras {
@@ -22,8 +23,7 @@ impl Extras {
     }
 }
 
-const NO_EXTRAS: Extras =
-    Extras { expected: Value::Absent, seen: None, version: None, error: None, follows_seek: false };
+const NO_EXTRAS: Extras = Extras { expected: Value::Absent, seen: None, version: None, error: None, seek: None };
 
 /// What a failed compare-and-set shows about its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,14 +191,15 @@ impl Operation {
         std::iter::once(&mut self.value).chain(extras.flatten())
     }
 
-    /// Returns whether this is a poll whose consumer may have moved since its client's previous poll.
-    pub(crate) fn follows_seek(&self) -> bool {
-        self.extras().follows_seek
+    /// Returns the logs in which the consumer of this poll may have moved since its client's previous poll.
+    pub(crate) fn seek(&self) -> Option<&Seek> {
+        self.extras().seek.as_deref()
     }
 
-    pub(crate) fn mark_seek(&mut self, follows_seek: bool) {
-        if follows_seek {
-            self.extras_mut().follows_seek = true;
+    /// Records a seek, if there is one.
+    pub(crate) fn mark_seek(&mut self, seek: Option<Seek>) {
+        if let Some(seek) = seek {
+            self.extras_mut().seek = Some(Box::new(seek));
         }
     }
 

@@ -7,9 +7,11 @@
 //! - the same between two successive polls of one client, unless its consumer may have moved in between;
 //! - a message that was polled before its send began;
 //! - a message with a lower offset than one whose send completed before its own send began;
-//! - an acknowledged message that no poll returned, although a poll returned a later message of its log (*lost*).
+//! - the same between two sends of one operation, or two successive sends of one client;
+//! - an acknowledged message that no poll returned, although a poll returned a later message of its log (*lost*), or
+//!   began after the send (*unseen*). If no poll began after the send, the verdict is unknown.
 //!
-//! Not checked: how consumer groups share logs, and transactions across logs.
+//! These cover the anomalies for which Jepsen's checker fails a run without transactions. [`NOT_CHECKED`] has the rest.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -20,6 +22,10 @@ use crate::history::{ClientId, Kind, OperationId, Outcome, Time};
 use crate::linearizable::direct::Counterexample;
 use crate::report::Anomaly;
 use crate::{Value, explain};
+
+/// What Jepsen's checker examines, or a reader may expect, but this one does not.
+const NOT_CHECKED: &str = "not checked: transactions, consumer groups, committed offsets, the order of a subscriber's \
+                           polls, polls that did not succeed, and the order of messages sent more than once";
 
 /// The known facts about a message.
 struct Message<'a> {
@@ -47,6 +53,7 @@ pub(super) fn check_log(key: &Key<'_>) -> WorkloadResult {
     match logs.check(key) {
         Err(CheckError::Violation(violation)) => result.violation = Some(*violation),
         Err(CheckError::Malformed) => result.unknown = Some("the value of a send or poll is not a list of messages"),
+        Err(CheckError::NotPolled) => result.unknown = Some("no poll began after the send of an acknowledged message"),
         Ok(()) => {
             let count = |is: fn(&Message<'_>) -> bool| logs.messages.values().filter(|message| is(message)).count();
             let (polled, repeated) = (count(|one| one.polled_by.is_some()), count(|one| one.is_resent));
@@ -54,15 +61,15 @@ pub(super) fn check_log(key: &Key<'_>) -> WorkloadResult {
             result.notes.push(format!("{messages}, {polled} polled, {repeated} sent more than once"));
         }
     }
-    result
-        .notes
-        .push("not checked: consumer groups, transactions, and the order of messages sent more than once".to_string());
+    result.notes.push(NOT_CHECKED.to_string());
     result
 }
 
 enum CheckError {
     Violation(Box<Counterexample>),
     Malformed,
+    /// An acknowledged message was not polled, but no poll followed its send.
+    NotPolled,
 }
 
 fn violation<T>(
@@ -89,8 +96,7 @@ impl<'a> Logs<'a> {
             if !matches!(operation.kind, Kind::Send | Kind::Poll) {
                 continue;
             }
-            let entries = reported_messages(operation.kind, &operation.value, operation.version())
-                .ok_or(CheckError::Malformed)?;
+            let entries = key.messages(*id)?;
             match (operation.kind, operation.outcome) {
                 (Kind::Send, Outcome::Fail) => {
                     self.failed.extend(entries.into_iter().map(|one| ((one.log, one.message), *id)));
@@ -113,8 +119,10 @@ impl<'a> Logs<'a> {
             self.check_poll(key, *id, entries)?;
         }
         self.check_sends(key)?;
+        self.check_successive_sends(key)?;
         self.check_lost(key)?;
-        self.check_successive_polls(key)
+        self.check_successive_polls(key)?;
+        self.check_unseen(key, polls.iter().map(|(id, _)| *id).max_by_key(|id| key.start(*id)))
     }
 
     fn record_send(&mut self, key: &Key<'a>, one: LogMessage<'a>, id: OperationId) -> Result<(), CheckError> {
@@ -214,14 +222,17 @@ impl<'a> Logs<'a> {
         for id in polls {
             let poll = key.history.operation(id);
             let positions = positions.entry(poll.client).or_default();
-            // A poll without a result may still have advanced the consumer.
-            if poll.follows_seek() || poll.outcome != Outcome::Ok {
+            if let Some(seek) = poll.seek() {
+                positions.retain(|log, _| !seek.covers(*log));
+            }
+            // A poll with an unknown outcome may have advanced the consumer. One that failed has not.
+            if poll.outcome == Outcome::Unknown {
                 positions.clear();
             }
             if poll.outcome != Outcome::Ok {
                 continue;
             }
-            for one in reported_messages(Kind::Poll, &poll.value, None).ok_or(CheckError::Malformed)? {
+            for one in key.messages(id)? {
                 let Some(offset) = one.offset else {
                     positions.remove(&one.log);
                     continue;
@@ -276,6 +287,47 @@ impl<'a> Logs<'a> {
         Ok(())
     }
 
+    /// Checks that the messages of one client get increasing offsets, where real time does not order them: within one
+    /// operation, and in successive operations that meet at one instant.
+    fn check_successive_sends(&self, key: &Key<'a>) -> Result<(), CheckError> {
+        let mut sends: Vec<OperationId> = key.ids.iter().copied().filter(|id| key.is_send(*id)).collect();
+        sends.sort_by_key(|id| (key.start(*id), key.end(*id)));
+        let mut latest: HashMap<(ClientId, Log<'a>), (i128, OperationId, OperationId)> = HashMap::new();
+        for id in sends {
+            for one in key.messages(id)? {
+                let known = &self.messages[&(one.log, one.message)];
+                let Some(offset) = known.entry.offset.filter(|_| !known.is_resent) else { continue };
+                let client = key.history.operation(id).client;
+                let before = latest.insert((client, one.log), (offset, id, known.reported_by));
+                if let Some((from, previous, by)) = before
+                    && offset < from
+                    && (previous == id || key.end(previous) <= key.start(id))
+                {
+                    let detail = format!("a client's send got offset {offset} after offset {from} (nonmonotonic-send)");
+                    let operations = distinct(&[previous, id, by, known.reported_by]);
+                    return violation(key, Anomaly::OutOfOrder, operations, Vec::new(), &detail);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that every acknowledged message was polled. `last_poll` is the successful poll that began last.
+    fn check_unseen(&self, key: &Key<'a>, last_poll: Option<OperationId>) -> Result<(), CheckError> {
+        let mut unseen = Vec::new();
+        for id in key.ids.iter().filter(|id| key.is_send(**id) && key.history.operation(**id).outcome == Outcome::Ok) {
+            let is_unseen = |one: &LogMessage<'a>| self.messages[&(one.log, one.message)].polled_by.is_none();
+            unseen.extend(key.messages(*id)?.into_iter().filter(is_unseen).map(|one| (*id, one.message)));
+        }
+        let Some((send, message)) = unseen.iter().copied().min_by_key(|(send, _)| key.end(*send)) else {
+            return Ok(());
+        };
+        let poll = last_poll.filter(|poll| key.end(send) < key.start(*poll)).ok_or(CheckError::NotPolled)?;
+        let count = pluralize(unseen.len(), "acknowledged message");
+        let detail = format!("{count} never polled, such as {message}, although polls followed (unseen)");
+        violation(key, Anomaly::Lost, vec![send, poll], vec![message.clone()], &detail)
+    }
+
     /// Checks for an acknowledged message that no poll returned, at a lower offset than one that a poll did return.
     fn check_lost(&self, key: &Key<'a>) -> Result<(), CheckError> {
         let mut last: HashMap<Log<'_>, (i128, OperationId)> = HashMap::new();
@@ -302,6 +354,19 @@ impl<'a> Logs<'a> {
             }
             None => Ok(()),
         }
+    }
+}
+
+impl<'a> Key<'a> {
+    /// Returns whether the operation is a send that may have taken effect.
+    fn is_send(&self, id: OperationId) -> bool {
+        let operation = self.history.operation(id);
+        operation.kind == Kind::Send && operation.outcome != Outcome::Fail
+    }
+
+    fn messages(&self, id: OperationId) -> Result<Vec<LogMessage<'a>>, CheckError> {
+        let operation = self.history.operation(id);
+        reported_messages(operation.kind, &operation.value, operation.version()).ok_or(CheckError::Malformed)
     }
 }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `set-full`, `broadcast` | no element known to be present is missing from the final reads, and no read has an element twice |
 //! | `unique-ids` | no id was generated twice |
-//! | `kafka` | no offset has two messages, no message has two offsets, and none is skipped or lost |
+//! | `kafka` | no offset has two messages, no message has two offsets, and every acknowledged one is polled, in order |
 //!
 //! Every checker also rejects values that no operation could have produced, and reports what it does not check.
 //!

@@ -118,6 +118,9 @@ impl<'a> Reads<'a> {
             let time = key.history.show_duration(self.stale_for(key, longest));
             result.notes.push(format!("longest stale time: {time}, for element {}", longest.value));
         }
+        if !strict {
+            result.notes.push("not checked: that reads are fresh, or agree on the order of adds".to_string());
+        }
         let (offending, anomaly) = if lost.is_empty() { (&stale, Anomaly::Stale) } else { (&lost, Anomaly::Lost) };
         let first = offending.iter().min_by_key(|element| element.known_at).filter(|_| !lost.is_empty() || strict);
         result.violation = first.map(|element| self.missing_element(key, element, anomaly, offending.len()));

@@ -1,12 +1,13 @@
 //! The `total-queue` check: every enqueued element must eventually be dequeued, in any order.
 //!
-//! Elements are lost if their enqueues were acknowledged before the last drain began and they were never returned.
+//! Elements are lost if their enqueues were acknowledged before the last drain began and they were never returned. If
+//! one that was acknowledged later is missing, the `total-queue` model has no verdict; Jepsen's checker fails such a run.
 //! Dequeuing an element that was never enqueued is also a violation; dequeuing one twice is not.
 
 use crate::Value;
 use crate::explain::describe;
 use crate::history::value::{FastMap, FastSet};
-use crate::history::{History, Kind, OperationId, Outcome, Time};
+use crate::history::{History, Kind, Operation, OperationId, Outcome, Time};
 use crate::model::rules::Rules;
 use crate::report::{Anomaly, Conflict};
 
@@ -74,7 +75,19 @@ pub(crate) fn check(
             None => remaining.push((id, item)),
         }
     }
-    let Some((id, item)) = remaining.first() else { return TotalQueueOutcome::Complete };
+    let Some((id, item)) = remaining.first() else {
+        let mut late = ok().filter(|(_, operation)| operation.kind == Kind::Enqueue && operation.ret >= cutoff);
+        let is_missing = |(_, enqueue): (OperationId, &Operation)| {
+            let count = taken.get_mut(&enqueue.value).filter(|count| **count > 0);
+            count.map(|count| *count -= 1).is_none()
+        };
+        if unknown == UnknownDequeue::DeliversNothing && late.any(is_missing) {
+            return TotalQueueOutcome::Unknown(
+                "an element was enqueued after the last drain began, and never dequeued",
+            );
+        }
+        return TotalQueueOutcome::Complete;
+    };
     if last_drain_start.is_none() {
         return TotalQueueOutcome::Unknown("there is no drain, so the remaining elements are unknown");
     }

@@ -30,5 +30,6 @@ pub(super) fn check_unique_ids(key: &Key<'_>) -> WorkloadResult {
         }
     }
     result.notes.push(format!("{} generated, all unique", pluralize(generated.len(), "id")));
+    result.notes.push("not checked: the order of the ids".to_string());
     result
 }

@@ -89,7 +89,10 @@ fn is_total_queue_valid(object: Object, calls: &[&Operation]) -> Option<bool> {
     }
     let lost: i64 = in_minus_out.values().filter(|count| **count > 0).sum();
     if lost == 0 {
-        Some(true)
+        for put in ok(Kind::Enqueue).filter(|put| last_drain.is_some_and(|drain| put.ret >= drain)) {
+            *in_minus_out.entry(put.value.clone()).or_default() += 1;
+        }
+        (object != Object::TotalQueue || in_minus_out.values().all(|count| *count <= 0)).then_some(true)
     } else if last_drain.is_none() || unknown(Kind::Drain) > 0 {
         None
     } else {

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::clock_time::RawTime;
 use super::micro_operations::is_transaction;
 use crate::Value;
+use crate::history::log_messages::Seek;
 use crate::history::{Kind, Outcome};
 
 /// The type of an event: an invocation, or a completion with its outcome.
@@ -80,8 +81,8 @@ pub(crate) struct EventExtras<'a> {
     pub(crate) level: crate::Level,
     /// Set if the event operates on a consumer. Such events are removed before the others are paired.
     pub(crate) consumer_operation: Option<ConsumerOperation>,
-    /// Whether the event is a poll that may begin at any offset.
-    pub(crate) follows_seek: bool,
+    /// For a poll, the logs that it may begin at any offset. For an assign, those that it rewinds.
+    pub(crate) seek: Option<Seek>,
 }
 
 impl Event<'_> {

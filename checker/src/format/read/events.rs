@@ -11,7 +11,7 @@ use super::completion::{ValueTracker, complete};
 use super::consumers::apply_consumer_operations;
 use super::event::{Event, Phase, ValueField};
 use super::limits::ReadLimits;
-use super::micro_operations::{is_transaction, normalize_micro_operations};
+use super::micro_operations::{is_transaction, normalize_micro_operations, reject_log_transaction};
 use super::missing_keys::{EmptyKey, check_keys};
 use super::missing_values::check_values;
 use super::result_fields::reconcile;
@@ -53,6 +53,9 @@ pub(crate) fn pair_events(
 ) -> Result<PairedHistory, ReadError> {
     let mut notes = Vec::new();
     recognize_transactions(&mut events);
+    for event in &events {
+        reject_log_transaction(event.kind, &event.value).map_err(|reason| ReadError::at(event.line, reason))?;
+    }
     let nil = options.nil.unwrap_or(defaults.nil);
     if defaults.skipped_events > 0 {
         notes.push(format!("skipped {} :nemesis events", defaults.skipped_events));
@@ -282,7 +285,7 @@ impl Pairing<'_> {
         operation.is_final = event.is_final;
         operation.level = extras.level;
         operation.set_version(extras.version.take());
-        operation.mark_seek(extras.follows_seek);
+        operation.mark_seek(extras.seek.take());
         let id = self.history.len() as OperationId;
         let has_key = self.tuples || extras.key.is_some();
         self.tracker.on_invoke(id, &mut operation, (!is_delete).then_some(value), has_key);
@@ -325,7 +328,7 @@ impl Pairing<'_> {
             operation.ret = time;
         }
         operation.is_final |= event.is_final;
-        operation.mark_seek(extras.follows_seek);
+        operation.mark_seek(extras.seek);
         if extras.error.is_some() {
             operation.set_error(extras.error.as_deref());
         }

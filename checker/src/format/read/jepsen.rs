@@ -21,7 +21,7 @@ use super::limits::ReadLimits;
 use super::lookalike::UnknownFields;
 use super::micro_operations::normalize_micro_operations;
 use super::missing_values::check_field_names;
-use super::result_fields::parse_flag;
+use super::result_fields::{parse_flag, parse_seek};
 use super::unknown_fields::IgnoredFields;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
@@ -192,9 +192,8 @@ pub(crate) fn event<'a>(
             "final?" => is_final = parse_flag(&name, &name_of(field_value)).map_err(error_at)?,
             "seen" => extras.get_or_insert_default().seen = Some(field_value.value()),
             _ if field_value == Edn::Nil => {}
-            "seek?" => {
-                extras.get_or_insert_default().follows_seek =
-                    parse_flag(&name, &name_of(field_value)).map_err(error_at)?
+            "seek?" | "seek-to-beginning?" => {
+                extras.get_or_insert_default().seek = parse_seek(&field_value.value()).map_err(error_at)?;
             }
             "client" => extras.get_or_insert_default().client = Some(name_of(field_value)),
             "key" => extras.get_or_insert_default().key = Some(name_of(field_value)),

@@ -13,7 +13,7 @@ use super::lookalike::UnknownFields;
 use super::micro_operations::normalize_micro_operations;
 use super::missing_values::check_field_names;
 use super::objects::ObjectSplitter;
-use super::result_fields::parse_flag;
+use super::result_fields::{parse_flag, parse_seek};
 use super::unknown_fields::IgnoredFields;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::Value;
@@ -68,8 +68,8 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64, ignored: &mut IgnoredFields) 
             _ if field_value.is_absent() => {}
             b"key" => extras.get_or_insert_default().key = Some(name_of(&field_value).into()),
             b"error" => extras.get_or_insert_default().error = Some(error_name(&field_value)),
-            b"seek?" | b"seek" => {
-                extras.get_or_insert_default().follows_seek = parse_flag("seek", &name_of(&field_value))?
+            b"seek?" | b"seek" | b"seek-to-beginning?" => {
+                extras.get_or_insert_default().seek = parse_seek(&field_value)?
             }
             b"version" => extras.get_or_insert_default().version = Some(field_value),
             b"seen" => extras.get_or_insert_default().seen = Some(field_value),

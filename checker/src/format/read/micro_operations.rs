@@ -1,11 +1,21 @@
 //! Recognizes and normalizes the value of a transaction: a list of micro-operations such as `[:append 1 2]`.
 
 use crate::Value;
+use crate::history::log_messages::is_step;
 use crate::history::{History, Kind, MicroOpKind, Operation, parse_micro_op};
 
 /// Returns whether the value is a non-empty list of micro-operations.
 pub(super) fn is_transaction(value: &Value) -> bool {
     matches!(value, Value::List(steps) if !steps.is_empty() && steps.iter().all(|step| parse_micro_op(step).is_some()))
+}
+
+/// Fails for a transaction of the Kafka workload.
+pub(super) fn reject_log_transaction(kind: Kind, value: &Value) -> Result<(), &'static str> {
+    let is_log_step = |step: &Value| is_step(step, Kind::Send) || is_step(step, Kind::Poll);
+    if kind == Kind::Txn && value.items().is_some_and(|steps| steps.iter().any(is_log_step)) {
+        return Err("kafka transactions are not supported; only send and poll are");
+    }
+    Ok(())
 }
 
 /// Turns all operations into transactions if reads hold only reading micro-operations, and writes only writing ones.

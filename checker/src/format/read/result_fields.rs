@@ -6,6 +6,7 @@
 use super::micro_operations::is_transaction;
 use crate::Value;
 use crate::format::print::pluralize;
+use crate::history::log_messages::Seek;
 use crate::history::{History, Kind, Operation, Outcome};
 
 /// What other programs print for a missing value.
@@ -51,6 +52,14 @@ pub(super) fn parse_flag(name: &str, text: &str) -> Result<bool, String> {
         "false" | "no" | "0" | "" => Ok(false),
         other if is_null_word(other) => Ok(false),
         _ => Err(format!("\"{name}\" must be true or false, but is {text}")),
+    }
+}
+
+/// Parses the field `seek`: true, false or a list of logs.
+pub(super) fn parse_seek(value: &Value) -> Result<Option<Seek>, String> {
+    match value.items() {
+        Some(logs) => Ok(Some(Seek::Logs(logs.to_vec()))),
+        None => Ok((!is_blank(value) && parse_flag("seek", &value.to_string())?).then_some(Seek::AllLogs)),
     }
 }
 

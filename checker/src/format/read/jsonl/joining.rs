@@ -308,7 +308,7 @@ pub(crate) fn complete_operation(
             reply::check_argument("expected value", open.expected(), completion.expected())?;
         }
     }
-    open.mark_seek(completion.follows_seek());
+    open.mark_seek(completion.seek().cloned());
     open.outcome = completion.outcome;
     open.ret = if completion.outcome == Outcome::Unknown { NEVER } else { completion.ret };
     if present.level {

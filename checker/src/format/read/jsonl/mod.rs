@@ -34,11 +34,13 @@ use super::error_field::{error_text, outcome_of_error};
 use super::json::Scanner;
 use super::limits::{ReadLimits, drop_in_background};
 use super::lookalike::{Lookalike, UnknownFields, misnamed_field};
+use super::micro_operations::{is_transaction, reject_log_transaction};
 use super::objects::ObjectSplitter;
-use super::result_fields::{check_expected, parse_flag, reconcile};
+use super::result_fields::{check_expected, parse_flag, parse_seek, reconcile};
 use super::unknown_fields::{IgnoredFields, is_irrelevant};
 use super::{Order, ParsedHistory, ReadError};
 use crate::Value;
+use crate::history::log_messages::Seek;
 use crate::history::{
     ClientId, Clock, FailedCas, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, Outcome, TIME_MIN, Time,
 };
@@ -173,7 +175,7 @@ struct Fields {
     outcome: Option<Outcome>,
     level: Level,
     is_final: bool,
-    follows_seek: bool,
+    seek: Option<Seek>,
     error: Option<Value>,
     /// The first unknown field, unless the line was already known to have a completion.
     first_unknown: Option<Box<str>>,
@@ -244,7 +246,7 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
     let kind = match fields.kind {
         Some(kind) => kind,
         None if lacks_invoke => Kind::Read,
-        None if fields.value.as_ref().is_some_and(super::micro_operations::is_transaction) => Kind::Txn,
+        None if fields.value.as_ref().is_some_and(is_transaction) => Kind::Txn,
         None => return Err("\"f\" (the operation type) is missing".to_string()),
     };
     let has_completion = fields.ret.is_some() || fields.outcome.is_some();
@@ -311,11 +313,12 @@ fn scan_line(scanner: &mut Scanner<'_>, chunk: &mut Chunk) -> Result<Option<Item
         if is_invocation && !kind.needs_no_value() && !fields.delete { Value::Any } else { Value::Absent };
     // The value of a delete, such as the old value or a count, is not written.
     let value = fields.value.filter(|_| !fields.delete).unwrap_or(default_value);
+    reject_log_transaction(kind, &value)?;
     let mut operation = Operation::new(client, KeyId(key), kind, value, invoke, ret);
     operation.line = chunk.lines as u32;
     operation.level = fields.level;
     operation.is_final = fields.is_final;
-    operation.mark_seek(fields.follows_seek);
+    operation.mark_seek(fields.seek);
     if let Some(error) = fields.error {
         operation.set_error(Some(&error_text(&error)));
     }
@@ -470,7 +473,7 @@ fn parse_field(scanner: &mut Scanner<'_>, name: &[u8], fields: &mut Fields, chun
         }
         b"seek" => {
             fields.mark_present(17, name)?;
-            fields.follows_seek = parse_flag("seek", &String::from_utf8_lossy(scanner.raw_value()?))?;
+            fields.seek = parse_seek(&scanner.value()?)?;
         }
         b"quorate_trace" => {
             return Err("this is a simulator trace, not a history; check it with `quorate replay`".to_string());
