@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use crate::common::Random;
 use crate::common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
+use crate::common::convergence::has_converged;
 use crate::common::final_state::is_final_state_valid;
 use crate::common::generators::{generate_for_types, with_mixed_reads};
 use crate::common::reference_models::{calls, is_linearizable, is_sequential, is_sequential_per_key};
@@ -86,6 +87,8 @@ pub(crate) fn expected(objects: &[Object], history: &History) -> BTreeMap<Level,
         });
         set_level(Level::NoThinAir, ends.reduce(worst).flatten());
     }
+    let converged = objects.iter().zip(0..).map(|(object, key)| has_converged(*object, key, history.operations()));
+    levels.insert(Level::NoThinAir, converged.fold(levels[&Level::NoThinAir], worst));
     levels
 }
 
@@ -290,6 +293,52 @@ fn mixed_data_types_agree_with_brute_force() {
     }
 }
 
+/// Returns a copy with three more reads of its key, marked final. Each returns the result of some earlier read. In
+/// half of the copies, more writes time out.
+fn with_final_reads(history: &History, random: &mut Random) -> Option<History> {
+    let reads: Vec<_> = history.operations().iter().filter(|read| read.kind == Kind::Read).collect();
+    let end = history.operations().iter().map(|operation| operation.invoke).max()? + 3;
+    let mut longer = history.subset(&[]);
+    let timeout_percent = [0, 60][random.below(2) as usize];
+    for operation in history.operations().iter().cloned() {
+        let times_out = operation.kind != Kind::Read && random.chance(timeout_percent);
+        longer.push(if times_out { operation.unknown() } else { operation });
+    }
+    for at in 0..3 {
+        let mut read = (*reads.get(random.below(reads.len().max(1) as u64) as usize)?).clone();
+        (read.client, read.invoke, read.is_final) = (longer.client(&format!("final {at}")), end + 2 * at, true);
+        read.ret = read.invoke + random.below(3) as i64;
+        longer.push(read);
+    }
+    Some(longer)
+}
+
+#[test]
+fn convergence_agrees_with_its_definition_and_never_refutes_a_linearizable_history() {
+    for object in [Object::Register, Object::Text, Object::GrowOnlySet, Object::Set, Object::Counter] {
+        let mut tally = [0; 3];
+        for seed in 0..history_count() {
+            let mut random = Random(seed);
+            let generated = generate_for_types(&mut random, &[object], 6);
+            let Some(history) = with_final_reads(&generated, &mut random) else { continue };
+            let wanted = expected(&inferred_types(&history, &[object]), &history);
+            let options = Options { model: model(object), ..Options::deterministic(1_000_000) };
+            let ladder = check_level(&history, &check_history(&history, &options), &options, Level::NoThinAir);
+
+            let case = || format!("{object:?} seed {seed} {ladder:?}\n{:#?}", history.operations());
+            let verdict = ladder.verdict(Level::NoThinAir);
+            let holds = (verdict != Verdict::Unknown).then_some(verdict == Verdict::Ok);
+            assert_eq!(holds, wanted[&Level::NoThinAir], "{}", case());
+            assert!(holds != Some(false) || wanted[&Level::Linearizable] == Some(false), "{}", case());
+            let verified = verify(&history, &ladder, &options).unwrap_or_else(|error| panic!("{error:?} {}", case()));
+            assert!(verified == usize::from(holds == Some(false)) || object == Object::Text, "{}", case());
+            tally[verdict as usize] += 1;
+        }
+        let [ok, unknown, violation] = tally;
+        assert!(ok.min(violation) > history_count() / 10 && unknown > history_count() / 200, "{object:?} {tally:?}");
+    }
+}
+
 #[test]
 fn undefined_level_error_lists_supported_levels() {
     for object in Object::ALL {
@@ -345,14 +394,15 @@ is an error (exit code 2). `checker/tests/levels.rs` compares each cell with bru
 
 const LEGEND: &str = "
 - **real time**: each key has a valid order of operations that respects real time. If that order covers every read and
-  each client's program order, it implies the other levels, except those decided by final reads or total queue.
+  each client's program order, it implies the other levels, except where final reads or total queue decide.
 - **total order**: one valid order across all keys respects each client's program order. Near-linear for grow-only sets
   whose elements are added once; otherwise a search within the budget.
 - **order per key**: the same for each key separately. Near-linear for registers, texts and grow-only sets.
 - **reads-from**: each read is matched to the writes that it observed. A write that must precede the read, through
   program order and reads-from, must be in its result or be overwritten by a write that is. If a result could come from
   several writes, the verdict is unknown, unless a stronger level holds or a weaker one is violated.
-- **origin**: no read returns a value that no operation could have produced. Such a value violates every level.
+- **origin**: no read returns a value that no operation could have produced. Such a value violates every level. The
+  reads of a key that are marked `:final?` must also have [converged](checker.md#eventual-consistency).
 - **final reads**: as origin, and the final reads of a key contain everything that must be present and nothing that must
   be absent. Final reads are those marked `:final?`, or else each client's last read that began after all acknowledged
   writes of the key completed. Without one, the verdict is unknown. This check uses real time, so a sequentially

@@ -30,7 +30,8 @@ impl HistoryVerifier<'_> {
         })
     }
 
-    /// Returns whether `calls` show a final state that is missing an update or contains a removed element.
+    /// Returns whether `calls` show a final state that is missing an update, contains a removed element, or differs
+    /// between replicas.
     pub(crate) fn has_wrong_final_state(&self, calls: &[OperationId]) -> bool {
         let of_key = |key: &KeyVerifier<'_>| {
             calls.iter().copied().filter(|id| key.ids.binary_search(id).is_ok()).collect::<Vec<_>>()
@@ -38,14 +39,15 @@ impl HistoryVerifier<'_> {
         self.keys.iter().any(|key| {
             let calls = of_key(key);
             let final_read = calls.first().copied().filter(|id| key.is_final_read(*id));
-            match key.model {
-                ModelKind::Set => final_read.is_some_and(|id| key.final_read_has_wrong_elements(id)),
-                ModelKind::Counter => final_read.is_some_and(|id| key.is_impossible_sum(id, true)),
-                ModelKind::Queue | ModelKind::UnorderedQueue | ModelKind::TotalQueue => {
-                    key.violates_total_queue(Anomaly::Lost, &calls)
+            key.shows_divergence(&calls)
+                || match key.model {
+                    ModelKind::Set => final_read.is_some_and(|id| key.final_read_has_wrong_elements(id)),
+                    ModelKind::Counter => final_read.is_some_and(|id| key.is_impossible_sum(id, true)),
+                    ModelKind::Queue | ModelKind::UnorderedQueue | ModelKind::TotalQueue => {
+                        key.violates_total_queue(Anomaly::Lost, &calls)
+                    }
+                    _ => false,
                 }
-                _ => false,
-            }
         })
     }
 }

@@ -12,6 +12,7 @@
 mod bag;
 mod closure;
 mod counter;
+mod divergence;
 mod final_state;
 mod lock;
 mod named;

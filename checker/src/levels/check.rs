@@ -9,8 +9,8 @@ use super::real_time::{Steps, strict_copy};
 use super::relation::Relation;
 use super::table::{CheckMethod, Object, is_defined, objects};
 use super::{
-    Level, LevelFailure, LevelReport, LevelViolation, STATES_MAX, by_search, causal, final_reads, inclusion, origin,
-    per_key, sequential, session,
+    Level, LevelFailure, LevelReport, LevelViolation, STATES_MAX, by_search, causal, convergence, final_reads,
+    inclusion, origin, per_key, sequential, session,
 };
 use crate::check::check_history;
 use crate::format::read::ReadLimits;
@@ -95,10 +95,12 @@ impl<'a> LevelChecker<'a> {
     /// Returns whether `strong` implies `weak` for this history's data types. No level implies a final-read check, which
     /// needs reads that the history may lack.
     fn implies(&self, strong: Level, weak: Level) -> bool {
-        let by_origin =
-            self.objects.iter().all(|object| object.check_method(Level::NoThinAir) == Some(CheckMethod::Origin));
+        let by_origin = || {
+            self.objects.iter().all(|object| object.check_method(Level::NoThinAir) == Some(CheckMethod::Origin))
+                && !self.history.operations().iter().any(convergence::is_marked_final)
+        };
         match strong {
-            _ if weak == Level::NoThinAir && !by_origin => false,
+            _ if weak == Level::NoThinAir && !by_origin() => false,
             Level::Linearizable => self.is_linearizable(),
             _ if weak == Level::NoThinAir => true,
             Level::Sequential => weak > Level::Sequential,
@@ -268,9 +270,15 @@ impl<'a> LevelChecker<'a> {
                 },
                 _ => Ok(()),
             };
-            match result {
-                Err(LevelFailure::Unknown(message)) => unknown = Err(LevelFailure::Unknown(message)),
-                other => other?,
+            let converges = match object {
+                Object::Queue | Object::UnorderedQueue | Object::TotalQueue => Ok(()),
+                _ => convergence::check_convergence(self.history, &ids, object, &self.rules),
+            };
+            for result in [result, converges] {
+                match result {
+                    Err(LevelFailure::Unknown(message)) => unknown = Err(LevelFailure::Unknown(message)),
+                    other => other?,
+                }
             }
         }
         unknown

@@ -12,6 +12,7 @@
 mod by_search;
 mod causal;
 mod check;
+mod convergence;
 pub mod eventual;
 mod final_reads;
 mod inclusion;
@@ -36,6 +37,7 @@ use crate::history::{History, OperationId};
 use crate::options::Options;
 use crate::report::{Report, Verdict};
 use check::LevelChecker;
+pub(crate) use convergence::is_marked_final;
 pub use staleness::Staleness;
 pub use table::{CheckMethod, Object, Undefined, defined};
 pub use verify::verify;
@@ -61,7 +63,7 @@ pub enum Level {
     MonotonicWrites,
     /// A write is visible only together with the writes that its client had read before.
     WritesFollowReads,
-    /// Every value read was written.
+    /// Eventual consistency: every value read was written, and the final reads of a key agree and lose no write.
     NoThinAir,
 }
 

@@ -49,7 +49,7 @@ pub enum CheckMethod {
     OrderPerKey,
     /// Session order and the reads-from relation.
     ReadsFrom,
-    /// Checks that every value read was written.
+    /// Checks that every value read was written, and that the reads marked as final have converged.
     Origin,
     /// Like `Origin`, and also checks that final reads include every acknowledged write.
     FinalReads,

@@ -3,12 +3,13 @@
 use super::RunOptions;
 use super::initial_value::suggest_init;
 use crate::check::check_history;
+use crate::format::print::pluralize;
 use crate::format::read::{NilReads, ReadLimits, Recorded, outcome_of_error};
 use crate::history::{FailedSwap, History, Kind, Operation, OperationId, Outcome, is_weak_read};
 use crate::model::ModelKind;
 use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
-use crate::report::{Report, Verdict};
+use crate::report::{KeyReport, Report, Verdict};
 use crate::run::criterion::RequestedLevel;
 use crate::{Value, levels};
 use std::time::{Duration, Instant};
@@ -32,6 +33,12 @@ pub(super) fn remarks(
     let mut checked = history.operations().iter().filter(is_checked);
     if verdict == Verdict::Ok && !checked.any(|operation| is_observation(operation, effective.failed_cas)) {
         remarks.push("no answer was observed".to_string());
+    }
+    if verdict == Verdict::Ok
+        && options.asked == RequestedLevel::Weaker(levels::Level::NoThinAir)
+        && options.dump.is_none()
+    {
+        remarks.extend(unchecked_convergence(history, report));
     }
     if verdict == Verdict::Violation {
         let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
@@ -67,6 +74,17 @@ pub(super) fn remarks(
     }
     remarks.push(remark);
     remarks
+}
+
+/// Returns a remark if some keys have no reads that the check of convergence could compare.
+fn unchecked_convergence(history: &History, report: &Report) -> Option<String> {
+    let by_key = history.by_key();
+    let is_unchecked = |key: &&KeyReport| {
+        matches!(key.model.sequential(), ModelKind::Register | ModelKind::Kv | ModelKind::Set | ModelKind::Counter)
+            && !by_key.of(key.key).iter().any(|id| levels::is_marked_final(history.operation(*id)))
+    };
+    let count = report.keys.iter().filter(is_unchecked).count();
+    (count > 0).then(|| format!("convergence was not checked on {}: no read is marked final", pluralize(count, "key")))
 }
 
 /// Returns the flags with which sets and counters pass. Their workloads usually promise only convergence.

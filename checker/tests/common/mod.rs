@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "the unit tests of the search include this module, and use only a part")]
 
 pub(crate) mod causality;
+pub(crate) mod convergence;
 pub(crate) mod final_state;
 pub(crate) mod generators;
 pub(crate) mod isolation;
