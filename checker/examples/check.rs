@@ -2,16 +2,17 @@
 //!
 //! ```text
 //! cargo run --release -p quorate-checker --example check -- FILE... [--stream] [--verify] [--minimize] [--certificates]
-//!     [--level NAME] [--model NAME] [--versions-grow] [--seconds N] [--one-thread] [--bytes N] [--json] [--quiet] [--read-only] [--floor]
+//!     [--level NAME] [--prefix TEXT] [--model NAME] [--versions-grow] [--seconds N] [--one-thread] [--bytes N] [--json] [--quiet] [--read-only] [--floor]
 //! ```
 
 use std::time::{Duration, Instant};
 
-use quorate_checker::{ModelKind, RequestedLevel, RunOptions, Source, read, run};
+use quorate_checker::{ModelKind, RequestedLevel, RunOptions, Source, read, run_with_prefixes};
 
 fn main() {
     let mut options = RunOptions::default();
     let (mut sources, mut json, mut quiet, mut read_only, mut floor) = (Vec::new(), false, false, false, false);
+    let mut prefixes = Vec::new();
     let mut args = std::env::args().skip(1);
     while let Some(argument) = args.next() {
         match argument.as_str() {
@@ -31,6 +32,7 @@ fn main() {
                 let seconds = args.next().and_then(|seconds| seconds.parse().ok());
                 options.options.budget.time = seconds.map(Duration::from_secs_f64);
             }
+            "--prefix" => prefixes.extend(args.next()),
             "--one-thread" => options.options.parallel = false,
             "--json" => json = true,
             "--quiet" => quiet = true,
@@ -60,7 +62,7 @@ fn main() {
         return sort_all(&sources);
     }
     let started = Instant::now();
-    let report = run(&sources, &options, &|_| {});
+    let report = run_with_prefixes(&sources, &options, &prefixes, &|_| {});
     let took = started.elapsed();
     if json {
         print!("{}", report.json());

@@ -71,7 +71,8 @@ pub use options::{Budget, Options, Stop};
 pub use report::{Anomaly, Blocked, KeyReport, Method, Report, Verdict, Violation};
 pub use run::criterion::RequestedLevel;
 pub use run::{
-    CheckedHistory, FileReport, FileVerdict, Finding, Progress, RunError, RunOptions, RunReport, Source, run, strongest,
+    CheckedHistory, FileReport, FileVerdict, Finding, Progress, RunError, RunOptions, RunReport, Source, run,
+    run_with_prefixes, strongest,
 };
 
 /// Items for the `quorate` binary. They are not part of the stable API.

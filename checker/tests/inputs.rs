@@ -9,7 +9,7 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 const TIMES: [&str; 6] = ["1", "2", "3", "4", "5", "6"];
 
-fn with_file<T>(content: &[u8], action: impl FnOnce(PathBuf) -> T) -> T {
+pub(crate) fn with_file<T>(content: &[u8], action: impl FnOnce(PathBuf) -> T) -> T {
     static FILES: AtomicUsize = AtomicUsize::new(0);
     let name = format!("input-{}-{}", std::process::id(), FILES.fetch_add(1, Ordering::Relaxed));
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);

@@ -23,6 +23,7 @@ mod models;
 mod multi_register;
 mod online;
 mod options;
+mod prefixes;
 mod reading;
 mod register_rules;
 mod released_api;

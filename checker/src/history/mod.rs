@@ -12,6 +12,7 @@ mod micro;
 mod names;
 mod notation;
 mod operation;
+mod selection;
 pub(crate) mod value;
 
 pub use clock::Clock;
@@ -21,6 +22,7 @@ pub use names::Names;
 pub(crate) use notation::TimeNotation;
 pub use operation::Operation;
 pub(crate) use operation::{FailedSwap, is_no_error, is_weak_read};
+pub(crate) use selection::KeySelection;
 
 /// A point in time, in the recorder's unit. Negative times are allowed.
 pub type Time = i64;

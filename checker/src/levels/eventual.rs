@@ -25,7 +25,7 @@ use crate::explain::describe;
 use crate::format::read::ReadError;
 use crate::format::read::dump::{DumpEntry, for_each_entry};
 use crate::format::write::{push_json_operation, push_quoted};
-use crate::history::{History, KeyId, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time, TimeNotation};
+use crate::history::{History, KeyId, KeySelection, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time, TimeNotation};
 use crate::options::Options;
 use crate::report::Verdict;
 
@@ -70,17 +70,23 @@ impl Dump {
 
     /// Parses a dump from JSON lines.
     pub fn read(input: impl Read) -> Result<Self, ReadError> {
-        Dump::read_in(input, &TimeNotation::default())
+        Dump::read_in(input, &TimeNotation::default(), KeySelection::default())
     }
 
-    /// Parses a dump whose times are written like those of a history.
-    pub(crate) fn read_in(mut input: impl Read, notation: &TimeNotation) -> Result<Self, ReadError> {
+    /// Parses the selected keys of a dump whose times are written like those of a history.
+    pub(crate) fn read_in(
+        mut input: impl Read,
+        notation: &TimeNotation,
+        selection: KeySelection<'_>,
+    ) -> Result<Self, ReadError> {
         let (mut dump, mut bytes) = (Dump::new(), Vec::new());
         input.read_to_end(&mut bytes)?;
         for_each_entry(&bytes, notation, |DumpEntry { at, replica, key, values }| {
             let at = at.unwrap_or(NEVER);
             dump.add_replica_at(at, &replica);
-            values.into_iter().for_each(|value| dump.add_at(at, &replica, &key, value));
+            if selection.contains(&key) {
+                values.into_iter().for_each(|value| dump.add_at(at, &replica, &key, value));
+            }
         })?;
         Ok(dump)
     }

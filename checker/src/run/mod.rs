@@ -12,6 +12,7 @@ mod initial_value;
 mod outcome;
 mod remarks;
 pub(crate) mod render;
+mod selection;
 mod source;
 mod transactions;
 mod unused_options;
@@ -34,7 +35,7 @@ use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
 use crate::format::read::{self, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background};
 use crate::format::write;
-use crate::history::{History, Kind, Meaning};
+use crate::history::{History, KeySelection, Kind, Meaning};
 use crate::levels;
 use crate::levels::Ladder;
 use crate::levels::eventual::{Conflicts, Dump, EndReport, check_end};
@@ -114,6 +115,19 @@ pub enum Progress<'a> {
 
 /// Checks every source, in parallel if the options allow it.
 pub fn run(sources: &[Source], options: &RunOptions, progress: &(dyn Fn(Progress<'_>) + Sync)) -> RunReport {
+    run_with_prefixes(sources, options, &[], progress)
+}
+
+/// Like [`run`], but checks only the keys that begin with one of `prefixes`, or every key if there is none.
+///
+/// The selection also applies to the dump and the export. A source gets [`RunError::Nothing`] if a prefix selects none
+/// of its keys, and [`RunError::NotDefined`] if it has transactions.
+pub fn run_with_prefixes(
+    sources: &[Source],
+    options: &RunOptions,
+    prefixes: &[String],
+    progress: &(dyn Fn(Progress<'_>) + Sync),
+) -> RunReport {
     let parallel = options.options.parallel && sources.len() > 1;
     let mut options = options.clone();
     if parallel {
@@ -122,7 +136,7 @@ pub fn run(sources: &[Source], options: &RunOptions, progress: &(dyn Fn(Progress
     }
     let check_one = |source: &Source| {
         let name = source.name();
-        let outcome = check_source(source, &name, &options, progress);
+        let outcome = check_source(source, &name, &options, KeySelection(prefixes), progress);
         if let Ok(found) = &outcome {
             progress(Progress::Done(&name, found.verdict));
         }
@@ -137,6 +151,7 @@ fn check_source(
     source: &Source,
     name: &str,
     options: &RunOptions,
+    selection: KeySelection<'_>,
     progress: &(dyn Fn(Progress<'_>) + Sync),
 ) -> Result<FileVerdict, RunError> {
     let started = Instant::now();
@@ -154,14 +169,21 @@ fn check_source(
     };
     let input = with_progress(opened.input);
     if options.stream {
-        let (report, details) = read::check_stream_with(input, &|meaning| effective_options(options, meaning))?;
+        let (report, details) =
+            read::check_stream_with(input, selection, &|meaning| effective_options(options, meaning))?;
+        // A violation stands, and a stream that was stopped may not have reached the keys.
+        if report.verdict == Verdict::Ok {
+            selection::check_prefixes(selection, &report.keys)?;
+        }
         if report.operations == 0 {
             return Err(RunError::Nothing { notes: Vec::new() });
         }
         let is_valid_with = |init| {
             let options = RunOptions { init: Some(init), ..options.clone() };
             let again = source.open(&clock).and_then(|again| {
-                read::check_stream_with(with_progress(again.input), &|meaning| effective_options(&options, meaning))
+                read::check_stream_with(with_progress(again.input), selection, &|meaning| {
+                    effective_options(&options, meaning)
+                })
             });
             again.is_ok_and(|(again, _)| again.verdict == Verdict::Ok)
         };
@@ -169,6 +191,7 @@ fn check_source(
         let illegal = details.first_illegal.as_ref().filter(|_| opened.bytes.is_some());
         let remark = illegal.and_then(|illegal| initial_value::suggest_stream_init(illegal, is_valid_with));
         let mut remarks = Vec::from_iter(Coverage::of_stream(&details.skipped).remark());
+        remarks.extend((!selection.is_everything()).then(|| selection::note(details.unselected)));
         remarks.extend(details.notes.iter().map(|note| crate::escape(note)).chain(remark));
         let took = started.elapsed();
         return Ok(FileVerdict {
@@ -184,12 +207,13 @@ fn check_source(
     let mut memory = ReadLimits::new(&options.options);
     let mut recorded = read::read_within(input, &options.reading, &mut memory)?;
     recorded.notes.splice(0..0, opened.notes);
+    selection::select_keys(&mut recorded, selection)?;
     if options.options.model == ModelKind::MultiRegister {
         recorded.reinterpret_nil_in_transactions();
     }
     recorded.notes.extend(unused_options::warnings(&recorded, options));
     recorded.notes.iter_mut().for_each(|note| *note = crate::escape(note));
-    let mut outcome = check_recorded(&recorded, name, options, &memory, started, progress);
+    let mut outcome = check_recorded(&recorded, name, options, selection, &memory, started, progress);
     if let Ok(FileVerdict { judged: Some(effective), .. }) = &mut outcome {
         effective.history = std::mem::take(&mut recorded.history);
     }
@@ -203,6 +227,7 @@ fn check_recorded(
     recorded: &Recorded,
     name: &str,
     options: &RunOptions,
+    selection: KeySelection<'_>,
     memory: &ReadLimits,
     started: Instant,
     progress: &(dyn Fn(Progress<'_>) + Sync),
@@ -269,8 +294,11 @@ fn check_recorded(
             refusal,
         })?;
     }
-    let end =
-        options.dump.as_ref().map(|file| check_replica_dump(history, file, options, &effective, memory)).transpose()?;
+    let end = options
+        .dump
+        .as_ref()
+        .map(|file| check_replica_dump(history, file, options, selection, &effective, memory))
+        .transpose()?;
     let (operations_verdict, caveat) = conclude(&report, ladder.as_ref(), &coverage, options);
     let verdict = end.as_ref().map_or(operations_verdict, |end| operations_verdict.max(end.verdict));
     let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
@@ -366,6 +394,7 @@ fn check_replica_dump(
     history: &History,
     file: &Path,
     options: &RunOptions,
+    selection: KeySelection<'_>,
     effective: &Options,
     memory: &ReadLimits,
 ) -> Result<EndReport, RunError> {
@@ -374,7 +403,7 @@ fn check_replica_dump(
     let read = || -> Result<Dump, ReadError> {
         let input = read::archive::unpack(Box::new(File::open(file)?), &mut Vec::new(), &mut memory.clone())?;
         let mut input = input.take((memory.remaining_bytes() / MEMORY_PER_TEXT_BYTE) as u64);
-        let dump = Dump::read_in(&mut input, &history.notation().cloned().unwrap_or_default());
+        let dump = Dump::read_in(&mut input, &history.notation().cloned().unwrap_or_default(), selection);
         // A truncated dump is invalid even if it parses.
         if input.limit() == 0 { Err(memory.memory_error(0)) } else { dump }
     };

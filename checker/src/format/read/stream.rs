@@ -16,7 +16,8 @@ use super::{ReadError, archive};
 use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{
-    ClientId, KeyId, Kind, Level, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time, is_weak_read,
+    ClientId, KeyId, KeySelection, Kind, Level, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time,
+    is_weak_read,
 };
 use crate::linearizable::online::{Illegal, Online, OnlineStatus};
 use crate::options::{Budget, Options};
@@ -51,6 +52,8 @@ pub(crate) struct StreamDetails {
     /// The operation of the first illegal return.
     pub(crate) first_illegal: Option<Operation>,
     pub(crate) skipped: SkippedReads,
+    /// The number of operations on keys that are not selected.
+    pub(crate) unselected: usize,
     /// Notes on other input that was left out.
     pub(crate) notes: Vec<String>,
 }
@@ -86,6 +89,8 @@ const BYTES_PER_ITEM: usize = 448;
 /// The state of a streaming check.
 struct StreamChecker<'a> {
     options_for: &'a dyn Fn(&Meaning) -> Options,
+    selection: KeySelection<'a>,
+    unselected: usize,
     meaning: Meaning,
     online: Online,
     clients: Names,
@@ -105,17 +110,20 @@ struct StreamChecker<'a> {
 
 /// Checks a stream of events in the native format.
 pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport, ReadError> {
-    check_stream_with(input, &|_| options.clone()).map(|(report, _)| report)
+    check_stream_with(input, KeySelection::default(), &|_| options.clone()).map(|(report, _)| report)
 }
 
-/// Like [`check_stream`], with options that depend on the stream's header.
+/// Like [`check_stream`], for the selected keys, with options that depend on the stream's header.
 pub(crate) fn check_stream_with(
     input: impl Read,
+    selection: KeySelection<'_>,
     options_for: &dyn Fn(&Meaning) -> Options,
 ) -> Result<(StreamReport, StreamDetails), ReadError> {
     let options = options_for(&Meaning::default());
     let mut checker = StreamChecker {
         options_for,
+        selection,
+        unselected: 0,
         meaning: Meaning::default(),
         online: Online::new(&options),
         clients: Names::default(),
@@ -142,14 +150,17 @@ pub(crate) fn check_stream_with(
             limits.clone().charge(names.saturating_add(held.saturating_mul(BYTES_PER_ITEM)), first_line + 1)
         })
     });
-    let StreamChecker { online, keys, illegal, first_illegal, mut skipped, ignored, operations, open, .. } = checker;
+    let StreamChecker {
+        online, keys, illegal, first_illegal, mut skipped, ignored, unselected, operations, open, ..
+    } = checker;
     let ended = match read {
         Err(ReadError::Ended(cause)) => Some(cause),
         // A violation that was already found stands, whatever input would have followed.
         Err(ReadError::Memory { .. }) if !illegal.is_empty() => Some("memory"),
         read => read.map(|()| None)?,
     };
-    let mut unfinished: Vec<&Operation> = open.values().collect();
+    let mut unfinished: Vec<&Operation> =
+        open.values().filter(|operation| selection.contains(keys.name(operation.key.0))).collect();
     unfinished.sort_by_key(|operation| operation.line);
     for operation in unfinished {
         skipped.count(operation);
@@ -164,7 +175,7 @@ pub(crate) fn check_stream_with(
     let (illegal, times) = illegal.into_iter().unzip();
     Ok((
         StreamReport { verdict, operations, standing, held_max, illegal, keys, ended },
-        StreamDetails { times, first_illegal, skipped, notes: Vec::from_iter(ignored.note()) },
+        StreamDetails { times, first_illegal, skipped, unselected, notes: Vec::from_iter(ignored.note()) },
     ))
 }
 
@@ -216,6 +227,10 @@ impl StreamChecker<'_> {
         }
     }
 
+    fn is_selected(&self, operation: &Operation) -> bool {
+        self.selection.is_everything() || self.selection.contains(self.keys.name(operation.key.0))
+    }
+
     fn on_header(&mut self, meaning: Meaning) -> Result<(), ReadError> {
         if self.operations == 0 {
             self.online = Online::new(&(self.options_for)(&meaning));
@@ -231,8 +246,12 @@ impl StreamChecker<'_> {
             return Err(ReadError::at(line, "in a stream, an invocation must include its value"));
         }
         operation.invoke = self.tie_breaker.next(time, line)?;
-        self.online.on_invoke(call_id(line), &operation);
-        self.operations += 1;
+        if self.is_selected(&operation) {
+            self.online.on_invoke(call_id(line), &operation);
+            self.operations += 1;
+        } else {
+            self.unselected += 1;
+        }
         let client = operation.client;
         operation.line = line as OperationId;
         if self.open.insert(client, operation.unknown()).is_some() {
@@ -261,6 +280,9 @@ impl StreamChecker<'_> {
         }
         jsonl::complete_operation(&mut operation, completion, given, false)
             .map_err(|reason| ReadError::at(line, reason))?;
+        if !self.is_selected(&operation) {
+            return Ok(());
+        }
         self.skipped.count(&operation);
         if let Err(mut found) = self.online.on_return(call_id(u64::from(operation.line)), &operation)
             && self.illegal.len() < REPORTED_ILLEGAL_MAX
