@@ -1,4 +1,4 @@
-//! Runs the example histories of the manual's checker page, and more in the same form.
+//! Runs the example histories of the manual's checker pages, and more in the same form.
 //!
 //! An example is a code block whose fence has three attributes: `check` (the file name and flags), `exit` (the expected
 //! exit code) and `says` (text that the report must contain).
@@ -6,7 +6,8 @@
 use crate::options::options;
 use quorate_checker::{Source, run};
 
-const PAGE: &str = include_str!("../../runtime/docs/checker.md");
+const PAGES: &str =
+    concat!(include_str!("../../runtime/docs/checker.md"), include_str!("../../runtime/docs/checker-transactions.md"));
 
 /// One example: the attributes after its code fence, and the file contents.
 struct Example {
@@ -45,7 +46,7 @@ fn parse_examples(markdown: &str) -> Vec<Example> {
 
 #[test]
 fn every_documented_example_gives_its_documented_result() {
-    assert_examples("page", PAGE, 3);
+    assert_examples("page", PAGES, 3);
 }
 
 #[test]
