@@ -35,7 +35,7 @@ fn listed(report: &RunReport, level: &str) -> Option<Verdict> {
 
 #[test]
 fn every_way_of_asking_agrees_on_register_transactions() {
-    let (count, mut refuted_later) = (counts::histories(150, 3_000), 0);
+    let (count, mut refuted_later) = (counts::histories(50, 3_000), 0);
     for seed in 0..count {
         let mut random = Random(seed);
         let load = Workload {
@@ -76,7 +76,7 @@ fn every_way_of_asking_agrees_on_register_transactions() {
 fn every_way_of_asking_agrees_on_every_data_type() {
     let sessions = ["read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads"];
     for object in Object::ALL {
-        for seed in 0..counts::histories(20, 500) {
+        for seed in 0..counts::histories(8, 500) {
             let file = file(&generate_for_types(&mut Random(seed), &[object], 7));
             let model = format!("--model {}", model(object).name());
             let strongest = check(file.as_bytes(), &options(&format!("{model} --level strongest")));

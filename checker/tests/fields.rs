@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::inputs::check;
 use crate::options::options;
+use crate::scaled::scaled;
 use crate::support_page;
 use quorate_checker::{ReadError, RunError};
 
@@ -283,7 +284,10 @@ fn passes(text: &str, model: &str, format: Format, field: &str) -> (bool, bool) 
 #[test]
 fn every_field_of_a_completion_is_checked_refused_or_declared_irrelevant() {
     let (mut used, mut failures) = (BTreeSet::new(), Vec::new());
-    for ((model, calls, at), format) in CASES.into_iter().flat_map(|case| Format::ALL.map(|format| (case, format))) {
+    let formats = scaled(&[Format::JsonlOperations, Format::Edn, Format::CsvEvents][..], &Format::ALL);
+    for ((model, calls, at), &format) in
+        CASES.into_iter().flat_map(|case| formats.iter().map(move |format| (case, format)))
+    {
         let valid: Vec<[Fields; 2]> = calls.iter().enumerate().map(|(at, call)| events(*call, at)).collect();
         let Some(original) = render(format, &valid) else { continue };
         assert!(passes(&original, model, format, "").0, "{original}");

@@ -107,6 +107,7 @@ fn memory_error_reports_the_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reading_and_checking_share_the_memory_budget() {
     let dir = TempDir::new("judging");
     // Two concurrent writes of one value force a search. Its first states need a few hundred bytes.

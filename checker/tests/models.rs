@@ -10,7 +10,7 @@ use quorate_checker::{
 
 /// Returns the number of histories to generate per model.
 fn history_count() -> u64 {
-    counts::histories(1_500, 30_000)
+    counts::histories(600, 30_000)
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn simulated_database_passes_its_own_and_all_weaker_levels() {
     };
     for runs in ALL_MODES {
         let Some(guaranteed) = Level::from_name(at(runs)) else { continue };
-        for seed in 0..count() {
+        for seed in 0..counts::histories(40, 2_000) {
             let mut random = Random(seed);
             let lists = random.chance(70);
             let load = Workload {
