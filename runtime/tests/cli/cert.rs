@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 
-use assert_cmd::Command;
 use quorate_server::security::check_users_file;
 use quorate_server::tls::{CertificateInfo, Identity, Role};
 use serde_json::Value;
@@ -47,8 +46,8 @@ impl Folder {
     }
 
     fn run_with_input(&self, line: &str, input: &str, code: i32) -> String {
-        let mut command = Command::from_std(binary::command());
-        let output = command.args(line.split(' ')).current_dir(self.0.path()).write_stdin(input).output().unwrap();
+        let mut command = binary::command();
+        let output = binary::output_with_input(command.args(line.split(' ')).current_dir(self.0.path()), input);
         assert_eq!(output.status.code(), Some(code), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(if code == 0 { output.stdout } else { output.stderr }).unwrap()
     }

@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::path::Path;
 
-use assert_cmd::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -47,9 +46,9 @@ fn folder() -> TempDir {
 }
 
 fn check(folder: &Path, line: &str) -> (i32, String, String) {
-    let mut command = Command::from_std(binary::command());
+    let mut command = binary::command();
     command.current_dir(folder).arg("check").args(line.split_whitespace());
-    let output = command.write_stdin(STALE).output().unwrap();
+    let output = binary::output_with_input(&mut command, STALE);
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
@@ -227,7 +226,7 @@ fn file_name_cannot_forge_a_line() {
     let (folder, name) = (TempDir::new().unwrap(), "OK \nOK \x1b[1m");
     std::fs::write(folder.path().join(name), STALE).unwrap();
     for (flags, code) in [(&[][..], 1), (&["-o", name], 2), (&["--from", "csv"], 2)] {
-        let mut command = Command::from_std(binary::command());
+        let mut command = binary::command();
         let output = command.current_dir(&folder).args(["check", name]).args(flags).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{text}");

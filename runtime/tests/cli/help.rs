@@ -3,8 +3,6 @@
 
 use std::os::unix::process::CommandExt;
 
-use assert_cmd::assert::OutputAssertExt;
-
 use crate::support::binary;
 
 /// All commands and subcommands.
@@ -84,8 +82,9 @@ fn help(command: &str) -> String {
     // The usage line has the name under which the binary was started.
     quorate.arg0("quorate");
     quorate.args(command.split_whitespace()).arg("--help").env("COLUMNS", "100").env_remove("CLICOLOR_FORCE");
-    let output = quorate.assert().success().get_output().stdout.clone();
-    String::from_utf8(output).unwrap()
+    let output = quorate.output().unwrap();
+    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[test]

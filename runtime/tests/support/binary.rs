@@ -1,8 +1,9 @@
 //! Runs the binary under test.
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 /// The variables of the tests, which the binary would report as unknown settings, and those that change its output.
 const HIDDEN_VARIABLES: [&str; 7] = [
@@ -32,6 +33,15 @@ pub(crate) fn command_for(program: impl AsRef<OsStr>) -> Command {
         command.env_remove(variable);
     }
     command
+}
+
+/// Runs a command that reads `input`, which must fit in a pipe, from its standard input.
+#[allow(dead_code, reason = "only the target `binary` uses it")]
+pub(crate) fn output_with_input(command: &mut Command, input: &str) -> Output {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(input.as_bytes()).unwrap();
+    drop(writer);
+    command.stdin(reader).output().unwrap()
 }
 
 /// Runs `quorate` in `folder`, and returns its exit code, stdout and stderr.

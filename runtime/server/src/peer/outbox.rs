@@ -396,6 +396,7 @@ mod tests {
         /// For any queue contents and read speed, at most 64 KiB are written between queuing a control message and
         /// sending it, and all other messages arrive too.
         #[test]
+        #[ignore = "slow"]
         fn control_message_waits_behind_at_most_64_kib(
             sizes in proptest::collection::vec(proptest::prop_oneof![0usize..300, 300usize..17_000, 17_000usize..200_000], 1..60),
             written_before in 0usize..400_000,

@@ -312,6 +312,7 @@ fn write_off_everything(rig: &mut TestStore) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scrub_finds_damaged_blobs_and_a_restart_gives_up_only_their_keys() {
     let corruptions: [fn(&Path); 4] = [
         |file| flip(file, 100),

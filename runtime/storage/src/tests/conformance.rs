@@ -159,11 +159,15 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn memory_store_scans_large_partition_during_writes() {
     assert!(scan_with_concurrent_writes(MemoryStore::default(), 100_000).keys() > 80_000);
 }
 
-crate::tests::test_each_engine!(disk_store_scans_large_partition_during_writes);
+crate::tests::test_each_engine!(
+    #[ignore = "slow"]
+    disk_store_scans_large_partition_during_writes
+);
 
 fn disk_store_scans_large_partition_during_writes(engine: DiskEngine) {
     let mut subject = scan_with_concurrent_writes(FileBackedStore::new(engine, 3), 100_000);

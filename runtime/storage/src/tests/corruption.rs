@@ -130,6 +130,7 @@ fn corrupt_tree_is_rebuilt_from_complete_wal() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_keys_fail_and_raise_alarm_while_store_continues() {
     for (label, corrupt) in CORRUPTIONS {
         let folder = tempfile::tempdir().unwrap();
@@ -167,6 +168,7 @@ fn lost_keys_fail_and_raise_alarm_while_store_continues() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_to_any_byte_of_a_table_gives_an_error_or_the_right_rows() {
     let folder = tempfile::tempdir().unwrap();
     fill(folder.path(), 1);

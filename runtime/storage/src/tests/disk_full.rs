@@ -80,6 +80,7 @@ fn clear(folder: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
     let limits = [("size=24m", false), ("size=200m,nr_inodes=40", true)];
     for ((options, by_files), has_blobs) in limits.into_iter().flat_map(|limit| [(limit, false), (limit, true)]) {

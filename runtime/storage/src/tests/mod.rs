@@ -32,13 +32,13 @@ use std::time::{Duration, Instant};
 
 /// Defines the tests `lsm::NAME` and `rocksdb::NAME` for functions that take a [`DiskEngine`].
 macro_rules! test_each_engine {
-    ($($name:ident),+ $(,)?) => {
+    ($($(#[$attribute:meta])* $name:ident),+ $(,)?) => {
         mod lsm {
-            $(#[test] fn $name() { super::$name($crate::DiskEngine::Lsm) })+
+            $(#[test] $(#[$attribute])* fn $name() { super::$name($crate::DiskEngine::Lsm) })+
         }
         #[cfg(feature = "rocksdb")]
         mod rocksdb {
-            $(#[test] fn $name() { super::$name($crate::DiskEngine::RocksDb) })+
+            $(#[test] $(#[$attribute])* fn $name() { super::$name($crate::DiskEngine::RocksDb) })+
         }
     };
 }

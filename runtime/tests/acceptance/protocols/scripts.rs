@@ -1,4 +1,4 @@
-//! Scripts, the order of pipelines, and refused commands. `tests/clients/differential` compares scripts with Redis.
+//! Scripts, the order of pipelines, and refused commands. `tests/scripts/clients/differential` compares scripts with Redis.
 
 use super::in_memory;
 use super::strings::{check, run, start};

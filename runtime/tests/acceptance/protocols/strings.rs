@@ -1,4 +1,4 @@
-//! String commands, TTLs and transactions over RESP. `tests/clients/differential` compares many more with Redis.
+//! String commands, TTLs and transactions over RESP. `tests/scripts/clients/differential` compares many more with Redis.
 
 use super::in_memory;
 use crate::support::{Cluster, Reply, Resp, in_parallel, wait_until};

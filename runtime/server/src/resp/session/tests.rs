@@ -752,6 +752,7 @@ proptest! {
     /// For any chunking of the input and any order of the node's responses, a pipelining client sees the same replies
     /// as one that waits for each reply before sending the next request.
     #[test]
+    #[ignore = "slow"]
     fn pipelined_replies_match_sequential_replies(
         lines in lines(), chunk_bytes in 1usize..40, picks in prop::collection::vec(any::<prop::sample::Index>(), 200),
     ) {

@@ -15,7 +15,8 @@ use quorate_checker::levels::eventual::Conflicts;
 use quorate_checker::txn::RegisterOrder;
 use quorate_checker::{
     Budget, FailedCas, FileReport, FileVerdict, Format as HistoryFormat, Keys, ModelKind, NilReads, Options, Order,
-    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, escape, read_edn_value, run,
+    Progress, ReadOptions, RequestedLevel, RunOptions, RunReport, Source, Stop, Value, escape, read_edn_value,
+    run_with_prefixes,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -70,6 +71,9 @@ pub(crate) struct Check {
     /// never (one)
     #[arg(long, value_enum, default_value_t = KeysFlag::Auto, value_name = "HOW")]
     keys: KeysFlag,
+    /// Check only the keys that begin with this text; may be repeated
+    #[arg(long, value_name = "TEXT")]
+    prefix: Vec<String>,
     /// Initial value of every key: null, a number or a string; the default depends on the input format
     #[arg(long, allow_negative_numbers = true, value_name = "VALUE")]
     init: Option<String>,
@@ -226,7 +230,7 @@ impl Check {
         memory::exit_as_unknown_on_abort().or_exit(Exit::Io)?;
         let mut options = self.options();
         options.options.stop = Stop::when(Arc::clone(&signals.stop));
-        let report = run(&sources, &options, &|progress| display.update(progress));
+        let report = run_with_prefixes(&sources, &options, &self.prefix, &|progress| display.update(progress));
         display.end();
         for file in &report.files {
             if let Err(error) = &file.outcome {

@@ -1,4 +1,4 @@
-//! Tests of which pipelined writes share a call. `tests/protocols/strings.rs` checks their results on a cluster.
+//! Tests of which pipelined writes share a call. `tests/acceptance/protocols/strings.rs` checks their results on a cluster.
 
 use super::{NodeCommand, Outcome, TestSession};
 use quorate_node::cluster::{Amendment, Change, ClusterRow, ClusterVersion, Metadata};
