@@ -74,9 +74,7 @@ pub fn run() -> ExitCode {
             // Help and version output are not errors, and neither is a reader that has closed the pipe.
             let _ = error.print();
             if !cfg!(feature = "store") && error.kind() == ErrorKind::InvalidSubcommand {
-                print_stderr(
-                    "note: this build has only the offline commands; `cargo run --release` builds the others too\n",
-                );
+                print_stderr("note: this build has only the offline commands; `cargo run` builds the others too\n");
             }
             return if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into();
         }
