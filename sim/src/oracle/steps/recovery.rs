@@ -105,7 +105,10 @@ pub(super) fn check_foreign_message(check: &Check<'_>, input: &Input) {
         use ConfigLogMessage::{Entries, Fetch, State};
         matches!(body, Body::ConfigLog(Fetch { .. } | Entries { .. } | State { .. }))
     };
-    let answer = check.sent().find(|(to, body)| to == from && !is_catch_up(body));
+    // A node that accepts a snapshot drops its read lease, and so may ask all voters for a new one. That answers nobody.
+    let is_snapshot = matches!(message.body, Body::ConfigLog(ConfigLogMessage::State { .. }));
+    let is_renewal = |body: &Body| is_snapshot && matches!(body, Body::ConfigLog(ConfigLogMessage::AskLease { .. }));
+    let answer = check.sent().find(|(to, body)| to == from && !is_catch_up(body) && !is_renewal(body));
     let is_join_request = matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. }));
     check.require_always(RecoveryIsolation, answer.is_none() || is_join_request, || {
         format!("answers {from}, although a forced recovery separates their logs: {answer:?}")
