@@ -9,8 +9,9 @@
 //! *situations* in which each was reached: pairs of an active fault kind and the node's role. That number keeps growing
 //! with more seeds.
 
+use crate::exemption::{Exemption, ExemptionSet};
 use crate::generate::{GenerateOptions, Scenario};
-use crate::oracle::{Property, UNDETECTED_DISK_LOSS};
+use crate::oracle::{Guarantee, Invariant, Property, UNDETECTED_DISK_LOSS};
 use crate::pairs::PairCounts;
 use quorate_node::coverage_points::ALL_COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
@@ -91,6 +92,11 @@ pub struct Audit {
     checked: BTreeMap<Property, u64>,
     #[serde(default)]
     pub(crate) pairs: PairCounts,
+    /// The number of runs that tested each guarantee, and that used each exemption, by name.
+    #[serde(default)]
+    guarantees: BTreeMap<Cow<'static, str>, u64>,
+    #[serde(default)]
+    exemptions: BTreeMap<Cow<'static, str>, u64>,
 }
 
 impl Default for Audit {
@@ -100,6 +106,8 @@ impl Default for Audit {
             points: BTreeMap::new(),
             checked: BTreeMap::new(),
             pairs: PairCounts::default(),
+            guarantees: BTreeMap::new(),
+            exemptions: BTreeMap::new(),
         }
     }
 }
@@ -138,8 +146,17 @@ impl Audit {
         coverage.faults_by_role[role as usize] |= faults;
     }
 
-    pub(crate) fn record_checked(&mut self, properties: impl Iterator<Item = Property>) {
-        self.checked.extend(properties.map(|property| (property, 1)));
+    pub(crate) fn record_checked(&mut self, invariants: impl Iterator<Item = Invariant>) {
+        for invariant in invariants {
+            self.checked.insert(invariant.property(), 1);
+            if let Invariant::Guarantee(guarantee) = invariant {
+                self.guarantees.insert(guarantee.name().into(), 1);
+            }
+        }
+    }
+
+    pub(crate) fn record_exemptions(&mut self, used: ExemptionSet) {
+        self.exemptions.extend(used.iter().map(|exemption| (exemption.name().into(), 1)));
     }
 
     /// Returns the number of runs in which a property was checked in a situation where it could have failed.
@@ -155,6 +172,9 @@ impl Audit {
             own.mattered += added.mattered;
         }
         self.pairs.add(&other.pairs);
+        for (own, added) in [(&mut self.guarantees, &other.guarantees), (&mut self.exemptions, &other.exemptions)] {
+            added.iter().for_each(|(name, runs)| *own.entry(name.clone()).or_default() += runs);
+        }
         other.checked.iter().for_each(|(property, runs)| *self.checked.entry(*property).or_default() += runs);
         for (point, added) in &other.points {
             let own = self.points.entry(point.clone()).or_default();
@@ -215,6 +235,17 @@ impl Audit {
 /// Returns how often each kind of event happened during each activity, as (activity, event, count).
 pub fn pair_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
     audit.pairs.cells()
+}
+
+/// Returns each guarantee with the number of runs that checked it.
+pub fn guarantee_counts(audit: &Audit) -> impl Iterator<Item = (Guarantee, u64)> + '_ {
+    Guarantee::ALL.iter().map(|it| (*it, audit.guarantees.get(it.name()).copied().unwrap_or(0)))
+}
+
+/// Returns each counted exemption with the number of runs that used it.
+pub fn exemption_counts(audit: &Audit) -> impl Iterator<Item = (Exemption, u64)> + '_ {
+    let counted = Exemption::ALL.iter().filter(|it| it.is_counted());
+    counted.map(|it| (*it, audit.exemptions.get(it.name()).copied().unwrap_or(0)))
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@
 //! | `world/machine/`, `world/network/` | simulated hosts with their disks and clocks, and the links between them |
 //! | `world/probes/` | inspections of the nodes' disks, reported to the oracles |
 //! | `oracle/` | the properties, and the oracles that check them |
+//! | `exemption.rs` | the failures that the oracles excuse, and the situations that no run has |
 //! | `sweep/` | runs of many seeds, and reports that can be merged across shards |
 //! | `explain/` | failure reports, shrinking, causal analysis and bisection |
 //! | `debug/`, `action.rs` | the time-travel debugger (snapshots, breakpoints, branches) and its event descriptions |
@@ -38,6 +39,7 @@ mod audit;
 mod compat;
 mod debug;
 mod digest;
+mod exemption;
 pub mod exhaustive;
 mod explain;
 mod export;
@@ -78,8 +80,9 @@ pub use world::machine::disk;
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::pair_counts;
+    pub use crate::audit::{exemption_counts, guarantee_counts, pair_counts};
     pub use crate::debug::summarize_node;
+    pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::export::export_history;
     pub use crate::generate::realistic::deployment::{Deployment, Hardware};
     pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};

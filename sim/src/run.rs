@@ -110,7 +110,8 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
     if let Err(violation) = catch_panic(plan.shape.seed, || world.run_final_checks()) {
         world.cx.violations.push(*violation);
     }
-    world.cx.audit.record_checked(world.cx.oracles.checked_properties());
+    world.cx.audit.record_checked(world.cx.oracles.checked_invariants());
+    world.cx.audit.record_exemptions(world.cx.oracles.exemptions.used);
     let unfinished = !world.phase.is_over() || world.phase == Phase::Faults;
     let verdict = match (world.cx.violations.is_empty(), unfinished) {
         (false, _) => VerdictWord::Violation,

@@ -3,6 +3,7 @@
 mod corpus;
 mod determinism;
 mod digests;
+mod exemptions;
 mod exhaustive;
 mod joins;
 mod leaderless;

@@ -52,6 +52,8 @@ pub struct PlanSteps {
     pub layout: Option<LayoutPlan>,
     /// See [`WorkloadStep::Experiment`].
     pub experiment: Option<ExperimentPlan>,
+    /// See [`WorkloadStep::Strict`].
+    pub strict: Vec<String>,
 }
 
 impl PlanSteps {
@@ -78,6 +80,7 @@ impl PlanSteps {
 
     fn add_workload_step(&mut self, step: WorkloadStep) {
         match step {
+            WorkloadStep::Strict(name) => self.strict.push(name),
             WorkloadStep::Scan(scan) => self.scans.push(scan),
             WorkloadStep::Transaction(transaction) => self.transactions.push(transaction),
             WorkloadStep::Trigger(trigger) => self.triggers.push(trigger),

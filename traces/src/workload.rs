@@ -62,6 +62,9 @@ pub enum WorkloadStep {
     /// The run is measured. Its linearizable keys are checked once at the end, because they have many operations.
     #[doc(hidden)]
     Experiment(ExperimentPlan),
+    /// The simulator does without the exemption of this name.
+    #[doc(hidden)]
+    Strict(String),
 }
 
 /// The settings of a run on realistic hardware that its shape has no field for.
@@ -189,7 +192,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 13] = [
+    pub(crate) const FIELDS: [&str; 14] = [
         "finalize",
         "scan",
         "transaction",
@@ -203,6 +206,7 @@ impl WorkloadStep {
         "realistic",
         "layout",
         "experiment",
+        "strict",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -216,6 +220,7 @@ impl WorkloadStep {
             | Self::Realistic(_)
             | Self::Layout(_)
             | Self::Experiment(_)
+            | Self::Strict(_)
             | Self::WrongIds { .. }
             | Self::NewestReads { .. }
             | Self::ReadErrors { .. } => Some(0),
@@ -252,6 +257,7 @@ impl std::fmt::Display for WorkloadStep {
                 write!(f, "n1 to n{} stand for {}", names.len(), names.join(", "))
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
+            Self::Strict(name) => write!(f, "the exemption {} is turned off", name.escape_debug()),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::NewestReads { every } => write!(f, "one read in {every} sees only the newest sibling"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),

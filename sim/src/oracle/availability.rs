@@ -8,7 +8,7 @@
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use crate::keys::KeyInfo;
 use crate::layout::Layout;
-use quorate_node::io::effect::{Effect, Notice, Outcome, Unavailable};
+use quorate_node::io::effect::{Effect, Notice, Outcome};
 use quorate_node::types::keyspace::{Need, Regional};
 use quorate_node::types::version::Hlc;
 use quorate_traces::internal::PlanSteps;
@@ -162,7 +162,6 @@ impl AvailabilityOracle {
     pub(crate) fn check_response(node: usize, outcome: &Outcome) -> CheckResult {
         let reason = match outcome {
             Outcome::Unknown => "returned an unknown outcome",
-            Outcome::Unavailable(Unavailable::Behind) => return Ok(()),
             Outcome::Unavailable(_) | Outcome::Overloaded { .. } => "refused it",
             Outcome::Values(_)
             | Outcome::Missing

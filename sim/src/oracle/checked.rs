@@ -3,8 +3,9 @@
 //! An observation counts only if it could have failed: a read counts for `monotonic-reads` only if an earlier version
 //! was required of it, for example. The step oracles and the probes report their checks themselves.
 
+use super::chain_routing::ChainEvent;
 use super::observation::Observation;
-use super::property::{Property, PropertySet};
+use super::property::{Guarantee, InvariantSet, Property};
 use super::{OpState, Oracles};
 use crate::history::Ending;
 use crate::keys::Keys;
@@ -14,17 +15,43 @@ use quorate_node::types::keyspace::Versions;
 use quorate_traces::OpKind;
 
 impl Oracles {
-    /// Returns the properties that an observation is about to test.
-    pub(super) fn tested_by(&self, keys: &Keys, observation: &Observation<'_>) -> PropertySet {
+    /// Returns the guarantees that an observation is about to test.
+    fn guarantees_tested_by(&self, observation: &Observation<'_>) -> &'static [Guarantee] {
+        use Guarantee::*;
+        match *observation {
+            Observation::QuorumReached { config, .. } if !config.new.is_empty() => &[JointQuorum, SafeShrink],
+            Observation::WrongId { reused: Some(_), .. } => &[RequestIdResult],
+            Observation::WrongId { reused: None, .. } => &[ClientIdCheck],
+            Observation::OpStarted { record, context: Some(_), .. } if record.what != OpKind::Get => {
+                &[ContextSuperseded]
+            }
+            Observation::PageAnswered { .. } => &[ScanComplete, ScanFresh, ScanPaging, ScanValues],
+            Observation::Purging { .. } => &[SafePurge, NoResurrection, GcFloor],
+            Observation::MergeCompleted { .. } => &[ExactMerge],
+            Observation::Replayed { .. } => &[ExactReplay],
+            Observation::Started { recovered: true, .. } => &[UniqueBoots, JustifiedFencing],
+            Observation::DiskReplaced { is_empty: false, .. } => &[RollbackDetection],
+            Observation::Time { .. } if self.election.has_deadline() => &[ElectionBound],
+            Observation::Chain(ChainEvent::Committed { update: Some(update), .. }) => match update.expires_at() {
+                Some(_) => &[ChainModel, ChainExpiry, ChainDeadlines, ChainSweep],
+                None => &[ChainModel],
+            },
+            _ => &[],
+        }
+    }
+
+    /// Returns the properties and guarantees that an observation is about to test.
+    pub(super) fn tested_by(&self, keys: &Keys, observation: &Observation<'_>) -> InvariantSet {
         use Property::*;
-        let mut tested = PropertySet::default();
+        let mut tested = InvariantSet::default();
+        self.guarantees_tested_by(observation).iter().for_each(|guarantee| tested.insert(*guarantee));
         let mut tests = |property: Property, condition: bool| {
             if condition {
                 tested.insert(property);
             }
         };
         match *observation {
-            Observation::Checked(property) => tests(property, true),
+            Observation::Checked(invariant) => tested.insert(invariant),
             Observation::Clock { .. } => [ClockForward, NoPanic].into_iter().for_each(|it| tests(it, true)),
             Observation::VersionAssigned { key, .. } => {
                 [UniqueDots, StampsFollow, OneEffect, BoundedLoad].into_iter().for_each(|it| tests(it, true));

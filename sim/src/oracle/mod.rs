@@ -100,6 +100,7 @@ pub(crate) use scans::AnsweredPage;
 pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, has_documented_timing};
 pub(crate) use traffic::MessageCounts;
 
+use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use crate::layout::Layout;
@@ -116,7 +117,7 @@ use election::ElectionOracle;
 use linearizable::LinearizabilityOracle;
 use load::LoadOracle;
 use monotonic::MonotonicReadOracle;
-use property::{CheckResult, PropertySet, fail_check};
+use property::{CheckResult, InvariantSet, fail_check};
 use purges::PurgeOracle;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::keyspace::{Need, Regional};
@@ -145,10 +146,11 @@ use wal_loss::WalLossOracle;
 /// All oracles, and the per-operation state that they share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
+    pub(crate) exemptions: Exemptions,
     rollbacks: Rollbacks,
     /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
-    checked: PropertySet,
+    checked: InvariantSet,
     steps: StepOracles,
     ops: Table<OpState>,
     /// The replica history of each key whose replica set has changed.
@@ -241,7 +243,7 @@ struct ReplicaHistory {
 /// Collects violations, each with the key and operation it concerns.
 struct ViolationSink {
     found: Vec<PendingViolation>,
-    checked: PropertySet,
+    checked: InvariantSet,
 }
 
 impl ViolationSink {
@@ -260,9 +262,10 @@ impl Oracles {
         let Shape { cluster, patience: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
+            exemptions: Exemptions::without(&steps.strict),
             rollbacks: Rollbacks::default(),
             is_over: false,
-            checked: PropertySet::default(),
+            checked: InvariantSet::default(),
             steps: StepOracles::new(nodes, steps.realistic.map_or(0, |settings| settings.down_after)),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
@@ -324,25 +327,28 @@ impl Oracles {
         !self.rollbacks.is_empty()
     }
 
-    /// Returns the properties that the run has tested, and that no lying disk has waived.
-    pub(crate) fn checked_properties(&self) -> impl Iterator<Item = Property> + '_ {
-        let is_waived = |property: Property| property.leans_on_disks() && self.has_undetected_rollback();
-        Property::ALL.iter().copied().filter(move |it| self.checked.contains(*it) && !is_waived(*it))
+    /// Returns the properties and guarantees that the run has tested, and that no lying disk has waived.
+    pub(crate) fn checked_invariants(&self) -> impl Iterator<Item = Invariant> + '_ {
+        self.checked.iter().filter(|it| !(it.property().leans_on_disks() && self.has_undetected_rollback()))
     }
 
-    /// Returns whether a lying disk can explain a violation. `disk_owner` is the only node that it concerns, if any.
-    fn is_excused(&self, violation: &PendingViolation, disk_owner: Option<usize>) -> bool {
-        violation.relies_on_disks
+    /// Returns whether an exemption covers a violation. `disk_owner` is the only node that it concerns, if any.
+    fn is_excused(&mut self, violation: &PendingViolation, disk_owner: Option<usize>) -> bool {
+        let follows_loss = violation.relies_on_disks
             && match (disk_owner, violation.key) {
                 (Some(node), _) => self.rollbacks.affects_node(node),
                 (None, Some(key)) => self.rollbacks.affects_key(key),
                 (None, None) => self.has_undetected_rollback(),
-            }
+            };
+        follows_loss || violation.exemption.is_some_and(|exemption| self.exemptions.apply(exemption))
     }
 
     /// Records that the data on `node` may be lost and rebuilt. Versions that no other replica held are no longer
     /// required.
     fn forget_single_copies(&mut self, keys: &Keys, node: usize) {
+        if !self.exemptions.apply(Exemption::LostHolders) {
+            return;
+        }
         for key in 0..keys.len() {
             let replicas = self.moved.get(&key).map_or(&keys[key].replicas[..], |moved| &moved.replicas);
             if replicas.contains(&(node as u32)) {
@@ -362,6 +368,9 @@ impl Oracles {
     /// longer required.
     fn forget_skipped_sources(&mut self, keys: &Keys, cluster: &ClusterState) {
         for (partition, skipped) in self.steps.restores.take_completed(cluster) {
+            if !self.exemptions.apply(Exemption::SkippedSource) {
+                return;
+            }
             let (source, target) = (skipped.node.0 - 1, skipped.target.0 - 1);
             for key in (0..keys.len()).filter(|key| keys[*key].partition == partition) {
                 let is_single = |op: u32| match self.ops[op as usize].need {

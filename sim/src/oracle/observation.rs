@@ -3,7 +3,7 @@
 use super::chain_routing::ChainEvent;
 use super::garbage::Leftover;
 use super::hints::HintBytes;
-use super::property::{Guarantee, Invariant, Property};
+use super::property::{Guarantee, Invariant};
 use super::scans::AnsweredPage;
 use super::service_level::ServiceEvent;
 use super::traffic::MessageCounts;
@@ -89,8 +89,8 @@ pub(crate) struct RecordChange {
 pub(crate) enum Observation<'a> {
     /// A step of a node, for the step oracles.
     Node { view: &'a NodeView<'a>, event: NodeEvent<'a> },
-    /// A probe that reports only violations has checked a property.
-    Checked(Property),
+    /// A probe that reports only violations has checked a property or a guarantee.
+    Checked(Invariant),
 
     /// A client starts an operation. It has the required replicas (`need`), whether fallback replicas may count, the
     /// client's causal context and the TTL of the written value.

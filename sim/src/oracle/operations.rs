@@ -3,16 +3,17 @@
 use super::availability::AvailabilityOracle;
 use super::dots::DotOracle;
 use super::monotonic::MonotonicReadOracle;
-use super::property::{CheckResult, Guarantee, PendingViolation, Property, fail_check, node_id_at};
+use super::property::{CheckResult, Excusable, Guarantee, PendingViolation, Property, fail_check, node_id_at};
 use super::regions::RegionOracle;
 use super::ttl::TtlOracle;
 use super::{OpState, Oracles, ViolationSink};
 use crate::digest::value_hash;
+use crate::exemption::Exemption;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
 use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal};
+use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal, Unavailable};
 use quorate_node::types::id::NodeId;
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::keyspace::{Need, Regional, Versions};
@@ -182,14 +183,14 @@ impl Oracles {
             let message = format!("a valid request ended as {:?}", response.outcome);
             violations.record(key as usize, op, fail_check(Property::Available, message));
         }
-        let may_be_unknown = || self.available.may_be_evicted(op) || self.available.is_overtaken(key as usize, bound);
-        let must_serve = must_serve && !self.available.is_over_hint_quota(op);
-        if must_serve && calls == 1 && !(response.outcome == Outcome::Unknown && may_be_unknown()) {
-            violations.record(
-                self.ops[op as usize].key as usize,
-                op,
-                AvailabilityOracle::check_response(node, &response.outcome),
-            );
+        if must_serve && calls == 1 {
+            let is_unknown = response.outcome == Outcome::Unknown;
+            let result = AvailabilityOracle::check_response(node, &response.outcome)
+                .excused_by(Exemption::SessionBehind, response.outcome == Outcome::Unavailable(Unavailable::Behind))
+                .excused_by(Exemption::HintQuota, self.available.is_over_hint_quota(op))
+                .excused_by(Exemption::EvictedRetry, is_unknown && self.available.may_be_evicted(op))
+                .excused_by(Exemption::OvertakenWrite, is_unknown && self.available.is_overtaken(key as usize, bound));
+            violations.record(key as usize, op, result);
         }
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {
             self.steps.records.on_read(key as usize, self.clocks.wall_clock_range(node).max);

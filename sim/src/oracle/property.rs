@@ -4,6 +4,7 @@
 //! converts it for reports: the property is the closest released one, and the description starts with the guarantee's
 //! name.
 
+use crate::exemption::Exemption;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::version::Summary;
 use serde::{Deserialize, Serialize};
@@ -354,21 +355,30 @@ impl From<Guarantee> for Invariant {
     }
 }
 
-/// A set of properties, as a bit mask.
+/// A set of properties and guarantees, as bit masks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PropertySet(u64);
+pub(crate) struct InvariantSet {
+    properties: u64,
+    guarantees: u128,
+}
 
-impl PropertySet {
-    pub(crate) fn insert(&mut self, property: Property) {
-        self.0 |= 1 << property as u32;
+impl InvariantSet {
+    pub(crate) fn insert(&mut self, invariant: impl Into<Invariant>) {
+        match invariant.into() {
+            Invariant::Property(property) => self.properties |= 1 << property as u32,
+            Invariant::Guarantee(guarantee) => self.guarantees |= 1 << guarantee as u32,
+        }
     }
 
     pub(crate) fn extend(&mut self, other: Self) {
-        self.0 |= other.0;
+        self.properties |= other.properties;
+        self.guarantees |= other.guarantees;
     }
 
-    pub(crate) fn contains(self, property: Property) -> bool {
-        self.0 >> property as u32 & 1 == 1
+    pub(crate) fn iter(self) -> impl Iterator<Item = Invariant> {
+        let properties = Property::ALL.iter().filter(move |it| self.properties >> **it as u32 & 1 == 1);
+        let guarantees = Guarantee::ALL.iter().filter(move |it| self.guarantees >> **it as u32 & 1 == 1);
+        properties.copied().map(Invariant::from).chain(guarantees.copied().map(Invariant::from))
     }
 }
 
@@ -403,14 +413,35 @@ pub(crate) struct PendingViolation {
     pub(crate) other: Option<u32>,
     /// Whether a lying disk excuses this violation.
     pub(crate) relies_on_disks: bool,
+    /// The exemption that excuses it, unless the plan has turned that off.
+    pub(crate) exemption: Option<Exemption>,
 }
 
 pub(crate) type CheckResult = Result<(), PendingViolation>;
 
+pub(crate) trait Excusable {
+    /// Marks a violation as covered by `exemption`, if that `applies`.
+    fn excused_by(self, exemption: Exemption, applies: bool) -> Self;
+}
+
+impl Excusable for CheckResult {
+    fn excused_by(self, exemption: Exemption, applies: bool) -> Self {
+        self.map_err(|found| PendingViolation { exemption: found.exemption.or(applies.then_some(exemption)), ..found })
+    }
+}
+
 pub(crate) fn fail_check(invariant: impl Into<Invariant>, message: impl Into<String>) -> CheckResult {
     let invariant = invariant.into();
     let relies_on_disks = invariant.property().leans_on_disks();
-    Err(PendingViolation { invariant, message: message.into(), key: None, op: None, other: None, relies_on_disks })
+    Err(PendingViolation {
+        invariant,
+        message: message.into(),
+        key: None,
+        op: None,
+        other: None,
+        relies_on_disks,
+        exemption: None,
+    })
 }
 
 /// Converts a zero-based node index to its ID, e.g. 2 to `n3`.

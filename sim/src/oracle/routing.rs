@@ -8,6 +8,7 @@ use super::property::{Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
 use super::whole_states;
 use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
+use crate::exemption::Exemption;
 use crate::history::Ending;
 use crate::keys::Keys;
 use quorate_node::io::effect::PhaseKind;
@@ -380,8 +381,16 @@ impl Oracles {
                 violations.record(key, None, self.durable.check_recovered(node, key, held, is_damaged));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
-            Observation::UndetectedDiskLoss { node } => self.rollbacks.on_rolled_back(keys, node),
-            Observation::DataLossAccepted { node } => self.rollbacks.on_loss_accepted(keys, node),
+            Observation::UndetectedDiskLoss { node } => {
+                if self.exemptions.apply(Exemption::UndetectedLoss) {
+                    self.rollbacks.on_rolled_back(keys, node);
+                }
+            }
+            Observation::DataLossAccepted { node } => {
+                if self.exemptions.apply(Exemption::ForcedRecovery) {
+                    self.rollbacks.on_loss_accepted(keys, node);
+                }
+            }
             Observation::ServingFromStaleDisk { node, vouchers } => {
                 let message = format!(
                     "{} became a full member on a stale copy of its disk, although all but {vouchers} peers \

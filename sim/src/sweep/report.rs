@@ -2,6 +2,7 @@
 
 use super::runner::Summary;
 use super::summary::Tally;
+use crate::audit::{exemption_counts, guarantee_counts};
 use crate::oracle::Property;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,6 +19,12 @@ pub struct SweepReport {
     /// For each activity, how often each kind of event happened during it.
     #[serde(default)]
     pub pairs: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The number of seeds that checked each guarantee.
+    #[serde(default)]
+    pub guarantees: BTreeMap<String, u64>,
+    /// The number of seeds that used each exemption.
+    #[serde(default)]
+    pub exemptions: BTreeMap<String, u64>,
 }
 
 impl SweepReport {
@@ -28,7 +35,9 @@ impl SweepReport {
         for (activity, event, count) in summary.audit.pairs.cells() {
             pairs.entry(activity.to_owned()).or_default().insert(event.to_owned(), count);
         }
-        Self { tally, checked: checked.collect(), pairs }
+        let guarantees = guarantee_counts(&summary.audit).map(|(it, runs)| (it.name().to_owned(), runs)).collect();
+        let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| (it.name().to_owned(), runs)).collect();
+        Self { tally, checked: checked.collect(), pairs, guarantees, exemptions }
     }
 
     /// See [`Tally::read`].
@@ -54,6 +63,8 @@ impl SweepReport {
         self.tally.add(&other.tally)?;
         if is_new {
             add_counts(&mut self.checked, &other.checked);
+            add_counts(&mut self.guarantees, &other.guarantees);
+            add_counts(&mut self.exemptions, &other.exemptions);
             for (activity, events) in &other.pairs {
                 add_counts(self.pairs.entry(activity.clone()).or_default(), events);
             }

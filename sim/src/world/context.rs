@@ -8,10 +8,13 @@ use super::event::{CallResult, Event};
 use super::queue::Queue;
 use crate::action::Action;
 use crate::audit::{ActiveFaults, Audit, Role};
+use crate::exemption::Exemption;
 use crate::history::OpRecord;
 use crate::keys::Keys;
 use crate::layout::Layout;
-use crate::oracle::{Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, check_linearizable};
+use crate::oracle::{
+    Invariant, Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
+};
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::ClientResponse;
@@ -143,6 +146,16 @@ impl Context {
         if !found.is_empty() {
             self.record_violations(found);
         }
+    }
+
+    /// Records that a probe has checked a property or a guarantee.
+    pub(crate) fn mark_checked(&mut self, invariant: impl Into<Invariant>) {
+        self.observe(Observation::Checked(invariant.into()));
+    }
+
+    /// Counts a fault or a check that is left out. Returns false if the plan has turned the exemption off.
+    pub(crate) fn is_exempt(&mut self, exemption: Exemption) -> bool {
+        self.oracles.exemptions.apply(exemption)
     }
 
     /// Records that `node` relies on a disk that has lost durable data without detection.

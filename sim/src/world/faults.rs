@@ -6,6 +6,7 @@ use super::links;
 use super::machine::host::{PendingCrash, Process};
 use super::machine::hosts::Hosts;
 use crate::audit::ActiveFaults;
+use crate::exemption::Exemption;
 use crate::oracle::Observation;
 use bytes::Bytes;
 use quorate_node::Input;
@@ -106,7 +107,7 @@ impl Faults {
                 arm_disk_fault(hosts, index(n), super::machine::disk::Fault::CreateFails, down)
             }
             Fault::Truncate { n, file, left, down } => {
-                if !hosts.is_bootstrapped() {
+                if !hosts.is_bootstrapped() && cx.is_exempt(Exemption::Bootstrap) {
                     return;
                 }
                 truncate(cx, hosts, index(n), file, left, down);
@@ -133,7 +134,7 @@ impl Faults {
             }
             Fault::DiskFull { n, .. } => hosts.fill_disk(cx, index(n)),
             Fault::TreeRot { n, first, more } => {
-                if !hosts.is_bootstrapped() {
+                if !hosts.is_bootstrapped() && cx.is_exempt(Exemption::Bootstrap) {
                     return;
                 }
                 mark_disk_damaged(cx, hosts, index(n));
@@ -157,14 +158,14 @@ impl Faults {
                 hosts.all[index(n)].disk.arm(fault);
             }
             Fault::Wipe { n, down } => {
-                if !hosts.is_bootstrapped() {
+                if !hosts.is_bootstrapped() && cx.is_exempt(Exemption::Bootstrap) {
                     return;
                 }
                 wipe(cx, hosts, index(n), down);
                 cx.fault_had_effect(kind);
             }
             Fault::Restore { n, marked, down, .. } => {
-                if !hosts.is_bootstrapped() {
+                if !hosts.is_bootstrapped() && cx.is_exempt(Exemption::Bootstrap) {
                     return;
                 }
                 mark_disk_damaged(cx, hosts, index(n));

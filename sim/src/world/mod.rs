@@ -66,6 +66,7 @@ pub(crate) use machine::hosts::Hosts;
 pub(crate) use phases::Phase;
 
 use crate::digest::Digest;
+use crate::exemption::Exemption;
 use crate::keys::Keys;
 use crate::layout::Layout;
 use bootstrap::config_of;
@@ -116,6 +117,7 @@ impl World {
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
         let (cluster, steps) = (&plan.shape.cluster, PlanSteps::decode(&plan.directives));
         Layout::check(cluster, &steps)?;
+        steps.strict.iter().try_for_each(|name| Exemption::parse_strict(name).map(drop))?;
         let bootstrap = bootstrap_config_of(plan.shape.seed, cluster, &Layout::of(cluster, &steps))?;
         let config = config_of(&plan.shape, &steps)?;
         let keys = Keys::from_plan(plan, &steps, &bootstrap)?;

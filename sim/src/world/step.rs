@@ -96,7 +96,7 @@ impl Hosts {
         );
         self.follow_activities(cx, node, observed_input.as_ref(), effects.as_slice());
         if is_mismatch_reply {
-            cx.observe(Observation::Checked(Property::NoStaleEpoch));
+            cx.mark_checked(Property::NoStaleEpoch);
         }
         if let Some(clock) = peer_clock.filter(|_| effects.as_slice().iter().any(is_real_work)) {
             cx.observe(Observation::ClockReceived { node, read, clock });

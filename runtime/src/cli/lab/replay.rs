@@ -152,6 +152,10 @@ impl Replay {
         {
             return Err(Failure::usage("--set and --faults apply only to a seed: a file already contains its plan"));
         }
+        if let Some(exemption) = self.selection.strict.first().filter(|_| self.subject.file().is_some()) {
+            let line = json!({ "strict": exemption.name() });
+            return Err(Failure::usage(format!("--strict applies only to a seed; add the line {line} to a trace")));
+        }
         self.selection.warn_if_unused(&[&self.subject], console);
         check_nodes(session.plan(), stops.iter().flat_map(Condition::nodes))
             .map_err(|problem| Failure::usage(format!("--break: {problem}")))?;

@@ -287,7 +287,7 @@ impl<'a> Check<'a> {
         let invariant = invariant.into();
         let property = invariant.property();
         let mut violations = self.violations.borrow_mut();
-        violations.checked.insert(property);
+        violations.checked.insert(invariant);
         if !holds {
             let result = fail_check(invariant, format!("{} {}", self.id, problem()));
             // The rules of SWIM and of refusals compare only what one process has received and sent.
@@ -300,6 +300,8 @@ impl<'a> Check<'a> {
 
     /// Like [`Self::require`], for a rule that no loss of data excuses.
     fn require_always(&self, invariant: impl Into<Invariant>, holds: bool, problem: impl FnOnce() -> String) {
+        let invariant = invariant.into();
+        self.violations.borrow_mut().checked.insert(invariant);
         if !holds {
             let result = fail_check(invariant, format!("{} {}", self.id, problem()));
             let unexcused = |found| PendingViolation { relies_on_disks: false, ..found };

@@ -9,6 +9,7 @@ use super::hosts::Hosts;
 use super::replay::{check_exact_replay, check_replay_with_read_faults};
 use super::stale_batches::check_stale_batches;
 use super::tree::{ReadFault, SimTree, TreeChanges};
+use crate::exemption::Exemption;
 use crate::node_settings;
 use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
@@ -393,7 +394,7 @@ impl Hosts {
     /// no commit marker distinguished the newest batch from a torn tail. The disk then counts as rolled back.
     fn check_recovered_wal(&mut self, cx: &mut Context, node: usize) {
         let Some((synced, recovered)) = self.all[node].lost_synced_range() else { return };
-        if !self.all[node].may_hide_rot {
+        if !(self.all[node].may_hide_rot && cx.is_exempt(Exemption::TailRot)) {
             return cx.observe(Observation::WalTruncated { node, synced, recovered });
         }
         cx.hit_coverage_point("host: bit rot truncated a WAL without detection");

@@ -117,6 +117,7 @@ pub(super) fn check_change(
         (Guarantee::GcFloor, lowered_floor(before, after)),
         (Guarantee::ValidSettings, invalid_keyspace(after)),
     ];
+    problems.iter().for_each(|(guarantee, _)| cx.mark_checked(*guarantee));
     for (guarantee, reason) in problems.into_iter().filter_map(|(guarantee, reason)| Some((guarantee, reason?))) {
         cx.observe(Observation::OperationFailed { guarantee, reason });
     }

@@ -167,6 +167,7 @@ impl Operations {
         if self.fleet.has_abandoned_machines() && has_majority && self.rng.one_in(RETURN_ODDS) {
             self.fleet.bring_back(cx, hosts, self.rng.pick(&[1, usize::MAX]));
         }
+        cx.mark_checked(Guarantee::AdviceCompletes);
         let problem = checks::health_problem(hosts, &self.fleet, cluster);
         self.is_done =
             problem.is_none() && advised.is_empty() && self.running.is_empty() && !self.fleet.has_abandoned_machines();
@@ -238,6 +239,7 @@ impl RunningCommand {
     }
 
     fn on_done(&self, cx: &mut Context, hosts: &Hosts, survey: &Survey) {
+        cx.mark_checked(Guarantee::CommandOutcome);
         if let Some(node) = self.happened_at.and_then(|at| checks::uninformed_member(&self.command, at, hosts, survey))
         {
             let reason = format!("{:?} has succeeded, but the member {node} has not applied it", self.command);

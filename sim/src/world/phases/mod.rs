@@ -237,7 +237,8 @@ impl Phase {
             }
             Self::FinalScan { deadline } => {
                 *self = if clients.are_done() { Self::Over { complete: true } } else { Self::FinalScan { deadline } };
-                let invariant = Guarantee::ScanTerminates.into();
+                let invariant = Invariant::from(Guarantee::ScanTerminates);
+                cx.mark_checked(invariant);
                 self.check_deadline_of(invariant, cx, (clients, hosts, service), deadline, "a scan completed");
             }
             phase @ (Self::Faults | Self::Idle { .. } | Self::Over { .. }) => *self = phase,
@@ -284,7 +285,7 @@ impl Phase {
             if cx.plan.shape.phases.live_within.is_none() {
                 check_final_records(cx, hosts, service);
             } else {
-                cx.observe(Observation::Checked(Property::Liveness));
+                cx.mark_checked(Property::Liveness);
             }
             cx.observe(Observation::RunEnded);
         }

@@ -42,7 +42,7 @@ pub(super) fn finish_or_repeat_reads(
     let differing: Vec<usize> = (0..cx.keys.len()).filter(differs).collect();
     let must_repair = is_single_reader && replicas_answer_in_time(cx, hosts);
     if must_repair && !requires_anti_entropy(cx) {
-        cx.observe(Observation::Checked(Property::ReadsRepair));
+        cx.mark_checked(Property::ReadsRepair);
     }
     if differing.is_empty() {
         return finish_reads(cx, clients, hosts, service, deadline);
@@ -76,7 +76,7 @@ fn finish_reads(
     if !requires_anti_entropy(cx) || may_differ {
         return enter_idle(cx, clients, hosts, service, deadline);
     }
-    cx.observe(Observation::Checked(Property::QuietAtRest));
+    cx.mark_checked(Property::QuietAtRest);
     hosts.start_final_comparison(cx);
     Phase::Comparing { deadline }
 }

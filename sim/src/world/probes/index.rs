@@ -22,6 +22,9 @@ impl Host {
                 .then(|| (Guarantee::VersionGate, format!("{} stored an index row at cluster version 1", self.id))),
         };
         let found = cx.keys.partitions(from).take(count).find_map(violation);
+        if self.cluster().is_some_and(|cluster| cluster.version() > ClusterVersion::INITIAL) {
+            cx.mark_checked(Guarantee::IndexConsistency);
+        }
         if let Some((guarantee, reason)) = found {
             cx.observe(Observation::OperationFailed { guarantee, reason });
         }

@@ -137,8 +137,13 @@ impl Branch {
                 SetArgument::Change(change) => changes.push(change.clone()),
             }
         }
-        let selection =
-            Selection { scenario: self.scenario, faults: self.faults.clone(), set: settings, own_cluster: None };
+        let selection = Selection {
+            scenario: self.scenario,
+            faults: self.faults.clone(),
+            set: settings,
+            own_cluster: None,
+            strict: Vec::new(),
+        };
         if self.seeds.as_ref().is_some_and(|seeds| seeds.end.saturating_sub(seeds.start) > BRANCHES_MAX) {
             return Err(Failure::usage(format!(
                 "--seeds selects more than {BRANCHES_MAX} branches; use a smaller range"

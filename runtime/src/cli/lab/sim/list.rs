@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use quorate_sim::Property;
+use quorate_sim::internal::Exemption;
 use quorate_traces::{FaultKind, Level};
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use super::select::{GROUPS, NamedScenario};
 use crate::cli::shared::console::{Console, Format, ResultFile};
 use crate::cli::shared::exit::{CommandResult, Exit};
 
-/// List scenarios, properties and kinds of faults
+/// List scenarios, properties, exemptions and kinds of faults
 #[derive(Args, Debug)]
 pub(crate) struct List {
     #[command(flatten)]
@@ -37,6 +38,11 @@ fn text() -> String {
     for row in Property::ALL.chunks(6) {
         line(format!("  {}", row.iter().map(|property| property.name()).collect::<Vec<_>>().join(", ")));
     }
+    line("\nexemptions (--strict turns off those with a *)".to_string());
+    for exemption in Exemption::ALL {
+        let name = format!("{}{}", exemption.name(), if exemption.is_counted() { "*" } else { "" });
+        line(format!("  {name:<21} {}: {}", exemption.class().name(), exemption.reason()));
+    }
     line(format!("\nconsistency levels used by requests\n  {}", levels().join(", ")));
     line("\nkinds of faults (--faults)".to_string());
     for row in FaultKind::ALL.chunks(10) {
@@ -54,8 +60,11 @@ fn object() -> String {
         NamedScenario::all().map(|scenario| json!({"name": scenario.name(), "about": scenario.about()})).collect();
     let properties: Vec<_> = Property::ALL.iter().map(|property| property.name()).collect();
     let faults: Vec<_> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
+    let describe = |it: &Exemption| json!({"name": it.name(), "class": it.class().name(), "counted": it.is_counted(), "reason": it.reason()});
+    let exemptions: Vec<_> = Exemption::ALL.iter().map(describe).collect();
     let object = json!({
         "schema": "quorate.sim-list/1", "scenarios": scenarios, "properties": properties, "levels": levels(), "faults": faults,
+        "exemptions": exemptions,
     });
     format!("{object}\n")
 }

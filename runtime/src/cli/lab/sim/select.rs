@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::generate::Scenario;
-use quorate_sim::internal::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
+use quorate_sim::internal::{Exemption, REALISTIC, REALISTIC_ABOUT, generate_realistic};
 use quorate_sim::{GenerateOptions, Plan, Session, generate};
-use quorate_traces::{FaultKind, PlanTrace};
+use quorate_traces::{FaultKind, PlanTrace, WorkloadStep};
 
 use super::own_cluster::{self, OwnCluster};
 use crate::cli::lab::run_file::RunFile;
@@ -31,6 +31,9 @@ pub(crate) struct Selection {
     /// Simulate the members, regions, keyspaces and timeouts of this node configuration
     #[arg(long = "config", value_parser = own_cluster::parse, conflicts_with = "scenario", value_name = "FILE")]
     pub(crate) own_cluster: Option<OwnCluster>,
+    /// Fail where this exemption would excuse the store; see `quorate sim list`
+    #[arg(long, value_delimiter = ',', value_parser = Exemption::parse_strict, value_name = "NAME")]
+    pub(crate) strict: Vec<Exemption>,
 }
 
 /// A value of `--scenario`. [`Scenario`] is a released enum and cannot gain variants.
@@ -194,10 +197,12 @@ impl Selection {
     }
 
     pub(super) fn generate(&self, seed: u64) -> Plan {
-        match &self.own_cluster {
+        let mut plan = match &self.own_cluster {
             Some(cluster) => cluster.deployment.generate(seed, &self.options()),
             None => self.scenario.generator()(seed, &self.options()),
-        }
+        };
+        plan.directives.extend(self.strict.iter().map(|it| WorkloadStep::Strict(it.name().to_owned()).into()));
+        plan
     }
 
     /// Refuses a size for a cluster whose members are listed.
@@ -221,6 +226,7 @@ impl Selection {
             ("--faults", (self.faults.argument != "all").then(|| self.faults.argument.clone())),
         ];
         let flags = flags.into_iter().chain(self.set.iter().map(|setting| ("--set", Some(setting.to_string()))));
+        let flags = flags.chain(self.strict.iter().map(|exemption| ("--strict", Some(exemption.name().to_owned()))));
         flags.filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect()
     }
 
@@ -362,6 +368,7 @@ mod tests {
     #[test]
     fn selection_formats_flags_that_reproduce_it() {
         let selection = Selection {
+            strict: Vec::new(),
             scenario: NamedScenario::Released(Scenario::Disk),
             faults: "crash,network".parse().unwrap(),
             set: vec![Setting::Nodes(5), Setting::Ops(7)],

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use quorate_sim::Property;
-use quorate_sim::internal::pair_counts;
+use quorate_sim::internal::{ExemptionClass, Guarantee, exemption_counts, guarantee_counts, pair_counts};
 use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
@@ -86,6 +86,12 @@ fn count_violations(summary: &Summary) -> BTreeMap<&str, u64> {
     counts
 }
 
+/// Counts the seeds that first violated a guarantee. A report names it at the start of the description.
+fn count_violations_of(summary: &Summary, guarantee: Guarantee) -> u64 {
+    let names = summary.bad.iter().filter_map(|result| result.words.as_deref()?.split(':').next());
+    names.filter(|name| *name == guarantee.name()).count() as u64
+}
+
 /// Formats the summary as text. `verbose` lists every property, fault and coverage point.
 pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -> String {
     let SweepResults { summary, took, .. } = results;
@@ -118,6 +124,9 @@ pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -
     let more = if verbose { "" } else { " (-v for details)" };
     line(wrap(&[coverage(summary) + more]));
     line(wrap(&[properties(summary)]));
+    if let Some(excused) = excused_weaknesses(summary) {
+        line(wrap(&[excused]));
+    }
     if verbose {
         details(summary).into_iter().for_each(&mut line);
     }
@@ -154,8 +163,23 @@ fn properties(summary: &Summary) -> String {
         0 => String::new(),
         count => format!(", {count} never checked"),
     };
-    let violated: Vec<String> = violated.iter().map(|(name, seeds)| format!("{name} VIOLATED in {seeds}")).collect();
+    let describe = |(name, seeds): (&&str, &u64)| {
+        let own = Guarantee::ALL.iter().filter(|it| it.property().name() == *name);
+        let broken: Vec<&str> = own.filter(|it| count_violations_of(summary, **it) > 0).map(|it| it.name()).collect();
+        let guarantees = if broken.is_empty() { String::new() } else { format!(" ({})", broken.join(", ")) };
+        format!("{name} VIOLATED in {seeds}{guarantees}")
+    };
+    let violated: Vec<String> = violated.iter().map(describe).collect();
     [violated, vec![format!("{hold} properties hold{}{unchecked}", lying_disk_caveat(summary))]].concat().join(", ")
+}
+
+/// Lists the weaknesses of the store and the gaps of the model that some seed has met.
+fn excused_weaknesses(summary: &Summary) -> Option<String> {
+    let used: Vec<String> = exemption_counts(&summary.audit)
+        .filter(|(it, runs)| *runs > 0 && matches!(it.class(), ExemptionClass::Weakness | ExemptionClass::ModelGap))
+        .map(|(exemption, runs)| format!("{} in {}", exemption.name(), units::seeds(runs)))
+        .collect();
+    (!used.is_empty()).then(|| format!("excused: {}", used.join(", ")))
 }
 
 /// Returns a qualifier for properties that were not checked after a disk silently lost synced data.
@@ -192,18 +216,23 @@ fn coverage(summary: &Summary) -> String {
     )
 }
 
-/// Returns one line per property, kind of fault, coverage point, and pair of an activity and an event.
+/// Returns one line per property, guarantee, exemption, kind of fault, coverage point, and pair of an activity and an event.
 fn details(summary: &Summary) -> Vec<String> {
     let violated = count_violations(summary);
-    let properties = Property::ALL.iter().map(|property| match violated.get(property.name()) {
-        None => match summary.audit.runs_that_checked(*property) {
-            0 => format!("  property  {} was never checked", property.name()),
-            runs => {
-                let percent = 100.0 * runs as f64 / summary.seeds as f64;
-                format!("  property  {} holds, checked in {percent:.1}% of the runs", property.name())
-            }
-        },
-        Some(seeds) => format!("  property  {} VIOLATED in {seeds}", property.name()),
+    let result = |runs: u64, violations: u64| match (runs, violations) {
+        (_, 1..) => format!("VIOLATED in {violations}"),
+        (0, 0) => "was never checked".to_owned(),
+        (_, 0) => format!("holds, checked in {:.1}% of the runs", 100.0 * runs as f64 / summary.seeds as f64),
+    };
+    let properties = Property::ALL.iter().map(|property| {
+        let violations = violated.get(property.name()).copied().unwrap_or(0);
+        format!("  property  {} {}", property.name(), result(summary.audit.runs_that_checked(*property), violations))
+    });
+    let guarantees = guarantee_counts(&summary.audit).map(|(guarantee, runs)| {
+        format!("  guarantee {} {}", guarantee.name(), result(runs, count_violations_of(summary, guarantee)))
+    });
+    let exemptions = exemption_counts(&summary.audit).map(|(it, runs)| {
+        format!("  exemption {} ({}) applied in {}", it.name(), it.class().name(), units::seeds(runs))
     });
     let planned = summary.audit.kinds().filter(|(_, count)| count.planned > 0);
     let faults = planned.map(|(kind, count)| {
@@ -222,7 +251,7 @@ fn details(summary: &Summary) -> Vec<String> {
         let count = if count == 0 { "never".to_owned() } else { grouped(count) };
         format!("  pair      {count:>9}  {event} during {activity}")
     });
-    properties.chain(faults).chain(never).chain(points).chain(pairs).collect()
+    properties.chain(guarantees).chain(exemptions).chain(faults).chain(never).chain(points).chain(pairs).collect()
 }
 
 fn names(kinds: &[FaultKind]) -> String {
@@ -276,6 +305,10 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         .collect();
     let checked: BTreeMap<&str, u64> =
         Property::ALL.iter().map(|property| (property.name(), summary.audit.runs_that_checked(*property))).collect();
+    let guarantees: BTreeMap<&str, u64> =
+        guarantee_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
+    let exemptions: BTreeMap<&str, u64> =
+        exemption_counts(&summary.audit).map(|(it, runs)| (it.name(), runs)).collect();
     let verdict = last_line(run, results);
     json!({
         "t": "summary", "schema": "quorate.sim/1",
@@ -287,6 +320,8 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "digest": format!("q:{:016x}", summary.digest), "run_twice": results.verified,
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered, "checked": checked,
+        "guarantees": guarantees,
+        "exemptions": exemptions,
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
         "situations": summary.audit.situations(),
         "pairs": pair_counts(&summary.audit).collect::<Vec<_>>(),

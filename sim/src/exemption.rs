@@ -1,0 +1,192 @@
+//! Exemptions: the failures that an oracle excuses, and the situations that no run has.
+//!
+//! An oracle that tolerates a failure reports it all the same, with `Excusable::excused_by`. A sweep thus counts the
+//! runs in which the store really failed, and a plan with [`quorate_traces::WorkloadStep::Strict`] fails there. The world
+//! asks `Context::is_exempt` before it leaves out a fault or a check.
+//!
+//! A failing seed ends in a fix of the store, a more exact oracle, or a row in this table.
+
+use serde::{Deserialize, Serialize};
+
+/// Why an exemption exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExemptionClass {
+    /// No store could do better.
+    Impossible = 1,
+    /// The manual states the limit, and it is intended.
+    Stated,
+    /// The store should do better. The corpus has a trace that fails without the exemption.
+    Weakness,
+    /// The simulator differs from the server.
+    ModelGap,
+}
+
+impl ExemptionClass {
+    /// Returns the name used in output.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Impossible => "impossible",
+            Self::Stated => "stated limit",
+            Self::Weakness => "weakness",
+            Self::ModelGap => "model gap",
+        }
+    }
+}
+
+/// Defines `Exemption` from a table. Each entry has a reason (exactly one line, also shown to users), a variant, a name,
+/// a class, and either `counted`, if it takes effect at some step of a run, or `fixed`, if it is built into every run.
+macro_rules! exemptions {
+    ($(#[doc = $reason:literal] $exemption:ident $name:literal $class:ident $scope:ident,)*) => {
+        /// Something that the simulator does not require of the store.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Exemption {
+            $(#[doc = $reason] $exemption,)*
+        }
+
+        impl Exemption {
+            /// Every exemption.
+            pub const ALL: &'static [Self] = &[$(Self::$exemption,)*];
+
+            /// Returns the name used in output, traces and `--strict`.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$exemption => $name,)*
+                }
+            }
+
+            /// Returns what is excused, and why.
+            pub fn reason(self) -> &'static str {
+                match self {
+                    $(Self::$exemption => $reason.trim_start(),)*
+                }
+            }
+
+            /// Returns the class.
+            pub fn class(self) -> ExemptionClass {
+                match self {
+                    $(Self::$exemption => ExemptionClass::$class,)*
+                }
+            }
+
+            /// Returns whether sweeps count it, and a plan can turn it off.
+            pub fn is_counted(self) -> bool {
+                match self {
+                    $(Self::$exemption => exemptions!(@ $scope),)*
+                }
+            }
+        }
+    };
+    (@ counted) => { true };
+    (@ fixed) => { false };
+}
+
+exemptions! {
+    /// A disk has lost durable data without any sign. That excuses its node, its keys, all chain keys, and findings without a key.
+    UndetectedLoss "undetected-loss" Impossible counted,
+    /// An operator has given up a majority with `recover`, which may lose any write.
+    ForcedRecovery "forced-recovery" Impossible counted,
+    /// Reads need not return a write once the disks that had to hold it are damaged.
+    LostHolders "lost-holders" Impossible counted,
+    /// A session read fails if the replicas that it can reach are behind its context.
+    SessionBehind "session-behind" Impossible counted,
+    /// A run that must stay live damages only a minority of each replica set.
+    DamagedMajority "damaged-majority" Impossible fixed,
+    /// Single requests, elections and failure detection have deadlines only if the delays of the hardware are bounded.
+    UnboundedDelay "unbounded-delay" Impossible fixed,
+    /// A read need not see a write if their quorums need not meet.
+    DisjointQuorums "disjoint-quorums" Impossible fixed,
+
+    /// A move by `down_after` loses the writes that only the absent member had to hold.
+    SkippedSource "skipped-source" Stated counted,
+    /// Bit rot in the last batch of a WAL, or in its commit marker, looks like a torn write.
+    TailRot "tail-rot" Stated counted,
+    /// A bootstrap needs every member, so no disk is lost before it ends.
+    Bootstrap "bootstrap" Stated counted,
+    /// A slow `lww` write is indeterminate if it meets a version that is later by more than the clocks may differ.
+    OvertakenWrite "overtaken-write" Stated counted,
+    /// A fallback replica refuses writes once its hint quota is used up.
+    HintQuota "hint-quota" Stated counted,
+    /// A forwarded write is indeterminate if the table of retries has evicted a later one.
+    EvictedRetry "evicted-retry" Stated counted,
+    /// Runs with read leases have clock rates within 1%. The scenario `slow-clock` shows what happens otherwise.
+    LeaseClocks "lease-clocks" Stated fixed,
+    /// A value may expire early or late by the error of the clocks.
+    TtlError "ttl-error" Stated fixed,
+
+    /// Damage to a tree is a range of rows, never a file, an overwritten version or the node's own metadata.
+    RowDamage "row-damage" ModelGap fixed,
+    /// A tree needs no space to compact, and never stalls writes.
+    TreeSpace "tree-space" ModelGap fixed,
+    /// Nodes have no addresses, and neither dial nor authenticate each other.
+    Dialling "dialling" ModelGap fixed,
+    /// Clients call the node directly, without RESP, scripts, pipelines or the Rust client.
+    RequestPath "request-path" ModelGap fixed,
+    /// A simulated operator readmits a member that has lost its disk, in place of `replace_after`.
+    ReplaceAfter "replace-after" ModelGap fixed,
+    /// Runs are short, so GC and expiry must finish only once the cluster is idle.
+    ShortRuns "short-runs" ModelGap fixed,
+    /// A monotonic clock continues across a restart.
+    MonotonicClock "monotonic-clock" ModelGap fixed,
+    /// No run limits the rate of rebuilds, and the order of hint replay is checked only without anti-entropy.
+    RepairPacing "repair-pacing" ModelGap fixed,
+    /// An old build is today's code at an older cluster version, and an added keyspace of another mode gets no requests.
+    OldBuilds "old-builds" ModelGap fixed,
+}
+
+impl Exemption {
+    /// Returns the exemption of this name, for a plan that turns it off.
+    ///
+    /// # Errors
+    /// Returns a message if there is none, or if it is built into every run.
+    pub fn parse_strict(name: &str) -> Result<Self, String> {
+        match Self::ALL.iter().find(|exemption| exemption.name() == name) {
+            Some(exemption) if exemption.is_counted() => Ok(*exemption),
+            Some(_) => Err(format!("the exemption '{name}' is built into every run, and cannot be turned off")),
+            None => Err(format!("unknown exemption '{}'; see: quorate sim list", name.escape_debug())),
+        }
+    }
+}
+
+/// A set of exemptions, as a bit mask.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExemptionSet(u64);
+
+const _: () = assert!(Exemption::ALL.len() <= u64::BITS as usize);
+
+impl ExemptionSet {
+    pub(crate) fn with(self, exemption: Exemption) -> Self {
+        Self(self.0 | 1 << exemption as u32)
+    }
+
+    pub(crate) fn contains(self, exemption: Exemption) -> bool {
+        self.with(exemption) == self
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = Exemption> {
+        Exemption::ALL.iter().copied().filter(move |exemption| self.contains(*exemption))
+    }
+}
+
+/// The exemptions that a run may use, and those that it has used.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Exemptions {
+    pub(crate) allowed: ExemptionSet,
+    pub(crate) used: ExemptionSet,
+}
+
+impl Exemptions {
+    pub(crate) fn without(strict: &[String]) -> Self {
+        let allowed = Exemption::ALL.iter().copied().filter(|it| strict.iter().all(|name| name != it.name()));
+        Self { allowed: allowed.fold(ExemptionSet::default(), ExemptionSet::with), used: ExemptionSet::default() }
+    }
+
+    /// Counts a use of `exemption`. Returns false if the plan has turned it off.
+    pub(crate) fn apply(&mut self, exemption: Exemption) -> bool {
+        assert!(exemption.is_counted(), "an exemption that a step applies must be listed as counted");
+        let is_allowed = self.allowed.contains(exemption);
+        if is_allowed {
+            self.used = self.used.with(exemption);
+        }
+        is_allowed
+    }
+}

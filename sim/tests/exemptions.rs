@@ -1,0 +1,48 @@
+//! Pins the list of exemptions, and checks that each weakness of the store is still there.
+
+use quorate_sim::internal::{Exemption, ExemptionClass, exemption_counts};
+use quorate_sim::{GenerateOptions, VerdictWord, generate, run};
+use quorate_traces::WorkloadStep;
+use quorate_traces::corpus::load_all;
+use std::path::Path;
+
+#[test]
+fn manual_lists_exactly_the_exemptions() {
+    let row = |it: &Exemption| {
+        let counted = if it.is_counted() { "yes" } else { "no" };
+        format!("| `{}` | {} | {counted} | {} |", it.name(), it.class().name(), it.reason())
+    };
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/exemptions.md")).unwrap();
+    let listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `")).collect();
+    let expected: Vec<String> = Exemption::ALL.iter().map(row).collect();
+    assert!(listed == expected, "exemptions.md must have these rows:\n{}", expected.join("\n"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_weakness_has_a_trace_that_passes_only_with_it() {
+    let traces = load_all(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus"))).unwrap();
+    let weaknesses: Vec<_> = Exemption::ALL.iter().filter(|it| it.class() == ExemptionClass::Weakness).collect();
+    assert!(weaknesses.len() <= 3, "fix one weakness before you excuse another");
+
+    for &weakness in weaknesses {
+        let strict = WorkloadStep::Strict(weakness.name().to_owned()).into();
+        let found = traces.iter().map(|it| &it.trace.plan).find(|plan| plan.directives.contains(&strict));
+        let mut plan = found.unwrap_or_else(|| panic!("no trace turns off {}", weakness.name())).clone();
+        assert_eq!(run(&plan).verdict, VerdictWord::Violation, "{} is fixed; remove its row", weakness.name());
+
+        plan.directives.retain(|directive| *directive != strict);
+        let report = run(&plan);
+        assert_eq!(report.verdict, VerdictWord::Ok, "{:?}", report.first());
+        assert!(exemption_counts(&report.audit).any(|count| count == (weakness, 1)));
+    }
+}
+
+#[test]
+fn plan_cannot_turn_off_an_unknown_or_built_in_exemption() {
+    for (name, message) in [("nonsense", "unknown exemption"), ("request-path", "cannot be turned off")] {
+        let mut plan = generate(0, &GenerateOptions::default());
+        plan.directives.push(WorkloadStep::Strict(name.to_owned()).into());
+        assert!(run(&plan).first().unwrap().words.contains(message));
+    }
+}
