@@ -32,7 +32,7 @@ impl Oracles {
             Observation::Started { recovered: true, .. } => &[UniqueBoots, JustifiedFencing],
             Observation::DiskReplaced { is_empty: false, .. } => &[RollbackDetection],
             Observation::Time { .. } if self.election.has_deadline() => &[ElectionBound],
-            Observation::Chain(ChainEvent::Committed { update: Some(update), .. }) => match update.expires_at() {
+            Observation::Chain(ChainEvent::Committed { update: Some(update), .. }) => match update.expiry {
                 Some(_) => &[ChainModel, ChainExpiry, ChainDeadlines, ChainSweep],
                 None => &[ChainModel],
             },
