@@ -17,6 +17,7 @@ data:
     # Never change this list, not even to add or remove a replica.
     initial_members = "quorate-0,quorate-1,quorate-2"
     replace_after = "5s"
+    chain_members_min = 2
     secret_file = "/etc/quorate-secrets/cluster-secret"
     peer_auth = "require"
 

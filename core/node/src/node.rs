@@ -4,6 +4,7 @@ mod inputs;
 pub mod saved;
 
 use crate::cluster::Metadata;
+use crate::cluster::availability::WriteLimits;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::FenceReason;
 use crate::io::message::Sender;
@@ -35,6 +36,7 @@ use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
 use crate::state::context::NodeState;
+use crate::state::faulty_disks::FaultyDisks;
 use crate::state::full_disks::FullDisks;
 use crate::state::history::Recoveries;
 use crate::state::lease_guard::LeaseGuard;
@@ -49,6 +51,7 @@ use crate::state::restart::{Restart, Service};
 use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::state::window::StreamWindows;
+use crate::state::write_times::WriteTimes;
 use crate::types::chain_position::ChainPosition;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{
@@ -196,6 +199,10 @@ impl Node {
             stream_windows: StreamWindows::new(),
             full_disks: FullDisks::default(),
             outages: Outages::default(),
+            write_times: WriteTimes::default(),
+            faulty_disks: FaultyDisks::default(),
+            unstored_chains: BTreeMap::new(),
+            chain_members_min: 1,
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -343,6 +350,21 @@ impl Node {
         }
     }
 
+    /// Returns what this node knows to stand in the way of writes, for the status.
+    pub fn write_limits(&self) -> WriteLimits {
+        let Role::Initialized(node) = &self.role else { return WriteLimits::default() };
+        WriteLimits {
+            full_disks: self.full_disks(),
+            faulty_disks: node.shared.faulty_disks.members().collect(),
+            chain_members_min: node.shared.chain_members_min,
+        }
+    }
+
+    /// Returns whether clients should avoid this node, because its disk has failed, hangs or is much slower than others.
+    pub fn has_faulty_disk(&self) -> bool {
+        matches!(&self.role, Role::Initialized(node) if node.shared.has_faulty_disk())
+    }
+
     /// Returns the storage reads whose request has timed out. The host may fail them instead of executing them.
     pub fn expired_reads(&self) -> Vec<StoreToken> {
         match &self.role {
@@ -460,6 +482,13 @@ impl Node {
     pub fn set_down_after(&mut self, down_after: Duration) {
         if let Role::Initialized(node) = &mut self.role {
             node.shared.down_after = down_after;
+        }
+    }
+
+    /// Sets the fewest members with which a chain acknowledges a write, unless it has fewer replicas. The default is one.
+    pub fn set_chain_members_min(&mut self, members: u8) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.chain_members_min = members;
         }
     }
 

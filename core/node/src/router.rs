@@ -7,8 +7,8 @@ use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::input::{Input, Request};
 use crate::io::message::scan::RowsReply;
 use crate::io::message::{
-    Body, ConfigLogMessage, DiskMessage, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message,
-    ScanMessage, Sender,
+    Body, ConfigLogMessage, ConfigurationMessage, DiskMessage, ForwardMessage, HintMessage, IdentityMessage,
+    MembershipMessage, Message, ScanMessage, Sender,
 };
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::Timer;
@@ -19,6 +19,7 @@ use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
 use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::DataLoss;
+use crate::protocol::disk_health;
 use crate::protocol::disk_space;
 use crate::protocol::gc::Gc;
 use crate::protocol::hints::{self, Hints};
@@ -116,6 +117,10 @@ impl Protocols {
                 disk_space::on_report(cx, cx.shared.me, is_full);
                 self.chain.on_disk_changed(cx);
             }
+            Input::DiskFailed => {
+                disk_health::on_failed(cx);
+                self.chain.on_disk_health(cx);
+            }
             Input::ClientGone { call } => {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
@@ -188,6 +193,7 @@ impl Protocols {
             cx.set_durable_position(synced);
         }
         cx.shared.merkle.on_completed(token, &outcome);
+        cx.shared.write_times.on_completed(token, &outcome, cx.now.monotonic);
         self.on_stored(cx, token, outcome);
         self.end_input(cx, matches!(token.owner, Owner::Identity | Owner::Configuration));
     }
@@ -305,6 +311,9 @@ impl Protocols {
                 }
             }
             Body::Configuration(message) => {
+                if let ConfigurationMessage::Newer { config } = &message {
+                    self.chain.on_newer_config(cx, config);
+                }
                 if let Some(configured) = self.configuration.on_message(cx, from, message) {
                     self.coordinator.on_replica_configured(cx, &configured);
                     self.scan_coordinator.on_replica_configured(cx, &configured);
@@ -342,7 +351,13 @@ impl Protocols {
             }
             Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
             Body::Stream(message) => self.streams.on_message(cx, from, message),
-            Body::Disk(DiskMessage::Space { is_full }) => disk_space::on_report(cx, from, is_full),
+            Body::Disk(DiskMessage::Space { is_full, health }) => {
+                disk_space::on_report(cx, from, is_full);
+                if let Some(health) = health {
+                    disk_health::on_report(cx, from, health);
+                    self.chain.on_disk_health(cx);
+                }
+            }
             Body::Disk(DiskMessage::Discard { of, key }) => self.chain.on_discard(cx, of, key),
             Body::Overlap(message) => self.chain.on_overlap_message(cx, from, message),
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
@@ -520,6 +535,15 @@ impl Protocols {
                     let hint_steps = self.hints.overflow_partitions(&written_off);
                     self.data_loss.write_off(cx, written_off, hint_steps);
                 }
+            }
+            // A node that may not send messages has nothing to compare its disk with.
+            Timer::DiskHealth
+                if matches!(self.identity.status(), IdentityStatus::Starting | IdentityStatus::Blank(_)) => {}
+            Timer::DiskHealth => {
+                if disk_health::on_timeout(cx) {
+                    self.identity.rewrite_boot(cx);
+                }
+                self.chain.on_disk_health(cx);
             }
             Timer::PrefixCheck => self.check_prefix(cx),
             Timer::Scan => self.scan_coordinator.on_timeout(cx, is_serving),

@@ -64,6 +64,6 @@ pub mod internal {
             GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, LogEntry, MemberStatus, NewcomerStatus,
             NodeDetails, PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats, StatusDocument,
         };
-        pub use crate::observe::availability::Availability;
+        pub use quorate_node::cluster::availability::Availability;
     }
 }

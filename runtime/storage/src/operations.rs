@@ -41,6 +41,9 @@ pub trait Operations {
     /// Returns whether writes that need space are rejected.
     fn is_disk_full(&self) -> bool;
 
+    /// Returns whether an I/O error has stopped all writes until the next start.
+    fn has_disk_failed(&self) -> bool;
+
     /// Reports the disk version that the data directory durably records, so that the engine may use its formats.
     fn on_disk_version(&self, version: ClusterVersion);
 }
@@ -99,6 +102,10 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
 
     fn is_disk_full(&self) -> bool {
         matches!(self, Self::Disk(store) if store.rejects_values())
+    }
+
+    fn has_disk_failed(&self) -> bool {
+        matches!(self, Self::Disk(store) if store.is_stopped())
     }
 
     fn on_disk_version(&self, version: ClusterVersion) {

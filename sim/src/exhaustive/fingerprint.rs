@@ -24,6 +24,7 @@ const IGNORED_FIELDS: &[&str] = &[
     "stores_issued",
     "timers",
     "clock_skew",
+    "write_times",
 ];
 const IGNORED_TYPES: &[&str] = &["Instant", "StoreToken"];
 

@@ -18,6 +18,7 @@
 
 mod amend;
 mod amendment;
+pub mod availability;
 mod balance;
 mod census;
 mod chain;

@@ -92,6 +92,8 @@ pub enum Input {
     DiskVersionRaised(ClusterVersion),
     /// The disk has begun (`true`) or ceased to reject values for lack of space. A node starts with space.
     DiskFull(bool),
+    /// The store has stopped writing after an I/O error. It fails every write until the node restarts.
+    DiskFailed,
 }
 
 /// A client request.

@@ -46,6 +46,8 @@ pub enum Timer {
     Gc,
     /// Issues the next step of the index backfill.
     Backfill,
+    /// Checks how long the disk takes for a write.
+    DiskHealth,
 }
 
 /// Timers of the identity protocol.
@@ -208,7 +210,7 @@ impl From<HintTimer> for Timer {
 }
 
 /// Number of protocols with timers. Each has at most `KINDS_MAX` kinds of timer.
-const PROTOCOLS: usize = 17;
+const PROTOCOLS: usize = 18;
 const KINDS_MAX: usize = 3;
 
 /// The location of a timer's deadline.
@@ -240,6 +242,7 @@ impl Timer {
             Self::Stream => Slot::Single(14, 0),
             Self::Gc => Slot::Single(15, 0),
             Self::Backfill => Slot::Single(16, 0),
+            Self::DiskHealth => Slot::Single(17, 0),
         }
     }
 }

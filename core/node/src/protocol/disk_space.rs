@@ -26,7 +26,7 @@ pub(crate) fn on_report(cx: &mut Context<'_>, member: NodeId, is_full: bool) {
     }
     if member == cx.shared.me && cx.shared.cluster.version() >= ClusterVersion(3) {
         let peers: Vec<NodeId> = cx.shared.accepted_peers.keys().copied().collect();
-        peers.into_iter().for_each(|peer| cx.send(peer, Body::Disk(DiskMessage::Space { is_full })));
+        peers.into_iter().for_each(|peer| cx.send(peer, Body::Disk(DiskMessage::Space { is_full, health: None })));
     }
 }
 

@@ -32,6 +32,7 @@ pub(crate) mod cleanup;
 pub(crate) mod config_apply;
 pub(crate) mod coordinator;
 pub(crate) mod data_loss;
+pub(crate) mod disk_health;
 pub(crate) mod disk_space;
 pub(crate) mod gc;
 pub(crate) mod hints;

@@ -174,6 +174,12 @@ impl Replica {
                 {
                     return;
                 }
+                // The writes before a hung disk would pile up until this node had no room for its own clients.
+                if cx.shared.has_faulty_disk()
+                    && cx.shared.write_times.waiting(cx.instant()) > cx.shared.config.request_timeout
+                {
+                    return sometimes!(cx, "replica: a write to a hung disk is dropped");
+                }
                 // The reply to the first copy answers this one too. A fallback's copy may name other replicas.
                 if WriteId::of(from, round).is_some_and(|id| !self.writes.insert(id)) && more.is_empty() {
                     return sometimes!(cx, "replica: a resent write joins the one that waits for the disk");

@@ -1,11 +1,12 @@
 //! Node state shared by all protocols, and the [`Context`] through which they access it and emit effects.
 
-use crate::cluster::{ClusterState, ClusterVersion};
+use crate::cluster::{ClusterState, ClusterVersion, PartitionConfig};
 use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
 use crate::io::message::{Body, Message, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
-use crate::io::timers::Timers;
+use crate::io::timers::{Timer, Timers};
 use crate::state::clock_skew::ClockSkew;
+use crate::state::faulty_disks::{self, FaultyDisks};
 use crate::state::full_disks::FullDisks;
 use crate::state::history::{History, Recoveries};
 use crate::state::lease_guard::LeaseGuard;
@@ -20,6 +21,7 @@ use crate::state::restart::Restart;
 use crate::state::round_trips::RoundTrips;
 use crate::state::timestamps::TimestampAllocator;
 use crate::state::window::{Link, StreamWindows};
+use crate::state::write_times::WriteTimes;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
@@ -87,12 +89,22 @@ pub(crate) struct NodeState {
     pub(crate) stream_windows: StreamWindows,
     pub(crate) full_disks: FullDisks,
     pub(crate) outages: Outages,
+    pub(crate) write_times: WriteTimes,
+    pub(crate) faulty_disks: FaultyDisks,
+    /// See `protocol/chain/faulty_disk.rs`.
+    pub(crate) unstored_chains: BTreeMap<PartitionRef, PartitionConfig>,
+    /// See [`crate::Node::set_chain_members_min`].
+    pub(crate) chain_members_min: u8,
 }
 
 impl NodeState {
     /// Returns whether an epoch is in the same history of the configuration log as the applied changes.
     pub(crate) fn is_own_history(&self, epoch: Epoch) -> bool {
         History::of(epoch, &self.config) == History::of(self.cluster.epoch(), &self.config)
+    }
+
+    pub(crate) fn has_faulty_disk(&self) -> bool {
+        self.faulty_disks.contains(self.me)
     }
 
     /// Returns whether a node is in this node's region.
@@ -204,8 +216,21 @@ impl Context<'_> {
         if self.shared.next_expiry.on_issued(&op) {
             self.arm_expiry_timer();
         }
+        if matches!(op, StoreOp::Apply { .. }) {
+            self.shared.write_times.on_issued(token, self.now.monotonic);
+            self.schedule_disk_check();
+        }
         self.effects.push(Effect::Store { token, op });
         token
+    }
+
+    /// Sets the timer of `protocol/disk_health.rs`, unless it is set.
+    pub(crate) fn schedule_disk_check(&mut self) {
+        if !self.shared.timers.is_set(Timer::DiskHealth) && self.shared.cluster.version() >= ClusterVersion(3) {
+            self.shared
+                .timers
+                .set(Timer::DiskHealth, self.now.monotonic + faulty_disks::check_interval(&self.shared.config));
+        }
     }
 
     /// Sets the timer for the earliest time at which an expired value may be removed.

@@ -3,6 +3,7 @@
 pub(crate) mod clock_skew;
 pub(crate) mod clocks;
 pub(crate) mod context;
+pub(crate) mod faulty_disks;
 pub(crate) mod full_disks;
 pub(crate) mod history;
 pub(crate) mod lease_guard;
@@ -17,3 +18,4 @@ pub(crate) mod restart;
 pub(crate) mod round_trips;
 pub(crate) mod timestamps;
 pub(crate) mod window;
+pub(crate) mod write_times;

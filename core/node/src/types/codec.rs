@@ -2,9 +2,11 @@
 
 use alloc::vec;
 use bytes::Bytes;
+use core::fmt;
+use core::marker::PhantomData;
 use postcard::ser_flavors::Size;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Returns the encoded size of a value in bytes.
 pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
@@ -23,6 +25,35 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 /// only if no bytes remain.
 pub(crate) fn take_if_present<T: DeserializeOwned + Default>(bytes: &[u8]) -> Option<(T, &[u8])> {
     if bytes.is_empty() { Some((T::default(), bytes)) } else { postcard::take_from_bytes(bytes).ok() }
+}
+
+/// Reads a part that an earlier release did not have. It is the default if no bytes remain; any other error is an error.
+///
+/// Serde cannot ask for the end of the input. The part is therefore saved as a tuple of one, which costs no byte, and
+/// whose length postcard reports as unknown exactly if the input is empty.
+pub(crate) fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    struct Part<T> {
+        is_binary: bool,
+        part: PhantomData<T>,
+    }
+
+    impl<'de, T: Deserialize<'de> + Default> Visitor<'de> for Part<T> {
+        type Value = T;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an appended part")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut tuple: A) -> Result<T, A::Error> {
+            if self.is_binary && tuple.size_hint().is_none() {
+                return Ok(T::default());
+            }
+            tuple.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))
+        }
+    }
+
+    let is_binary = !from.is_human_readable();
+    from.deserialize_tuple(1, Part { is_binary, part: PhantomData })
 }
 
 /// Stores a value as an option that is `None` for its default.

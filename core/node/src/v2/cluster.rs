@@ -170,6 +170,8 @@ pub(super) enum Extension {
     Fence(Vec<Fence>),
     /// The host reports whether the disk is full. An input only.
     DiskFull(bool),
+    /// The host reports that the disk has failed. An input only.
+    DiskFailed,
 }
 
 impl Extension {
@@ -186,7 +188,7 @@ impl Extension {
             Self::Amend { planned_at, amendment } => Some(new::Change::Amend { planned_at, amendment }),
             Self::Confirm { node, round, is_empty } => Some(new::Change::ConfirmPrefix { node, round, is_empty }),
             Self::Fence(fences) => Some(new::Change::RaiseFloors(fences)),
-            Self::DiskRaised(_) | Self::DiskFull(_) => None,
+            Self::DiskRaised(_) | Self::DiskFull(_) | Self::DiskFailed => None,
         }
     }
 }

@@ -111,6 +111,7 @@ mirror! {
         New::Propose { change } => Old::Propose { change: change.into() },
         New::DiskVersionRaised(version) => Old::disk_version_raised(version),
         New::DiskFull(is_full) => Old::Propose { change: Extension::DiskFull(is_full).seal() },
+        New::DiskFailed => Old::Propose { change: Extension::DiskFailed.seal() },
     }
 }
 
@@ -126,6 +127,7 @@ fn proposal(change: Change) -> input::Input {
     match extension {
         Some(Extension::DiskRaised(version)) => input::Input::DiskVersionRaised(version),
         Some(Extension::DiskFull(is_full)) => input::Input::DiskFull(is_full),
+        Some(Extension::DiskFailed) => input::Input::DiskFailed,
         Some(Extension::Amend { .. } | Extension::Confirm { .. } | Extension::Fence(_)) | None => {
             input::Input::Propose { change: change.into() }
         }

@@ -174,13 +174,14 @@ impl Status {
     }
 
     /// Returns the name and result of each readiness check, in the order in which they pass during startup.
-    fn checks(&self) -> [(&'static str, bool); 6] {
+    fn checks(&self) -> [(&'static str, bool); 7] {
         let state = self.metrics.node_state();
         [
             ("storage-open", self.storage_open.load(Ordering::Relaxed)),
             ("wal-replayed", self.log_replayed.load(Ordering::Relaxed)),
             ("ring-epoch-known", self.metrics.epoch.get() > 0),
             ("joined", state == NodeState::Draining || self.metrics.is_ready_for_clients()),
+            ("disk-working", !self.metrics.bad_disks().is_local_faulty),
             ("event-loop-running", self.is_alive(Instant::now())),
             ("not-draining", !self.draining.load(Ordering::Relaxed) && !self.cluster().has_handed_over()),
         ]

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use quorate_node::cluster::availability::failures_without;
 use quorate_node::types::id::NodeId;
 
 use super::Status;
@@ -50,10 +51,13 @@ pub(super) fn check(status: &Status, now: Instant) -> Result<String, String> {
             causes.push(format!("{} has {count} replicas that are not in sync", peer.name));
         }
     }
-    let names = metrics.full_disks();
-    let full: Vec<NodeId> = cluster.members().iter().filter(|it| names.contains(&it.name)).map(|it| it.id).collect();
-    causes.extend(names.iter().map(|name| format!("{name} has a full disk")));
-    let failures = cluster.failures_without_me(|member| serving.contains(&member), &full);
+
+    let disks = metrics.bad_disks();
+    causes.extend(disks.full.iter().map(|name| format!("{name} has a full disk")));
+    causes.extend(disks.faulty.iter().map(|name| format!("{name} has a failed, hung or slow disk")));
+
+    let me = cluster.members()[cluster.me()].id;
+    let failures = failures_without(cluster.state(), me, |member| serving.contains(&member), &disks.limits);
     if failures.is_empty() {
         return Ok(format!("without {name}, every keyspace and the Raft voters keep their quorums"));
     }

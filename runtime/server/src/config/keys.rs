@@ -213,6 +213,9 @@ sections! {
         /// The replicas of a member that has been down for this long move to other members. Set the same value on all
         /// members: the Raft leader and the target of a move each wait for it. 0s disables this; otherwise 5 s to 30 days.
         down_after: Span = Span::millis(0), OffOr(Span::millis(5_000)..=Span::millis(30 * 24 * 3_600_000));
+        /// Fewest members with which a chain acknowledges a write, unless it has fewer replicas; 1 to 15. With 1, the loss
+        /// of one disk can lose acknowledged writes. Set the same value on all members.
+        chain_members_min: u8 = 1, 1..=15;
         /// Highest cluster version that this node supports: 2, 3, or 0 for the newest. With 2, the cluster stays open to
         /// release 0.2.0 and to hosts built on `quorate-core`. It cannot lower the version of a data directory.
         version_max: u8 = 0, [0, 2, 3];
@@ -380,6 +383,7 @@ impl Sections {
     /// work together; `quorate cluster status` reports the difference.
     pub(crate) fn cluster_wide_settings(&self) -> BTreeMap<String, String> {
         let keys = [
+            ("cluster", "chain_members_min"),
             ("cluster", "down_after"),
             ("cluster", "replace_after"),
             ("cluster", "voters"),

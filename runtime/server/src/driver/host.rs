@@ -125,6 +125,7 @@ impl Host {
             rebuild_progress: Default::default(),
             inputs: 0,
             failed: false,
+            is_disk_failure_reported: false,
             should_transfer_leadership: false,
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
@@ -208,9 +209,12 @@ impl Host {
         self.driver.borrow_mut().replace_after = after;
     }
 
-    /// Sets `cluster.down_after`. A node recording that has already begun would no longer replay.
-    pub(crate) fn set_down_after(&self, after: Duration) {
-        self.driver.borrow_mut().node.set_down_after(after);
+    /// Sets `cluster.down_after` and `cluster.chain_members_min`. A node recording that has already begun would no longer
+    /// replay.
+    pub(crate) fn configure_outages(&self, down_after: Duration, chain_members_min: u8) {
+        let node = &mut self.driver.borrow_mut().node;
+        node.set_down_after(down_after);
+        node.set_chain_members_min(chain_members_min);
     }
 
     /// Sets the age from which tombstones are collected, and the limit on incoming rebuilds in bytes per second. Zero

@@ -17,8 +17,8 @@
 //! the iteration ends, because the first of them wakes the task that ends it, which then queues behind the rest.
 //!
 //! Storage operations that complete immediately (reads) return to the node through a queue, never by recursion. The
-//! clock is read once for the inputs that have arrived together (see `clock`). After a disk failure nothing more is
-//! delivered, sent or answered: the process exits, and the node recovers from its durable state.
+//! clock is read once for the inputs that have arrived together (see `clock`). After a failed write the node runs on,
+//! and stores nothing more. If it loses its data directory, nothing more is delivered, sent or answered, and the process exits.
 
 mod accept;
 mod admission;
@@ -136,6 +136,7 @@ struct Driver {
     rebuild_progress: rebuild_progress::RebuildProgress,
     inputs: u64,
     failed: bool,
+    is_disk_failure_reported: bool,
     /// Whether to start a leadership transfer, because this node is the leader and is shutting down.
     should_transfer_leadership: bool,
     /// Delay after which a member that lost its disk is readmitted automatically. Zero disables this.

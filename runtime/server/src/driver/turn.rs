@@ -223,13 +223,16 @@ impl Driver {
         Ok(())
     }
 
-    /// Tells the node when its disk fills up or has space again, and the endpoints which members' disks are full.
+    /// Tells the node when its disk fails, fills up or has space again, and the endpoints which members' disks are bad.
     fn exchange_disk_states(&mut self) {
         let is_full = self.engine.is_disk_full();
         if self.node.sender().is_some() && self.node.full_disks().contains(&self.peers.me()) != is_full {
             self.feed(Input::DiskFull(is_full));
         }
-        self.cluster.set_full_disks(self.node.full_disks());
+        if self.engine.has_disk_failed() && !std::mem::replace(&mut self.is_disk_failure_reported, true) {
+            self.feed(Input::DiskFailed);
+        }
+        self.cluster.set_write_limits(self.node.write_limits());
     }
 
     /// Records how late the timer set for `set_for` fired.

@@ -3,10 +3,10 @@
 //! Health checks, `INFO`, metrics and the log all read this report, so they agree. The driver rewrites it on every
 //! change, and other threads take a copy. It is informational only: no decision depends on it.
 
-use super::availability::KeyspaceHealth;
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerLinkStats, PeerState};
 use quorate_console::format::format_elapsed;
+use quorate_node::cluster::availability::KeyspaceHealth;
 use quorate_storage::alarms::Alarm;
 use std::fmt;
 use std::time::{Duration, Instant};

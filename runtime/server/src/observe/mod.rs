@@ -1,6 +1,6 @@
 //! Observability: metrics, cluster health, request load, and bounded histories of epochs and log lines.
 
-pub(crate) mod availability;
+pub(crate) mod bad_disks;
 pub mod epoch_history;
 mod eviction;
 pub mod health;

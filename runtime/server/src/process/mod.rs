@@ -389,7 +389,7 @@ fn create_host(
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
     host.configure_maintenance(settings.sections.gc().delay.0, settings.sections.limits.rebuild_rate.0);
-    host.set_down_after(settings.sections.cluster.down_after.0);
+    host.configure_outages(settings.sections.cluster.down_after.0, settings.sections.cluster.chain_members_min);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     if is_durable {

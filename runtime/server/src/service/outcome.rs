@@ -201,7 +201,7 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
             ServiceError::new(
                 ErrorKind::Indeterminate,
                 "QUORUM",
-                format!("have {have} need {need} (indeterminate){clock}{}", metrics.full_disk_note()),
+                format!("have {have} need {need} (indeterminate){clock}{}", metrics.bad_disks().note()),
             )
         }
     })
@@ -238,9 +238,10 @@ fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> Serv
         Unavailable::Behind => {
             ("TRYAGAIN", "behind: no reachable replica has the version that this client has already seen".to_owned())
         }
-        Unavailable::TooManyRefusals { have, need } if !metrics.full_disk_note().is_empty() => {
-            ("QUORUM", format!("have {have} need {need} (the others refused{write_note}){}", metrics.full_disk_note()))
-        }
+        Unavailable::TooManyRefusals { have, need } if !metrics.bad_disks().note().is_empty() => (
+            "QUORUM",
+            format!("have {have} need {need} (the others refused{write_note}){}", metrics.bad_disks().note()),
+        ),
         // The node also gives this cause for a key whose prefix is being checked for a new keyspace.
         Unavailable::TooManyRefusals { have: 0, need: 1 } => {
             ("QUORUM", format!("have 0 need 1 (the others refused, or the key's keyspace is being added{write_note})"))
@@ -248,10 +249,14 @@ fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> Serv
         Unavailable::TooManyRefusals { have, need } => {
             ("QUORUM", format!("have {have} need {need} (the others refused{write_note})"))
         }
-        Unavailable::Silent { have, need } => (
-            "QUORUM",
-            format!("have {have} need {need} (cannot reach {}; nothing was done)", metrics.health().unreachable()),
-        ),
+        Unavailable::Silent { have, need } => {
+            // A chain below its minimum may lack members that are reachable.
+            let cause = match metrics.health().unreachable() {
+                members if members.is_empty() => "too few replicas serve".to_owned(),
+                members => format!("cannot reach {members}"),
+            };
+            ("QUORUM", format!("have {have} need {need} ({cause}; nothing was done){}", metrics.bad_disks().note()))
+        }
     };
     ServiceError::new(ErrorKind::Unavailable, prefix, message)
 }
@@ -367,7 +372,10 @@ mod tests {
     #[test]
     fn failed_write_names_the_full_disks() {
         let metrics = Metrics::new("", "", "");
-        metrics.set_full_disks(vec!["n2".to_owned(), "n3".to_owned()]);
+        metrics.set_bad_disks(crate::observe::bad_disks::BadDisks {
+            full: vec!["n2".to_owned(), "n3".to_owned()],
+            ..Default::default()
+        });
         let context = RequestContext::new(None, Consistency::Keyspace, false);
         for outcome in [Outcome::Unknown, Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 })] {
             let error = error(&ClientResponse::of(outcome, Version::ABSENT), &context, &metrics).unwrap();

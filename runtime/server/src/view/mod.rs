@@ -4,13 +4,11 @@
 //! [`Cluster::set_stats`]. Endpoints read it to find a key's replicas, the reachable members and the state of this
 //! node. It lives in an `Rc` on the node's thread, contains no protocol code and makes no decisions.
 
-mod availability;
 mod cluster_clients;
 mod host_names;
 mod member_changes;
 mod node_state;
 mod regions;
-mod stopping;
 mod topology;
 mod versions;
 
@@ -22,12 +20,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_node::IdentityStatus;
+use quorate_node::cluster::availability::{WriteLimits, keyspace_health};
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::types::id::{Key, NodeId};
 use quorate_node::types::keyspace::Versions;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster_identity::ClusterIdentity;
+use crate::observe::bad_disks::BadDisks;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
 use crate::observe::metrics::Metrics;
 use crate::peer::{PeerLinkStats, PeerState};
@@ -54,7 +54,7 @@ pub struct Cluster {
     peer_stats: RefCell<BTreeMap<NodeId, PeerLinkStats>>,
     /// The members that bootstrap is still waiting for.
     awaited: RefCell<Vec<NodeId>>,
-    full_disks: RefCell<Vec<NodeId>>,
+    write_limits: RefCell<WriteLimits>,
     /// Pending join and rejoin requests.
     pending_joins: RefCell<BTreeMap<NodeId, PendingJoin>>,
     /// This node's membership state, which determines whether it may serve requests.
@@ -97,7 +97,7 @@ impl Cluster {
             supported_versions: RefCell::default(),
             cluster_ports: RefCell::default(),
             requested_disk_version: Cell::new(ClusterVersion::INITIAL),
-            full_disks: RefCell::default(),
+            write_limits: RefCell::default(),
             partitions: Cell::default(),
             stats: Cell::default(),
             allows_non_atomic_multi: Cell::new(false),
@@ -200,11 +200,11 @@ impl Cluster {
         }
     }
 
-    /// Sets the members whose disk rejects values.
-    pub(crate) fn set_full_disks(&self, members: Vec<NodeId>) {
-        if *self.full_disks.borrow() != members {
-            self.metrics.set_full_disks(members.iter().map(|member| self.view().name_of(*member)).collect());
-            self.full_disks.replace(members);
+    pub(crate) fn set_write_limits(&self, limits: WriteLimits) {
+        if *self.write_limits.borrow() != limits {
+            let view = self.view();
+            self.metrics.set_bad_disks(BadDisks::new(&limits, view.members[view.me].id, |member| view.name_of(member)));
+            self.write_limits.replace(limits);
             self.update_health();
         }
     }
@@ -216,9 +216,11 @@ impl Cluster {
             let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
             self.metrics.set_members(up, view.members.len() - up);
             self.partitions.set(view.health(|member| self.is_reachable(member)));
-            self.metrics.set_keyspace_health(
-                view.keyspace_health(|member| self.is_reachable(member), &self.full_disks.borrow()),
-            );
+            self.metrics.set_keyspace_health(keyspace_health(
+                view.state(),
+                |member| self.is_reachable(member),
+                &self.write_limits.borrow(),
+            ));
         }
         self.publish();
     }

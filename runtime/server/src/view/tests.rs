@@ -231,7 +231,10 @@ fn status_of(keyspace: Keyspace, members: u32, down: &[u32], full: &[u32]) -> (V
     let cluster = Cluster::new(view, Arc::new(Metrics::new("0", "0", "0")));
     let state = |id| (id, if down.contains(&id) { PeerState::Down } else { PeerState::Up });
     report_peers(&cluster, &(2..=members).map(state).collect::<Vec<_>>());
-    cluster.set_full_disks(full.iter().copied().map(NodeId).collect());
+    cluster.set_write_limits(WriteLimits {
+        full_disks: full.iter().copied().map(NodeId).collect(),
+        ..WriteLimits::default()
+    });
     cluster.metrics.health().summary_with(&cluster.metrics.keyspace_health(), std::time::Instant::now())
 }
 

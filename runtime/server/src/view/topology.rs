@@ -241,6 +241,13 @@ impl ClusterView {
     pub fn rebuilding_count(&self) -> usize {
         self.rebuilding_counts().get(&self.members[self.me].id).copied().unwrap_or_default()
     }
+    /// Returns the number of a member's replicas that do not count toward quorums. Unlike
+    /// [`Self::rebuilding_count`], it omits the targets of moves, whose sources still count.
+    pub(crate) fn replicas_out_of_sync(&self, member: NodeId) -> usize {
+        let partitions = self.state.all_partitions();
+        let replicas = partitions.flat_map(|(group, partition)| self.state.replicas(group, partition).old_replicas());
+        replicas.filter(|replica| replica.node == member && !replica.counted).count()
+    }
     /// Returns [`Self::rebuilding_count`] for each member that has such replicas.
     pub(crate) fn rebuilding_counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = BTreeMap::new();

@@ -72,9 +72,10 @@ fn opened_input(recorded: &Value) -> Option<Value> {
     let input = Input::from(quorate_core::Input::from_json(&recorded.to_string()).ok()?);
     match &input {
         Input::Message { message, .. } if is_carried(&message.body) => serde_json::to_value(&input).ok(),
-        Input::Client { request: Request::Scan(_), .. } | Input::DiskVersionRaised(_) | Input::DiskFull(_) => {
-            serde_json::to_value(&input).ok()
-        }
+        Input::Client { request: Request::Scan(_), .. }
+        | Input::DiskVersionRaised(_)
+        | Input::DiskFull(_)
+        | Input::DiskFailed => serde_json::to_value(&input).ok(),
         Input::Propose { change } if change.min_version() > ClusterVersion::INITIAL => {
             Some(json!({"Propose": format!("{change:?}")}))
         }

@@ -445,6 +445,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.store.abort_pending(completions);
     }
 
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
     /// Returns the durable position of the WAL.
     pub fn synced(&self) -> LogPosition {
         self.store.synced()

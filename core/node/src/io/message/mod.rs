@@ -27,7 +27,7 @@ pub mod stream;
 pub use chain::{ChainAnswer, ChainId, ChainKind, ChainMessage, JoinBase, ObservedValue};
 pub use config_log::{ConfigLogKind, ConfigLogMessage};
 pub use configuration::{ConfigurationKind, ConfigurationMessage};
-pub use disk::{DiskKind, DiskMessage};
+pub use disk::{DiskHealth, DiskKind, DiskMessage};
 pub use forward::{ForwardKind, ForwardMessage, ForwardOutcome};
 pub use gc::{GcKind, GcMessage};
 pub use hint::{HintKind, HintMessage};
@@ -104,7 +104,7 @@ protocols! {
     Stream(StreamMessage, StreamKind),
     /// A reply from a replica that serves only its region: see [`RegionalReply`].
     Region(RegionalReply, RegionalReplyKind),
-    /// Full disks: see [`DiskMessage`].
+    /// Full and faulty disks: see [`DiskMessage`].
     Disk(DiskMessage, DiskKind),
     /// Overlapped syncs in a chain: see [`OverlapMessage`].
     Overlap(OverlapMessage, OverlapKind),

@@ -12,13 +12,11 @@ use super::{InitializedNode, Node};
 use crate::protocol;
 use crate::router::Protocols;
 use crate::state::{self, context::NodeState};
+use crate::types::codec::if_present;
 use crate::types::id::{Boot, Epoch, Incarnation, NodeId, PartitionRef};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use core::fmt;
-use core::marker::PhantomData;
 use reader::{Reader, Release};
-use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -127,6 +125,10 @@ saved_node! {
         stream_windows: state::window::StreamWindows,
         full_disks: state::full_disks::FullDisks,
         outages: state::outages::Outages,
+        write_times: state::write_times::WriteTimes,
+        faulty_disks: state::faulty_disks::FaultyDisks,
+        unstored_chains: BTreeMap<PartitionRef, crate::cluster::PartitionConfig>,
+        chain_members_min: u8,
     }
 }
 
@@ -152,35 +154,6 @@ pub fn decode_recorded(bytes: &[u8]) -> Option<Node> {
     Some(node)
 }
 
-/// Reads a part that an earlier release did not have. It is the default if no bytes remain; any other error is an error.
-///
-/// Serde cannot ask for the end of the input. The part is therefore saved as a tuple of one, which costs no byte, and
-/// whose length postcard reports as unknown exactly if the input is empty.
-fn if_present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
-    struct Part<T> {
-        is_binary: bool,
-        part: PhantomData<T>,
-    }
-
-    impl<'de, T: Deserialize<'de> + Default> Visitor<'de> for Part<T> {
-        type Value = T;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("one part of a node")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut tuple: A) -> Result<T, A::Error> {
-            if self.is_binary && tuple.size_hint().is_none() {
-                return Ok(T::default());
-            }
-            tuple.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))
-        }
-    }
-
-    let is_binary = !from.is_human_readable();
-    from.deserialize_tuple(1, Part { is_binary, part: PhantomData })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,13 +170,13 @@ mod tests {
         let keyspaces = alloc::vec![Keyspace::new(bytes::Bytes::new(), Mode::Lww, [1, 1, 1])];
         let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 4, 1, keyspaces).unwrap();
         let mut node = Node::bootstrap(NodeId(1), bootstrap, Config::default(), 7);
-        node.set_down_after(Duration::from_millis(3_600_000));
+        let without = encode(&node, Vec::new());
+        let down_after = Duration::from_millis(3_600_000);
+        node.set_down_after(down_after);
         let bytes = encode(&node, Vec::new());
 
-        let Role::Initialized(node) = node.role else { unreachable!("the node has an identity") };
-        let NodeState { down_after, stream_windows, full_disks, outages, .. } = node.shared;
-        let end = bytes.len() - encoded_size(&(stream_windows, full_disks, outages));
-        (bytes, end - encoded_size(&down_after)..end)
+        let start = bytes.iter().zip(&without).position(|(one, other)| one != other).unwrap();
+        (bytes, start..start + encoded_size(&down_after))
     }
 
     /// Returns whether these bytes decode, which must not depend on the deserializer.

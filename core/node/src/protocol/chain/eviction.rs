@@ -8,8 +8,10 @@
 //! other cannot both succeed, and the minority side of a network partition cannot exclude any member.
 
 use super::Chain;
+use super::faulty_disk::must_leave;
 use super::full_disk::is_full;
 use super::link::{Link, LinkState};
+use super::members_min::{can_spare_member, is_short};
 use super::rejoin::Backoff;
 use super::timing::{SuccessorTimeouts, half, has_version_3};
 use crate::cluster::{
@@ -133,6 +135,15 @@ impl Chain {
         {
             return has_others.then_some(ClusterStep::Out { node: me });
         }
+        if cx.shared.has_faulty_disk()
+            && serving.iter().any(|node| *node != me && cx.shared.reachability.is_healthy(*node))
+        {
+            // Its own disk may be why the others seem slow or silent, and the chain must not be left with that disk.
+            return None;
+        }
+        if let Some(member) = link.members.all().find(|member| must_leave(cx, partition, *member)) {
+            return Some(exclude(member));
+        }
         // A stopped process stays connected, so check for silence as well as unreachability.
         let has_failed = |node: &NodeId| {
             self.unreachable_since.get(node).is_some_and(|since| now >= *since + timeout)
@@ -153,7 +164,8 @@ impl Chain {
         // The successor does not respond, although it may be connected.
         let is_waiting = link.stored > link.committed && link.stage != LinkState::Verifying;
         let next = link.members.successor(me).filter(|_| is_waiting);
-        if let Some(next) = next.filter(|_| is_silent(cx, link) || is_slow(cx, link)) {
+        if let Some(next) = next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_member(cx, partition))
+        {
             return Some(exclude(next));
         }
         if link.flow.is_reordering {
@@ -164,7 +176,10 @@ impl Chain {
             self.rejoin_requests.get(&partition).filter(|_| joins.is_none() && serving.last() == Some(&me));
         let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
         let is_out = |node: NodeId| replicas.replica_on(node).is_some_and(|replica| !replica.counted);
-        let (node, _) = *rejoin_request.filter(|(node, _)| is_out(*node) && !self.is_backing_off(cx, *node))?;
+        let is_welcome = |node: NodeId| {
+            !must_leave(cx, partition, node) && (!self.is_backing_off(cx, node) || is_short(cx, partition))
+        };
+        let (node, _) = *rejoin_request.filter(|(node, _)| is_out(*node) && is_welcome(*node))?;
         if replicas.stage() != Move::Settled {
             return None;
         }

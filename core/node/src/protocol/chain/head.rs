@@ -10,6 +10,7 @@
 use super::expiry::observe;
 use super::full_disk::{is_full, lacks_space};
 use super::link::{Link, LinkState, WriteRequest};
+use super::members_min::is_short_for;
 use super::pending::PendingUpdate;
 use super::read::stored_state;
 use super::retries::RequestStatus;
@@ -47,6 +48,10 @@ impl Chain {
             // This node is not the serving head; the coordinator will look up the head again.
             return Self::send_keepalive(cx, partition, order.from);
         };
+        if is_short_for(cx, partition, &order.write) {
+            // A refusal would not be final, and the result of an earlier attempt may be on too few disks.
+            return Self::send_keepalive(cx, partition, order.from);
+        }
         let status = link.request_status(&order, &key, cx.now.wall);
         if Self::answer_if_known(cx, link, &order, status) {
             return;
@@ -171,6 +176,11 @@ impl Chain {
             }
             let queue = link.awaiting_read.get_mut(&key).expect("checked above");
             let order = queue.pop_front().expect("checked above");
+            if is_short_for(cx, partition, &order.write) {
+                // The chain has shrunk while the request waited. Its coordinator repeats it.
+                found = current;
+                continue;
+            }
             if let (RequestStatus::Unverified(verdict), Some(current)) = (status, &current) {
                 status = link.verify(&order, &key, (verdict, current.as_ref()), cx.now.wall);
             }

@@ -34,6 +34,8 @@
 //! | fetch | the pages of rows that a member sends to a joiner |
 //! | resume | a joiner's cursor, and the rows that it keeps |
 //! | full_disk | reads and deletions on members without space |
+//! | faulty_disk | members whose disk has failed, hangs or is slow |
+//! | members_min | the fewest members that acknowledge a write |
 //! | mod | shared state, and the dispatch of messages and storage completions |
 //!
 //! The cluster metadata defines the members, and they accept only messages of their current epoch. A successor's
@@ -50,11 +52,13 @@ mod checkpoint;
 mod early;
 mod eviction;
 mod expiry;
+mod faulty_disk;
 mod fetch;
 mod full_disk;
 mod head;
 mod join;
 mod link;
+mod members_min;
 mod overlap;
 mod pending;
 mod probes;
@@ -422,15 +426,15 @@ impl Chain {
     }
 
     fn needs_check(&self, cx: &Context<'_>) -> bool {
-        let is_unreachable = |node: NodeId| !cx.shared.reachability.is_reachable(node);
-        let has_unreachable_member =
-            |link: &Link| link.members.all().any(is_unreachable) && link.members.all().count() > 1;
+        let has_failed =
+            |node: NodeId| !cx.shared.reachability.is_reachable(node) || cx.shared.faulty_disks.contains(node);
+        let has_failed_member = |link: &Link| link.members.all().any(has_failed) && link.members.all().count() > 1;
         !self.requests.is_empty()
             || self.has_recent_reads(cx)
             || !self.excluded.is_empty()
             || !self.rejoin_requests.is_empty()
             || self.has_silent_peers()
-            || self.links.values().any(|link| link.has_work() || has_unreachable_member(link))
+            || self.links.values().any(|link| link.has_work() || has_failed_member(link))
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {

@@ -3,6 +3,7 @@
 use super::checkpoint::apply_steps;
 use super::expiry;
 use super::link::LinkState;
+use super::members_min::{is_short, is_short_for_deletes};
 use super::overlap::OVERLAPPED_WRITE_TIME_MIN;
 use super::pending::{PendingUpdate, WriteState};
 use super::{Chain, ReplicaInstance, StorePurpose};
@@ -14,6 +15,7 @@ use crate::types::chain_update::{Update, row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner, PartitionRef};
 use crate::types::non_empty::NonEmpty;
+use crate::types::version::Content;
 
 /// Maximum bytes of updates sent to the successor in one burst.
 const BURST_BYTES_MAX: usize = 1 << 20;
@@ -199,8 +201,13 @@ impl Chain {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let from = core::mem::replace(&mut link.committed, up_to);
         (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+        let is_short = is_short(cx, partition);
         for (_, entry) in link.updates.range_mut(from + 1..=up_to) {
-            Self::reply_committed(cx, entry);
+            match entry.update.content {
+                Some(Content::Value(_)) if is_short => sometimes!(cx, "chain: an update commits on too few members"),
+                Some(Content::Tombstone) if is_short && is_short_for_deletes(cx, partition) => {}
+                Some(_) | None => Self::reply_committed(cx, entry),
+            }
         }
         self.announce_deletions(cx, partition, from);
         self.wake_readers(cx, partition);

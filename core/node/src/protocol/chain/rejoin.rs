@@ -5,6 +5,7 @@
 //! after a join anyway, it waits twice as long as before.
 
 use super::full_disk::{is_full, lacks_space};
+use super::members_min::is_short;
 use super::timing::has_version_3;
 use super::{Chain, chain_id};
 use crate::cluster::Stage as Move;
@@ -62,6 +63,7 @@ impl Chain {
         let batch = batch
             .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
+            .filter(|partition| !cx.shared.has_faulty_disk() || is_short(cx, **partition))
             .copied()
             .take(REJOIN_REQUESTS_MAX);
         let batch: Vec<PartitionRef> = batch.collect();

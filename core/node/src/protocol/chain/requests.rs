@@ -8,12 +8,14 @@
 //!
 //! A read that finds a value past its expiry time continues as an empty transaction, so that the head decides.
 
+use super::Chain;
+use super::faulty_disk::{ask_for_newer, route};
 use super::full_disk::lacks_space;
 use super::link::{LinkState, WriteRequest};
+use super::members_min::{is_short_for, serving_and_needed};
 use super::probes::PROBE_ROUND;
 use super::retries::RequestStatus;
 use super::timing::{check_interval, has_version_3, is_remote, transit, write_timeout};
-use super::{Chain, chain_id};
 use crate::cluster::ClusterVersion;
 use crate::io::effect::{ChainNotice, ClientResponse, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
@@ -159,6 +161,15 @@ impl Chain {
         {
             return Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }));
         }
+        // The earlier attempt of a retry may have taken effect, and a node with a faulty disk may not know the members.
+        if named.is_none()
+            && write.as_ref().is_some_and(|it| is_short_for(cx, partition, it))
+            && !cx.shared.has_faulty_disk()
+        {
+            sometimes!(cx, "chain: a write is refused because too few members serve");
+            let (have, need) = serving_and_needed(cx, partition);
+            return Err(Outcome::Unavailable(Unavailable::Silent { have, need }));
+        }
         let (config, bytes) = (&cx.shared.config, write.as_ref().map_or(0, ChainWrite::bytes));
         let is_full = self.requests.len() >= config.in_flight_max;
         if is_full || bytes > 0 && self.request_bytes + bytes > config.waiting_bytes_max / 2 {
@@ -205,8 +216,11 @@ impl Chain {
     fn send_request(&mut self, cx: &mut Context<'_>, counter: u64) {
         let request_id = self.request_id(cx, counter);
         let Some(request) = self.requests.get(&counter) else { return };
-        let (now, chain) = (cx.instant(), chain_id(&cx.shared.cluster, request.partition));
-        let members = cx.shared.cluster.replicas(request.partition.group, request.partition.id).chain();
+        let now = cx.instant();
+        let (chain, members) = route(cx, request.partition);
+        if cx.shared.has_faulty_disk() && (request.tries > 0 || members.serving.contains(&cx.shared.me)) {
+            ask_for_newer(cx, chain, &members);
+        }
         let (tries, resend) = (request.tries, cx.shared.config.resend_interval);
         let target = match request.write {
             Some(_) => members.head(),
@@ -441,8 +455,7 @@ impl Chain {
     fn finish(&mut self, cx: &mut Context<'_>, counter: u64, response: ClientResponse) {
         let request = self.requests.remove(&counter).expect("the caller has checked that the request exists");
         self.request_bytes -= request.bytes();
-        let member_count =
-            cx.shared.cluster.replicas(request.partition.group, request.partition.id).chain().all().count();
+        let member_count = route(cx, request.partition).1.all().count();
         let is_done = matches!(
             response.outcome,
             Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. }

@@ -37,12 +37,12 @@ impl Chain {
             if is_due || is_silent {
                 cx.send(next, Body::Chain(ChainMessage::Confirm { of: chain, round: PROBE_ROUND }));
             }
-        } else if is_due && is_waiting {
+        } else if is_due && is_waiting && link.stored > link.successor_received {
             sometimes!(cx, "chain: updates are resent");
             let from = committed.max(link.successor_received);
             self.forward(cx, partition, from);
         } else if let Some((next, entry)) = next.filter(|_| is_silent).zip(link.updates.get(&(committed + 1))) {
-            // Probe the silent successor by resending one update.
+            // A successor that has every update sends nothing while a later member is slow. One more copy probes it.
             cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: entry.update.clone() }));
         }
         if has_version_3(cx) {

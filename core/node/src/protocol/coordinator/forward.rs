@@ -1,7 +1,7 @@
 //! Write forwarding: a write for which this node cannot assign a version is coordinated by one of the key's replicas,
 //! the *delegate*.
 //!
-//! A node cannot assign a version if its disk rejects a lease extension or takes half of the request's timeout for it,
+//! A node cannot assign a version if its disk is faulty, rejects a lease extension or takes half of the request's timeout for it,
 //! or if its restart hold lasts longer than that timeout. The write would then fail although any replica could assign
 //! one. A node that can assign versions never forwards. With three replicas, forwarding adds a second round trip to an
 //! `lww` write, and a third round trip and two messages (twelve instead of ten) to a register write; and while the
@@ -24,7 +24,7 @@ use crate::cluster::ReplicaSlot;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
-use crate::state::context::Context;
+use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::PartitionRef;
 use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
@@ -106,6 +106,28 @@ impl Coordinator {
         }
     }
 
+    /// Forwards a write to a replica with a better disk, or fails one that needs the failed local disk. Returns false if
+    /// this node should coordinate it all the same.
+    pub(super) fn avoid_faulty_disk(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
+        if let Some(delegate) = self.choose_delegate(cx, request)
+            && cx.shared.reachability.is_reachable(delegate.replica)
+            && cx.shared.faulty_disks.is_better_than_local(delegate.replica)
+        {
+            sometimes!(cx, "forward: a node with a faulty disk forwards a write");
+            self.forward_to(cx, request, delegate);
+            return true;
+        }
+
+        let pending = self.pending(request).expect("only a request in flight can be forwarded");
+        let needs_dot = matches!(pending.goal, RequestKind::Write(Write { versions: Versions::Home, .. }));
+        if !needs_dot || !cx.shared.faulty_disks.has_local_failed() {
+            return false;
+        }
+        let need = pending.need.at_least();
+        self.fail(cx, request, Unavailable::TooManyRefusals { have: 0, need });
+        true
+    }
+
     /// Returns a node that is in sync, has an accepted boot, and has not declined before. There is none for a write that
     /// was itself forwarded here.
     fn choose_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Delegate> {
@@ -129,10 +151,12 @@ impl Coordinator {
                 let &(incarnation, boot) = cx.shared.accepted_peers.get(&node)?;
                 Some(Delegate { replica: node, incarnation, boot, origin: request })
             });
-        // Prefer a responsive delegate, since no other may be tried while it is silent; then one with space; then the
-        // local region.
+        // Prefer a responsive delegate with a working disk, since no other may be tried while it is silent; then one with
+        // space; then the local region.
         let rank = |&Delegate { replica, .. }: &Delegate| {
-            (cx.shared.reachability.suspicion(replica), cx.shared.full_disks.contains(replica), !is_local(&replica))
+            let NodeState { reachability, faulty_disks, full_disks, .. } = &*cx.shared;
+            let is_unusable = !reachability.is_reachable(replica) || faulty_disks.contains(replica);
+            (is_unusable, reachability.suspicion(replica), full_disks.contains(replica), !is_local(&replica))
         };
         delegates.min_by_key(rank)
     }

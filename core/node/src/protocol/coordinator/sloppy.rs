@@ -21,8 +21,8 @@ use crate::types::id::{NodeId, PartitionRef, RequestId};
 use crate::types::keyspace::Need;
 use alloc::vec::Vec;
 
-/// Adds a fallback for each of the given replicas, preferring the replica's region and then the local one. Returns true
-/// if any was added.
+/// Adds a fallback for each of the given replicas, preferring a working disk, then the replica's region, then the local
+/// one. Returns true if any was added.
 fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, down: &[NodeId]) -> bool {
     let (cluster, me) = (&cx.shared.cluster, cx.shared.me);
     let mut candidates = cluster.fallbacks(partition.group, partition.id);
@@ -33,6 +33,7 @@ fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, d
             let distance = |node: &NodeId| [replica, me].map(|other| cluster.region(*node) != cluster.region(other));
             candidates.sort_by_key(distance);
         }
+        candidates.sort_by_key(|node| cx.shared.faulty_disks.contains(*node));
         let chosen = candidates.iter().position(|&node| tally.add_fallback(node, replica));
         if let Some(chosen) = chosen {
             // The candidates that were skipped are already targets.
@@ -70,7 +71,7 @@ pub(super) fn is_local_fallback(cx: &Context<'_>, pending: &PendingRequest) -> b
     pending.is_sloppy && fallbacks_if_isolated(cx, pending).any(|node| node == cx.shared.me)
 }
 
-/// Returns the request's fallbacks if it is sloppy and none of its replicas is reachable; otherwise nothing.
+/// Returns the request's fallbacks if it is sloppy and no replica with a working disk is reachable; otherwise nothing.
 pub(super) fn fallbacks_if_isolated(
     cx: &Context<'_>,
     pending: &PendingRequest,
@@ -79,8 +80,9 @@ pub(super) fn fallbacks_if_isolated(
     let local_region = cluster.region(cx.shared.me);
     let is_relevant = |node: NodeId| !pending.need.is_local() || cluster.region(node) == local_region;
     let mut replicas = cluster.replicas(pending.group, pending.partition).replicas();
-    let is_isolated = pending.is_sloppy
-        && !replicas.any(|replica| is_relevant(replica.node) && reachability.is_reachable(replica.node));
+    let is_usable = |node: NodeId| reachability.is_reachable(node) && !cx.shared.faulty_disks.contains(node);
+    let is_isolated =
+        pending.is_sloppy && !replicas.any(|replica| is_relevant(replica.node) && is_usable(replica.node));
     let nodes = if is_isolated { cluster.fallbacks(pending.group, pending.partition) } else { Vec::new() };
     nodes.into_iter()
 }

@@ -21,6 +21,9 @@ impl Coordinator {
     /// Chooses a version above `floor` and the GC floor, or waits for a timestamp lease that covers one or for the end of
     /// the restart hold.
     pub(super) fn choose_version(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) {
+        if cx.shared.has_faulty_disk() && self.avoid_faulty_disk(cx, request) {
+            return;
+        }
         let pending = self.pending(request).expect("only a request in flight can choose a version");
         let RequestKind::Write(Write { versions, .. }) = pending.goal else {
             unreachable!("only writes choose versions")

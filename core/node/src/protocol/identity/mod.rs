@@ -117,6 +117,8 @@ enum PendingWrite {
     RegionalReturn,
     /// The log positions of the region's other members.
     Positions,
+    /// The boot counter once more, to measure the disk.
+    Probe,
 }
 
 impl Identity {
@@ -163,6 +165,12 @@ impl Identity {
         let token = cx
             .persist_all(Owner::Identity, identity.into_iter().chain([Fact::Boot(boot), Fact::Lineage(self.lineage)]));
         self.pending.insert(token, PendingWrite::Start);
+    }
+
+    /// Issues a write that changes nothing.
+    pub(crate) fn rewrite_boot(&mut self, cx: &mut Context<'_>) {
+        let token = cx.persist(Owner::Identity, Fact::Boot(cx.shared.sender.boot));
+        self.pending.insert(token, PendingWrite::Probe);
     }
 
     fn record(&self, cx: &Context<'_>, stage: IdentityStage) -> IdentityRecord {
@@ -218,6 +226,7 @@ impl Identity {
             }
             // After a failure, the next introduction round or the next write repeats these.
             PendingWrite::RegionalReturn | PendingWrite::Positions => {}
+            PendingWrite::Probe => {}
             PendingWrite::Return | PendingWrite::ForcedReturn(_) => {
                 (cx.shared.restart.limited, cx.shared.restart.unconfirmed_position) = (Service::None, None);
                 self.status = IdentityStatus::Member;

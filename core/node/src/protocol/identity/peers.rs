@@ -241,7 +241,8 @@ impl Identity {
             | PendingWrite::ForcedReturn(_)
             | PendingWrite::Fence
             | PendingWrite::RegionalReturn
-            | PendingWrite::Positions => None,
+            | PendingWrite::Positions
+            | PendingWrite::Probe => None,
         })
     }
 
@@ -256,7 +257,8 @@ impl Identity {
             | PendingWrite::ForcedReturn(_)
             | PendingWrite::Fence
             | PendingWrite::RegionalReturn
-            | PendingWrite::Positions => false,
+            | PendingWrite::Positions
+            | PendingWrite::Probe => false,
         };
         let accepted = self.logs.get(&(peer, incarnation)).and_then(|log| log.accepted_lineage);
         accepted.is_some_and(|known| known != lineage) && !self.pending.values().any(is_pending)
@@ -318,6 +320,7 @@ impl Identity {
         if before == Some((incarnation, boot)) {
             return;
         }
+        cx.shared.faulty_disks.on_restarted(peer);
         if before.is_some() {
             // The peer has restarted, so it has forgotten that it accepted this node.
             sometimes!(cx, "identity: accepted peer has restarted");

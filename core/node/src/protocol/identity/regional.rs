@@ -19,7 +19,7 @@
 
 use super::{Identity, IdentityStatus, PendingWrite};
 use crate::cluster::ClusterVersion;
-use crate::io::message::{Body, HintMessage};
+use crate::io::message::{Body, DiskMessage, HintMessage};
 use crate::io::storage_op::{Fact, Lineage};
 use crate::state::context::{Context, NodeState};
 use crate::state::restart::Service;
@@ -84,7 +84,7 @@ impl Identity {
         self.serves_region(cx)
             && match body {
                 Body::Replica(_) | Body::ReplicaReply(_) | Body::Region(_) | Body::Configuration(_) => true,
-                Body::Forward(_) => true,
+                Body::Forward(_) | Body::Disk(DiskMessage::Space { .. }) => true,
                 Body::Hint(message) => matches!(
                     message,
                     HintMessage::Keep { .. }
@@ -101,7 +101,7 @@ impl Identity {
                 | Body::Scan(_)
                 | Body::Gc(_)
                 | Body::Stream(_)
-                | Body::Disk(_)
+                | Body::Disk(DiskMessage::Discard { .. })
                 | Body::Overlap(_) => false,
             }
     }

@@ -5,6 +5,7 @@
 //! with a higher term. A voter grants no vote while it is in contact with a leader, nor right after a restart, when it
 //! may have forgotten such contact.
 
+use super::slow_disks::election_write_time;
 use super::{Raft, Role};
 use crate::io::message::ConfigLogMessage;
 use crate::io::storage_op::Vote;
@@ -20,7 +21,9 @@ impl Raft {
     pub(super) fn arm_election_timer(&self, cx: &mut Context<'_>) {
         let is_leader = matches!(self.role, Role::Leader(_));
         if !is_leader && !cx.shared.timers.is_set(ConfigLogTimer::Election) && self.is_voter(cx.shared, cx.shared.me) {
-            cx.shared.timers.set(ConfigLogTimer::Election, self.election_deadline.max(cx.instant()));
+            // A deadline that allows for slow disks becomes earlier again once there is a leader.
+            let latest = cx.instant() + cx.shared.config.election_timeout.times(2);
+            cx.shared.timers.set(ConfigLogTimer::Election, self.election_deadline.clamp(cx.instant(), latest));
         }
     }
 
@@ -49,7 +52,12 @@ impl Raft {
             self.reset_election_deadline(cx);
         } else if cx.instant() >= self.election_deadline && self.is_voter(cx.shared, cx.shared.me) {
             sometimes!(cx, matches!(self.role, Role::Candidate { .. }), "election: a round ends without a leader");
-            self.campaign(cx, true, false);
+            if self.should_yield(cx) {
+                self.become_follower(None);
+                self.reset_election_deadline(cx);
+            } else {
+                self.campaign(cx, true, false);
+            }
         }
         self.arm_election_timer(cx);
     }
@@ -60,7 +68,11 @@ impl Raft {
         let me = cx.shared.me;
         // Retry soon: some voters may have had contact with the old leader slightly later, and reject this round.
         let shortest = cx.shared.config.election_timeout.as_micros();
-        self.set_random_deadline(cx, Duration::from_micros(if is_pre_vote { shortest / 4 } else { shortest / 2 }));
+        let wait = match is_pre_vote {
+            true => Duration::from_micros(shortest / 4),
+            false => Duration::from_micros(shortest / 2) + election_write_time(cx),
+        };
+        self.set_random_deadline(cx, wait);
         self.become_follower(None);
         self.role = Role::Candidate { is_pre_vote, granted: BTreeSet::new() };
         if !is_pre_vote {
@@ -116,7 +128,9 @@ impl Raft {
         let is_granted = can_vote && last >= self.log.last();
         sometimes!(cx, can_vote && !is_granted, "election: a candidate's log is behind a voter's");
         if is_granted && !is_pre_vote {
-            self.reset_election_deadline(cx);
+            // A late request must not postpone the timeout of a leader that is already known.
+            let writes = if self.known_leader().is_none() { election_write_time(cx) } else { Duration::ZERO };
+            self.set_random_deadline(cx, shortest + writes);
             self.set_vote(Vote { term: requested_term, given_to: Some(from) });
         }
         let term = self.term();

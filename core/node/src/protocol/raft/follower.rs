@@ -44,7 +44,9 @@ impl Raft {
     ) {
         if self.accept_leader(cx, from, term) {
             self.committed = self.committed.max(committed.min(self.matched_up_to));
-            self.send_when_durable(cx, from, ConfigLogMessage::Heard { term, sent });
+            if !self.acknowledge_early(cx, from, sent) {
+                self.send_when_durable(cx, from, ConfigLogMessage::Heard { term, sent });
+            }
         }
     }
 
@@ -62,6 +64,9 @@ impl Raft {
         {
             return;
         }
+        // A voter that is behind gets entries in place of heartbeats.
+        self.acknowledge_early(cx, from, Instant::ZERO);
+
         let last = self.log.last().epoch;
         // Committed entries match on every node, so only later ones need the consistency check.
         if previous.epoch > self.committed && self.log.id(previous.epoch) != Some(previous) {

@@ -98,6 +98,11 @@ impl Raft {
             // The leader has removed itself from the cluster; the entries that it appended since then are abandoned.
             return self.step_down(cx);
         }
+        if self.should_yield(cx) {
+            sometimes!(cx, "leader: steps down because its disk is faulty");
+            self.transfer_leadership(cx);
+            return self.step_down(cx);
+        }
         let (now, shortest) = (cx.instant(), cx.shared.config.election_timeout);
         let others = self.other_voters(cx);
         let timeout = shortest + shortest;
@@ -282,7 +287,8 @@ impl Raft {
         let is_recent = |progress: &Progress| progress.has_responded && now < progress.last_contact + timeout;
         let is_responsive = !is_voter || voters.get(&node).is_some_and(is_recent);
         let (accepted, reachability) = (&cx.shared.accepted_peers, &cx.shared.reachability);
-        node == cx.shared.me || accepted.contains_key(&node) && reachability.is_healthy(node) && is_responsive
+        let is_healthy = reachability.is_healthy(node) && !cx.shared.faulty_disks.contains(node);
+        node == cx.shared.me || accepted.contains_key(&node) && is_healthy && is_responsive
     }
 
     /// Returns whether a member is up and, if it is a voter, has the latest entry. A voter that has just crashed still

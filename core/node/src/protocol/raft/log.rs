@@ -160,6 +160,10 @@ impl RaftLog {
         !self.is_vote_dirty && self.flush.is_none() && self.dirty_from == self.end() && self.rows.1 <= self.end()
     }
 
+    pub(super) fn is_vote_durable(&self) -> bool {
+        !self.is_vote_dirty && self.flush.as_ref().is_none_or(|flush| !flush.has_vote)
+    }
+
     /// Starts a flush of the changes, unless one is already in flight.
     pub(super) fn start_flush(&mut self, cx: &mut Context<'_>) {
         if self.flush.is_some() || self.is_durable() {

@@ -13,6 +13,7 @@
 //! | leases | read leases for chain members |
 //! | catch_up | fetching committed entries and snapshots |
 //! | recovery | forced recovery, and the move to its history |
+//! | slow_disks | elections and leadership on slow and faulty disks |
 //! | mod | shared state and message dispatch |
 //!
 //! A message that depends on a vote, a new term or acknowledged entries is sent only after they are durable. Until then
@@ -38,6 +39,7 @@ mod leader;
 mod leases;
 mod log;
 mod recovery;
+mod slow_disks;
 
 use crate::cluster::{Change, Entry, Voter};
 use crate::io::message::{Body, ConfigLogMessage};
@@ -55,6 +57,9 @@ use catch_up::CatchUp;
 use leader::LeaderState;
 use log::RaftLog;
 use serde::{Deserialize, Serialize};
+
+/// The most messages that wait for the disk, which may hang for days. Older ones are dropped, as if they were lost.
+const DEFERRED_MAX: usize = 256;
 
 /// The Raft state of this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -249,6 +254,9 @@ impl Raft {
         match self.deferred.is_empty() && self.log.is_durable() {
             true => cx.send(to, Body::ConfigLog(message)),
             false => self.deferred.push((to, message)),
+        }
+        if self.deferred.len() > DEFERRED_MAX {
+            self.deferred.remove(0);
         }
     }
 

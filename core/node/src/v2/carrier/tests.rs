@@ -40,7 +40,7 @@ fn regional_replies_have_golden_bytes() {
 fn disk_messages_have_golden_bytes() {
     let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
     let messages = [
-        ("space", DiskMessage::Space { is_full: true }),
+        ("space", DiskMessage::Space { is_full: true, health: None }),
         ("discard", DiskMessage::Discard { of, key: Key::new("k".into()).unwrap() }),
     ];
     assert_golden("disk", messages.map(|(name, message)| (name, frame(Body::Disk(message)))));

@@ -2,9 +2,10 @@
 
 use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
 use super::{Metrics, NodeState};
-use crate::observe::availability::KeyspaceHealth;
+use crate::observe::bad_disks::BadDisks;
 use crate::observe::health::{Health, PartitionHealth, ReplicationStatus, Verdict};
 use crate::peer::{PeerLinkStats, PeerState};
+use quorate_node::cluster::availability::KeyspaceHealth;
 use std::sync::PoisonError;
 use std::time::Instant;
 
@@ -63,21 +64,12 @@ impl Metrics {
         *self.keyspace_health.lock().unwrap_or_else(PoisonError::into_inner) = keyspaces;
     }
 
-    pub(crate) fn set_full_disks(&self, members: Vec<String>) {
-        *self.full_disks.lock().unwrap_or_else(PoisonError::into_inner) = members;
+    pub(crate) fn set_bad_disks(&self, disks: BadDisks) {
+        *self.bad_disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
     }
 
-    pub(crate) fn full_disks(&self) -> Vec<String> {
-        self.full_disks.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Returns a clause that names the members with a full disk, or an empty string.
-    pub(crate) fn full_disk_note(&self) -> String {
-        let members = self.full_disks();
-        if members.is_empty() {
-            return String::new();
-        }
-        format!("; disk full on {}: delete keys, enlarge the disk or add a member", members.join(", "))
+    pub(crate) fn bad_disks(&self) -> BadDisks {
+        self.bad_disks.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn keyspace_health(&self) -> Vec<KeyspaceHealth> {
@@ -108,7 +100,7 @@ impl Metrics {
             },
             NodeState::Ready | NodeState::Draining => {
                 let (verdict, text) = health.summary_with(&self.keyspace_health(), Instant::now());
-                let note = self.full_disk_note();
+                let note = self.bad_disks().note();
                 (if note.is_empty() { verdict } else { verdict.max(Verdict::Degraded) }, text + &note)
             }
         }

@@ -35,7 +35,7 @@ pub use labels::{
 use members::NotServing;
 pub use replicas::ReplicaStats;
 
-use crate::observe::availability::KeyspaceHealth;
+use crate::observe::bad_disks::BadDisks;
 use crate::observe::epoch_history::EpochHistory;
 use crate::observe::health::{Health, ReplicationStatus};
 use crate::observe::load::Load;
@@ -53,6 +53,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use quorate_console::failure_counts::FailureCounts;
 use quorate_node::cluster::ClusterVersion;
+use quorate_node::cluster::availability::KeyspaceHealth;
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::id::{Incarnation, NodeId};
 use quorate_storage::Space;
@@ -120,7 +121,7 @@ macro_rules! metrics {
             pub epochs: EpochHistory,
             health: Mutex<Health>,
             keyspace_health: Mutex<Vec<KeyspaceHealth>>,
-            full_disks: Mutex<Vec<String>>,
+            bad_disks: Mutex<BadDisks>,
             copies: Mutex<ReplicationStatus>,
             clock_doubt: Mutex<Option<String>>,
             refusal_counts: Mutex<BTreeMap<&'static str, u64>>,
@@ -156,7 +157,7 @@ macro_rules! metrics {
                     epochs: EpochHistory::default(),
                     health: Mutex::default(),
                     keyspace_health: Mutex::default(),
-                    full_disks: Mutex::default(),
+                    bad_disks: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
                     refusal_counts: Mutex::default(),

@@ -173,6 +173,7 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
         lines.extend(problems.chain(&member.note).map(|problem| format!("{}  {problem}", member.name)));
     }
     lines.extend(settings::differences(report.members()));
+    lines.extend(settings::single_disk_risk(&report.status));
     lines.extend(report.members().iter().filter_map(member_note));
     lines.extend(advice_lines(report));
     let body: String = lines.iter().map(|line| printable(line) + "\n").collect();

@@ -1,8 +1,8 @@
-//! Reports settings that differ between members, for `quorate cluster status`.
+//! Reports settings that differ between members or put data at risk, for `quorate cluster status`.
 
 use std::collections::BTreeMap;
 
-use quorate_server::internal::status::MemberStatus;
+use quorate_server::internal::status::{MemberStatus, StatusDocument};
 
 use crate::cli::store::error_reply::printable;
 
@@ -41,4 +41,16 @@ pub(super) fn differences(members: &[MemberStatus]) -> Vec<String> {
         printable(&format!("{key} differs ({}): {effect}", values.join("; ")))
     };
     settings.into_iter().filter(|(_, values)| values.len() > 1).map(line).collect()
+}
+
+/// Returns a warning if a replicated chain may acknowledge a write from one disk.
+pub(super) fn single_disk_risk(status: &StatusDocument) -> Option<String> {
+    const KEY: &str = "cluster.chain_members_min";
+    let has_chains = status.keyspaces.iter().any(|keyspace| keyspace.mode == "chain" && keyspace.n > 1);
+    let mut values = status.members.iter().filter_map(|member| member.node.as_ref()?.settings.get(KEY));
+    (has_chains && values.any(|value| value == "1")).then(|| {
+        format!(
+            "{KEY} is 1: a chain that has shrunk to one member keeps new writes on that disk alone; 2 prevents that"
+        )
+    })
 }

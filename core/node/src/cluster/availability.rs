@@ -1,0 +1,244 @@
+//! What the status and `can-stop` claim: the availability of each keyspace at its own default levels, which may need
+//! more or fewer replicas than a majority.
+//!
+//! The host says which members it reaches. The simulator tests each claim with requests (`world/phases/outages.rs`).
+
+use super::ClusterState;
+use crate::types::id::{GroupId, NodeId, PartitionId, PartitionRef};
+use crate::types::keyspace::{Keyspace, Levels, Regional};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// What a node knows to stand in the way of writes, beyond unreachable members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WriteLimits {
+    /// The members that have no space for values.
+    pub full_disks: Vec<NodeId>,
+    /// The members whose disk has failed, hangs, or is much slower than others.
+    pub faulty_disks: Vec<NodeId>,
+    /// See [`crate::Node::set_chain_members_min`].
+    pub chain_members_min: u8,
+}
+
+/// The partitions in which a keyspace's requests fail at its default levels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Availability {
+    /// The number of partitions in which reads fail.
+    pub unreadable: u64,
+    /// The number of partitions in which writes fail.
+    pub unwritable: u64,
+    /// The number of additional members that may fail, in any combination, without a request failing.
+    pub failures_tolerated: u64,
+}
+
+/// The availability of one keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyspaceHealth {
+    /// With escapes for bytes that are not printable ASCII.
+    pub prefix: String,
+    /// The requests that fail.
+    pub availability: Availability,
+    /// Whether requests fail in a partition that has a majority of its replicas in every keyspace.
+    pub fails_despite_majority: bool,
+}
+
+/// The replicas that a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Quorum {
+    Majority { is_sloppy: bool },
+    Count { replicas: u8, is_sloppy: bool },
+    Regional(Regional),
+    Chain { members_min: u8 },
+}
+
+/// The members that one node can reach.
+#[derive(Clone)]
+struct Reachable<'a> {
+    state: &'a ClusterState,
+    members: BTreeSet<NodeId>,
+    count_by_region: BTreeMap<&'a str, usize>,
+    has_voter_majority: bool,
+}
+
+/// Rates every keyspace, given the reachable members.
+pub fn keyspace_health(
+    state: &ClusterState,
+    is_reachable: impl Fn(NodeId) -> bool,
+    limits: &WriteLimits,
+) -> Vec<KeyspaceHealth> {
+    let members: BTreeSet<NodeId> = state.members().map(|member| member.id).filter(|id| is_reachable(*id)).collect();
+    let mut count_by_region = BTreeMap::new();
+    for region in members.iter().filter_map(|member| state.region(*member)) {
+        *count_by_region.entry(region).or_default() += 1;
+    }
+    let has_voter_majority = 2 * working_voters(state, is_reachable, limits) > state.voters().len();
+    let reachable = Reachable { state, members, count_by_region, has_voter_majority };
+    let mut writable = reachable.clone();
+    writable.members.retain(|member| !limits.affects(*member));
+    let has_bad_disks = writable.members.len() < reachable.members.len();
+
+    let mut all = Vec::new();
+    for (group, _) in state.groups() {
+        // This runs on every change of the cluster, and most keyspaces of a group share one quorum.
+        let mut known: Vec<((Quorum, bool), Vec<usize>)> = Vec::new();
+        for keyspace in state.keyspaces_of(group) {
+            let needs = [(keyspace.r, 1, false), (keyspace.w, limits.chain_members_min.max(1), has_bad_disks)];
+            let [reads, writes] = needs.map(|(count, members_min, needs_disk)| {
+                let quorum =
+                    if state.is_chain(group) { Quorum::Chain { members_min } } else { Quorum::of(keyspace, count) };
+                known.iter().position(|(other, _)| *other == (quorum, needs_disk)).unwrap_or_else(|| {
+                    let members = if needs_disk { &writable } else { &reachable };
+                    known.push(((quorum, needs_disk), members.margins(group, quorum)));
+                    known.len() - 1
+                })
+            });
+            all.push(reachable.rate(keyspace, [&known[reads].1, &known[writes].1]));
+        }
+    }
+    all
+}
+
+/// Describes what would fail without `node`, given the other members that serve. It is safe to stop if nothing would.
+pub fn failures_without(
+    state: &ClusterState,
+    node: NodeId,
+    is_serving: impl Fn(NodeId) -> bool,
+    limits: &WriteLimits,
+) -> Vec<String> {
+    let remains = |member: NodeId| member != node && is_serving(member);
+    // Writes that fail on bad disks do not depend on a node that has one, and it may have to stop to be repaired.
+    let without_disks = WriteLimits { chain_members_min: limits.chain_members_min, ..WriteLimits::default() };
+    let limits = if limits.affects(node) { &without_disks } else { limits };
+
+    let mut failures = Vec::from_iter(keyspace_health(state, remains, limits).into_iter().filter_map(|keyspace| {
+        let failures = keyspace.availability.describe_failures(state.partitions().into())?;
+        Some(format!("in keyspace \"{}\" {failures}", keyspace.prefix))
+    }));
+
+    let voters = state.voters().len();
+    let left = working_voters(state, remains, limits);
+    if 2 * left <= voters {
+        failures.push(format!("{left} of {voters} Raft voters remain, which is no majority"));
+    }
+    failures
+}
+
+/// Counts the voters that can store an entry. A full disk still can.
+fn working_voters(state: &ClusterState, is_reachable: impl Fn(NodeId) -> bool, limits: &WriteLimits) -> usize {
+    let current = state.voters().iter().filter(|voter| state.as_voter(voter.node) == Some(**voter));
+    current.filter(|voter| is_reachable(voter.node) && !limits.faulty_disks.contains(&voter.node)).count()
+}
+
+impl WriteLimits {
+    fn affects(&self, member: NodeId) -> bool {
+        self.full_disks.contains(&member) || self.faulty_disks.contains(&member)
+    }
+}
+
+impl Availability {
+    /// Describes the requests that fail, given the number of `all` partitions. Returns `None` if none does.
+    pub fn describe_failures(&self, all: u64) -> Option<String> {
+        let share = |count| if count == all { format!("all {all}") } else { format!("{count} of {all}") };
+        Some(match (self.unreadable, self.unwritable) {
+            (0, 0) => return None,
+            (0, writes) => format!("writes fail in {} partitions", share(writes)),
+            (reads, 0) => format!("reads fail in {} partitions", share(reads)),
+            (reads, writes) if reads == writes => format!("reads and writes fail in {} partitions", share(reads)),
+            (reads, writes) => format!("reads fail in {} partitions, and writes in {writes}", share(reads)),
+        })
+    }
+}
+
+impl Quorum {
+    fn of(keyspace: &Keyspace, count: u8) -> Self {
+        let is_sloppy = keyspace.sloppy;
+        match (keyspace.rules().levels, keyspace.level) {
+            (Levels::Majority, _) => Self::Majority { is_sloppy },
+            (Levels::PerRequest, Some(level)) => Self::Regional(level),
+            // While the replica count changes, a partition may have another size than N.
+            (Levels::PerRequest, None) if count == keyspace.majority() => Self::Majority { is_sloppy },
+            (Levels::PerRequest, None) => Self::Count { replicas: count, is_sloppy },
+        }
+    }
+}
+
+impl Reachable<'_> {
+    fn rate(&self, keyspace: &Keyspace, [reads, writes]: [&[usize]; 2]) -> KeyspaceHealth {
+        let failing = |margins: &[usize]| margins.iter().filter(|margin| **margin == 0).count() as u64;
+        let weakest = reads.iter().chain(writes).copied().fold(self.members.len(), usize::min);
+        let is_failing = |partition: &u16| reads[usize::from(*partition)] == 0 || writes[usize::from(*partition)] == 0;
+        KeyspaceHealth {
+            prefix: keyspace.prefix.escape_ascii().to_string(),
+            availability: Availability {
+                unreadable: failing(reads),
+                unwritable: failing(writes),
+                failures_tolerated: weakest.saturating_sub(1) as u64,
+            },
+            fails_despite_majority: (0..self.state.partitions()).filter(is_failing).any(|it| self.has_majority(it)),
+        }
+    }
+
+    /// Returns whether a partition has a majority of its replicas, or a member of its chain, in every group.
+    fn has_majority(&self, partition: u16) -> bool {
+        self.state.groups().all(|(group, _)| {
+            let is_sloppy = false;
+            let quorum = match self.state.is_chain(group) {
+                true => Quorum::Count { replicas: 1, is_sloppy },
+                false => Quorum::Majority { is_sloppy },
+            };
+            self.margin(PartitionRef::new(group, PartitionId(partition)), quorum) > 0
+        })
+    }
+
+    fn margins(&self, group: GroupId, quorum: Quorum) -> Vec<usize> {
+        let margin = |partition| self.margin(PartitionRef::new(group, PartitionId(partition)), quorum);
+        (0..self.state.partitions()).map(margin).collect()
+    }
+
+    /// Returns the number of further failures that can make requests fail, or 0 if they fail already.
+    fn margin(&self, partition: PartitionRef, quorum: Quorum) -> usize {
+        let (mut all, mut in_sync, mut up, mut serving) = (0, 0, 0, 0);
+        for replica in self.state.replicas(partition.group, partition.id).old_replicas() {
+            let is_up = self.members.contains(&replica.node);
+            all += 1;
+            in_sync += usize::from(replica.counted);
+            up += usize::from(is_up);
+            serving += usize::from(is_up && replica.counted);
+        }
+        let margin = |needed: usize, is_sloppy: bool| {
+            // A fallback stands in only for a replica that is in sync.
+            let fallbacks = if is_sloppy && in_sync >= needed { self.members.len() - up } else { 0 };
+            (serving + fallbacks + 1).saturating_sub(needed)
+        };
+        match quorum {
+            Quorum::Majority { is_sloppy } => margin(all / 2 + 1, is_sloppy),
+            Quorum::Count { replicas, is_sloppy } => margin(all.min(replicas.into()), is_sloppy),
+            Quorum::Regional(level) => self.regional_margin(partition, level),
+            // Only the Raft leader can take a failed member out of the chain.
+            Quorum::Chain { .. } if serving < in_sync && !self.has_voter_majority => 0,
+            Quorum::Chain { members_min } => margin(all.min(members_min.into()), false),
+        }
+    }
+
+    fn regional_margin(&self, partition: PartitionRef, level: Regional) -> usize {
+        let mut regions: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        for replica in self.state.replicas(partition.group, partition.id).old_replicas() {
+            let is_in_sync = replica.counted || self.state.is_in_sync_for_region(partition, replica.node);
+            let (all, serving) = regions.entry(self.state.region(replica.node).unwrap_or_default()).or_default();
+            *all += 1;
+            *serving += usize::from(is_in_sync && self.members.contains(&replica.node));
+        }
+        let margin = |&(all, serving): &(usize, usize)| match level {
+            Regional::LocalOne => serving,
+            Regional::LocalQuorum | Regional::EachQuorum => serving.saturating_sub(all / 2),
+        };
+        // A local level fails only for the clients of a region's own members, so one of them must be left.
+        let coordinators = |region: &str| self.count_by_region.get(region).copied().unwrap_or_default();
+        let affected = regions.iter().filter(|(region, it)| !level.is_local() || coordinators(region) > margin(it));
+        affected.map(|(_, counts)| margin(counts)).fold(regions.values().map(margin).sum(), usize::min)
+    }
+}

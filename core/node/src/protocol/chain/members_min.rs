@@ -1,0 +1,44 @@
+//! The minimum number of members with which a chain acknowledges a write, like `min.insync.replicas` in Kafka.
+//!
+//! A chain below it is *short*. It still serves reads and readmits members, but its head takes no writes. An update that
+//! was under way commits, because reads wait for it, but is not acknowledged: its coordinator repeats the request until
+//! a member has joined, or reports an unknown outcome.
+//!
+//! A replica that has left with a full disk still counts for deletes. It could otherwise never get space to rejoin.
+
+use crate::state::context::Context;
+use crate::types::id::PartitionRef;
+use crate::types::transaction::ChainWrite;
+
+/// Returns the number of serving members of a chain, and the number that a write needs.
+pub(super) fn serving_and_needed(cx: &Context<'_>, partition: PartitionRef) -> (u8, u8) {
+    let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
+    let serving = replicas.old_replicas().filter(|slot| slot.counted).count();
+    (serving as u8, cx.shared.chain_members_min.min(replicas.size()))
+}
+
+pub(super) fn is_short(cx: &Context<'_>, partition: PartitionRef) -> bool {
+    cx.shared.chain_members_min > 1 && {
+        let (serving, needed) = serving_and_needed(cx, partition);
+        serving < needed
+    }
+}
+
+/// Returns whether a chain would still take writes with one member fewer.
+pub(super) fn can_spare_member(cx: &Context<'_>, partition: PartitionRef) -> bool {
+    let (serving, needed) = serving_and_needed(cx, partition);
+    needed <= 1 || serving > needed
+}
+
+/// Returns whether a chain is too short for a request. A read of an expired value may delete it all the same.
+pub(super) fn is_short_for(cx: &Context<'_>, partition: PartitionRef, write: &ChainWrite) -> bool {
+    is_short(cx, partition)
+        && !matches!(write, ChainWrite::Read)
+        && (write.to_transaction().may_store_value() || is_short_for_deletes(cx, partition))
+}
+
+pub(super) fn is_short_for_deletes(cx: &Context<'_>, partition: PartitionRef) -> bool {
+    let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
+    let counted = replicas.old_replicas().filter(|slot| slot.counted || cx.shared.full_disks.contains(slot.node));
+    counted.count() < usize::from(serving_and_needed(cx, partition).1)
+}
