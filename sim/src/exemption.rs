@@ -89,6 +89,8 @@ exemptions! {
     LostHolders "lost-holders" Impossible counted,
     /// A session read fails if the replicas that it can reach are behind its context.
     SessionBehind "session-behind" Impossible counted,
+    /// A request need not succeed if the disks and links that it needs are too slow for its timeout.
+    SlowHardware "slow-hardware" Impossible counted,
     /// A run that must stay live damages only a minority of each replica set.
     DamagedMajority "damaged-majority" Impossible fixed,
     /// Single requests, elections and failure detection have deadlines only if the delays of the hardware are bounded.
@@ -108,11 +110,30 @@ exemptions! {
     HintQuota "hint-quota" Stated counted,
     /// A forwarded write is indeterminate if the table of retries has evicted a later one.
     EvictedRetry "evicted-retry" Stated counted,
+    /// A request may fail for 6 s after a fault begins or ends, and one on a chain for 15 s.
+    Settling "settling" Stated counted,
+    /// A request that stores a value, or may write one back, needs a quorum of disks with space.
+    FullReplicas "full-replicas" Stated counted,
+    /// A node whose clock is off, or was until just now, need not take part in requests that use timestamps.
+    WrongClock "wrong-clock" Stated counted,
+    /// A chain need not serve if more than one link is cut among the members that are still connected.
+    CutLinks "cut-links" Stated counted,
+    /// With `chain_members_min = 1`, a write may be on one disk alone, so such chains meet no damage.
+    SingleDiskChain "single-disk-chain" Stated fixed,
+    /// A chain keeps out a member that was slow or full for up to 100 election timeouts.
+    RejoinDelay "rejoin-delay" Stated fixed,
     /// Runs with read leases have clock rates within 1%. The scenario `slow-clock` shows what happens otherwise.
     LeaseClocks "lease-clocks" Stated fixed,
     /// A value may expire early or late by the error of the clocks.
     TtlError "ttl-error" Stated fixed,
 
+    /// A voter that restarts during a split votes only once a majority of all members has confirmed its disk.
+    UnconfirmedVoter "unconfirmed-voter" Weakness counted,
+    /// A chain whose last member loses its disk is not restored from its former members. The run ends there.
+    LastChainMember "last-chain-member" Weakness counted,
+
+    /// Single requests have no deadline in runs with lossy links, read errors, slow reads, triggers or an operator.
+    UnmeasuredFaults "unmeasured-faults" ModelGap fixed,
     /// Damage to a tree is a range of rows, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.

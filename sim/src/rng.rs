@@ -73,6 +73,8 @@ pub(crate) enum Purpose {
     SingleMechanism = 28,
     /// Plan generation: runs on realistic hardware.
     Realistic = 29,
+    /// Plan generation: hung disks, the minimum of chains, and the outages at the end of a run.
+    Outages = 32,
 }
 
 /// An independent stream of random numbers.

@@ -174,7 +174,7 @@ pub enum Fault {
         /// The end time.
         until: u64,
     },
-    /// The next sync fails and loses unsynced data. The node stops and restarts from its disk.
+    /// The next sync fails and loses unsynced data. The node runs on, and stores nothing until it restarts.
     SyncFails {
         /// The affected node.
         #[serde(with = "names::node")]
@@ -186,7 +186,7 @@ pub enum Fault {
         /// The time until the node restarts.
         down: u64,
     },
-    /// The next write fails partway. The node stops and restarts from its disk.
+    /// The next write fails partway. The node runs on, and stores nothing until it restarts.
     WriteFails {
         /// The affected node.
         #[serde(with = "names::node")]
@@ -204,7 +204,7 @@ pub enum Fault {
         /// The end time.
         until: u64,
     },
-    /// Every disk operation has higher latency.
+    /// Every disk operation has higher latency. With a minute or more, the disk hangs until the fault ends.
     SlowDisk {
         /// The affected node.
         #[serde(with = "names::node")]
@@ -353,7 +353,7 @@ pub enum Fault {
         /// The time until the node restarts.
         down: u64,
     },
-    /// Creating the next log segment fails. The node stops and restarts from its disk.
+    /// Creating the next log segment fails. The node runs on, and stores nothing until it restarts.
     CreateFails {
         /// The affected node.
         #[serde(with = "names::node")]

@@ -65,7 +65,7 @@ pub mod internal {
     pub use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
     pub use crate::json::Json;
     pub use crate::step_encoding::PlanSteps;
-    pub use crate::workload::RealisticPlan;
+    pub use crate::workload::{OutageKind, OutagePlan, RealisticPlan};
 
     /// Starts a trace with a snapshot of `node`.
     pub fn start_node_trace(node: &quorate_node::Node) -> crate::NodeTrace {

@@ -9,7 +9,7 @@ use crate::environment::{ExperimentPlan, LayoutPlan};
 use crate::operator::OperatorStep;
 use crate::plan::{Latency, Plan};
 use crate::trigger::TriggerPlan;
-use crate::workload::{RealisticPlan, ScanPlan, TransactionPlan, WorkloadStep};
+use crate::workload::{OutagePlan, RealisticPlan, ScanPlan, TransactionPlan, WorkloadStep};
 use quorate_node::types::id::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -54,6 +54,10 @@ pub struct PlanSteps {
     pub experiment: Option<ExperimentPlan>,
     /// See [`WorkloadStep::Strict`].
     pub strict: Vec<String>,
+    /// See [`WorkloadStep::ChainMembersMin`].
+    pub chain_members_min: Option<u8>,
+    /// See [`WorkloadStep::Outage`].
+    pub outages: Vec<OutagePlan>,
 }
 
 impl PlanSteps {
@@ -80,6 +84,8 @@ impl PlanSteps {
 
     fn add_workload_step(&mut self, step: WorkloadStep) {
         match step {
+            WorkloadStep::ChainMembersMin(members) => self.chain_members_min = self.chain_members_min.or(Some(members)),
+            WorkloadStep::Outage(outage) => self.outages.push(outage),
             WorkloadStep::Strict(name) => self.strict.push(name),
             WorkloadStep::Scan(scan) => self.scans.push(scan),
             WorkloadStep::Transaction(transaction) => self.transactions.push(transaction),

@@ -65,6 +65,45 @@ pub enum WorkloadStep {
     /// The simulator does without the exemption of this name.
     #[doc(hidden)]
     Strict(String),
+    /// The nodes have this `cluster.chain_members_min`. Without this step it is 1.
+    #[doc(hidden)]
+    ChainMembersMin(u8),
+    /// At the end of the run a member fails for good, and the others must serve as the status and `can-stop` claim.
+    #[doc(hidden)]
+    Outage(OutagePlan),
+}
+
+/// A failure that never heals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OutagePlan {
+    /// The member that fails.
+    #[serde(with = "names::node")]
+    pub n: NodeId,
+    /// The way in which it fails.
+    pub kind: OutageKind,
+}
+
+/// The way in which a member fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OutageKind {
+    /// Its process ends.
+    Stop,
+    /// Its process runs on, and every write fails.
+    FailedDisk,
+    /// Its process runs on, and no write completes.
+    HungDisk,
+}
+
+impl std::fmt::Display for OutagePlan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.kind {
+            OutageKind::Stop => write!(f, "{} stops", self.n),
+            OutageKind::FailedDisk => write!(f, "the disk of {} fails", self.n),
+            OutageKind::HungDisk => write!(f, "the disk of {} hangs", self.n),
+        }
+    }
 }
 
 /// The settings of a run on realistic hardware that its shape has no field for.
@@ -192,7 +231,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 14] = [
+    pub(crate) const FIELDS: [&str; 16] = [
         "finalize",
         "scan",
         "transaction",
@@ -207,12 +246,15 @@ impl WorkloadStep {
         "layout",
         "experiment",
         "strict",
+        "chain-members-min",
+        "outage",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
             Self::Finalize { at } | Self::Version3 { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
+            Self::Outage(_) => Some(plan.shape.phases.heal_at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
             Self::SlowReads(_)
             | Self::Gc { .. }
@@ -221,6 +263,7 @@ impl WorkloadStep {
             | Self::Layout(_)
             | Self::Experiment(_)
             | Self::Strict(_)
+            | Self::ChainMembersMin(_)
             | Self::WrongIds { .. }
             | Self::NewestReads { .. }
             | Self::ReadErrors { .. } => Some(0),
@@ -257,6 +300,8 @@ impl std::fmt::Display for WorkloadStep {
                 write!(f, "n1 to n{} stand for {}", names.len(), names.join(", "))
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
+            Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
+            Self::Outage(outage) => write!(f, "at the end, {outage}"),
             Self::Strict(name) => write!(f, "the exemption {} is turned off", name.escape_debug()),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::NewestReads { every } => write!(f, "one read in {every} sees only the newest sibling"),

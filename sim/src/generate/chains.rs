@@ -1,9 +1,8 @@
 //! Generates chain workloads: in some runs with a Raft configuration log, the linearizable keys use chain replication
 //! and clients run compare-and-set.
 //!
-//! A chain can shrink to one member, which leaves acknowledged writes on a single disk. Chains are therefore generated
-//! only if no disk is permanently damaged, or if damage to one disk is the only fault. Members serve local reads only
-//! if the clocks are accurate enough for leases.
+//! Chains meet every fault but a disk that loses data unnoticed, which would excuse all their keys. Members serve local
+//! reads only if the clocks are accurate enough for leases.
 
 use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
 use crate::node_settings;
@@ -33,8 +32,10 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         Scenario::Default => rng.one_in(2),
         _ => false,
     };
-    let has_disk_damage = plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind()));
-    if !is_enabled || has_disk_damage || plan.shape.patience.election == 0 {
+    let may_go_unnoticed = |record: &FaultRecord| {
+        matches!(record.fault, Fault::Lying { .. } | Fault::Misdirect { .. } | Fault::Restore { marked: false, .. })
+    };
+    if !is_enabled || plan.faults.iter().any(may_go_unnoticed) || plan.shape.patience.election == 0 {
         return;
     }
     let keyspace = plan.shape.cluster.keyspaces.iter_mut().find(|keyspace| keyspace.mode == Mode::Register);

@@ -26,6 +26,7 @@ mod hints;
 mod large_counters;
 mod load;
 mod operations;
+mod outages;
 mod pacing;
 mod read_errors;
 pub(crate) mod realistic;
@@ -303,6 +304,7 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
     triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
+    outages::add_steps(options, &mut plan);
     plan
 }
 
@@ -334,6 +336,7 @@ fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
     triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
+    outages::add_steps(options, &mut plan);
     plan
 }
 
@@ -368,6 +371,7 @@ fn fill_shape(
     sessions::generate(&mut plan, &mut Stream::new(seed, Purpose::Sessions, 0));
     contention::generate(options, &generated, &mut plan, compound_rng);
     faults::generate(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Faults, 0));
+    outages::hang_disks(&mut plan);
     compound_faults::generate_disk_fault_series(options, &mut plan, compound_rng);
     compound_faults::generate_wal_tail_rot(options, &mut plan, compound_rng);
     hints::partition_replicas(&mut plan, partitions);

@@ -89,9 +89,10 @@ pub(super) fn add_operator(options: &GenerateOptions, generated: &GeneratedShape
     let Some(damage) = plan.faults.iter().find(|record| record.fault.kind().can_lose_durable_data()) else { return };
     let is_allowed =
         matches!(options.scenario, Scenario::Default | Scenario::Disk | Scenario::Siblings) && !generated.may_lie;
-    // Chain plans have their own scenario for disk damage.
-    let has_chains = shape.cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
-    if !is_allowed || has_chains || shape.service.is_some() || shape.phases.last_reads != LastReads::default() {
+    // A chain must repair damaged rows without an operator.
+    let repairs_itself = matches!(damage.fault, Fault::TreeRot { .. })
+        && shape.cluster.keyspaces.iter().any(|keyspace| keyspace.mode == Mode::Chain);
+    if !is_allowed || repairs_itself || shape.service.is_some() || shape.phases.last_reads != LastReads::default() {
         return;
     }
     if shape.patience.election == 0 {

@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::event::Event;
 use super::links;
-use super::machine::host::{PendingCrash, Process};
+use super::machine::host::{HUNG_DISK_LATENCY, PendingCrash, Process};
 use super::machine::hosts::Hosts;
 use crate::audit::ActiveFaults;
 use crate::exemption::Exemption;
@@ -140,7 +140,16 @@ impl Faults {
                 mark_disk_damaged(cx, hosts, index(n));
                 rot_tree(cx, hosts, index(n), first as usize, more as usize);
             }
-            Fault::SlowDisk { n, by, .. } => hosts.all[index(n)].extra_disk_latency += by,
+            Fault::SlowDisk { n, by, until } => {
+                let host = &mut hosts.all[index(n)];
+                host.has_met_slow_disk = false;
+                match by {
+                    HUNG_DISK_LATENCY.. => {
+                        host.disk_hung_until = host.disk_hung_until.max(until.min(cx.plan.shape.phases.heal_at))
+                    }
+                    _ => host.extra_disk_latency += by,
+                }
+            }
             Fault::Rot { n, sector, bit, down } => {
                 if !rot(cx, hosts, number, index(n), sector, bit) {
                     return;
@@ -232,6 +241,7 @@ impl Faults {
                 *per_input = per_input.saturating_sub(*by);
             }
             Fault::DiskFull { n, .. } => hosts.free_disk_space(cx, index(*n)),
+            Fault::SlowDisk { by: HUNG_DISK_LATENCY.., .. } => {}
             Fault::SlowDisk { n, by, .. } => {
                 let host = &mut hosts.all[index(*n)];
                 host.extra_disk_latency = host.extra_disk_latency.saturating_sub(*by);

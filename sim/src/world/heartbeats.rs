@@ -34,6 +34,7 @@ pub(crate) fn needs_heartbeats(plan: &Plan, steps: &PlanSteps) -> bool {
     !plan.faults.is_empty()
         || steps.realistic.is_some()
         || !steps.operator.is_empty()
+        || !steps.outages.is_empty()
         || plan.shape.clocks.iter().any(|clock| clock.skew != 0 || clock.drift_ppm != 0)
 }
 

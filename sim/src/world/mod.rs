@@ -117,6 +117,9 @@ impl World {
     pub(crate) fn new(plan: &Plan) -> Result<Self, String> {
         let (cluster, steps) = (&plan.shape.cluster, PlanSteps::decode(&plan.directives));
         Layout::check(cluster, &steps)?;
+        if let Some(outage) = steps.outages.iter().find(|outage| !(1..=cluster.machines()).contains(&outage.n.0)) {
+            return Err(format!("outage.n is {}, but must be one of n1 to n{}", outage.n, cluster.machines()));
+        }
         steps.strict.iter().try_for_each(|name| Exemption::parse_strict(name).map(drop))?;
         let bootstrap = bootstrap_config_of(plan.shape.seed, cluster, &Layout::of(cluster, &steps))?;
         let config = config_of(&plan.shape, &steps)?;
@@ -183,13 +186,19 @@ impl World {
             self.digest.fold(self.events, event.content());
         }
         if let Some(event) = self.hosts.admit(&mut self.cx, event) {
-            let is_fault = matches!(event, Event::FaultBegins { .. } | Event::FaultEnds { .. });
+            let is_fault = matches!(event, Event::FaultBegins { .. } | Event::FaultEnds { .. } | Event::Resume { .. });
             self.dispatch(event);
             let is_start_or_stop = |output: &_| matches!(output, NodeOutput::Reset { .. } | NodeOutput::Started { .. });
             if is_fault || self.cx.outputs.iter().any(is_start_or_stop) {
                 self.hosts.report_conditions(&mut self.cx);
             }
+            let epoch = self.service.cluster.epoch();
             self.route_outputs();
+            if (is_fault || epoch != self.service.cluster.epoch())
+                && self.hosts.is_lost_chain_exempt(&mut self.cx, &self.service.cluster)
+            {
+                self.phase = Phase::Over { complete: false };
+            }
         }
         let scan_interval = scan_interval(self.events);
         if self.events.is_multiple_of(scan_interval) {

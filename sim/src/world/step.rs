@@ -20,7 +20,7 @@ use quorate_node::io::effect::{
     MembershipNotice, Notice, Outcome,
 };
 use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
-use quorate_node::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
+use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::Piece;
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::id::{CallId, Key, NodeId, Owner, StoreToken};
@@ -268,7 +268,12 @@ impl Hosts {
             return completed.extend(self.submit_read(cx, node, token, op).map(|outcome| (token, outcome)));
         }
         let Process::Up(running) = &mut self.all[node].process else { return };
-        let outcome = running.store.submit(token, op);
+        let outcome = match op {
+            StoreOp::Apply { steps } if running.has_disk_failed => {
+                Some(running.store.holds(&steps).unwrap_or(StoreOutcome::Failed { error: StoreError::Io }))
+            }
+            op => running.store.submit(token, op),
+        };
         match &outcome {
             None => {
                 running.keys_waiting.push_back(keys);
@@ -288,6 +293,9 @@ impl Hosts {
         }
         if running.store.needs_flush() {
             self.start_flush(cx, node);
+        }
+        if outcome.is_none() {
+            self.report_disk_use(cx, node);
         }
         completed.extend(outcome.map(|outcome| (token, outcome)));
     }

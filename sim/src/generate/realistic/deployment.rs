@@ -21,7 +21,7 @@ use quorate_traces::{ClockPlan, Cluster, FaultKind, KeyspacePlan, Latency, Level
 /// The scenario name in the traces of these runs.
 const SCENARIO: &str = "config";
 /// The themes that need no particular cluster.
-const THEMES: [Theme; 9] = [
+const THEMES: [Theme; 10] = [
     Theme::RegionCut,
     Theme::RegionCut,
     Theme::RegionCut,
@@ -30,6 +30,7 @@ const THEMES: [Theme; 9] = [
     Theme::CutLink,
     Theme::LoneSurvivor,
     Theme::SlowDisks,
+    Theme::BadDisk,
     Theme::FullDisks,
 ];
 /// A run waits for anti-entropy, so a longer interval would only add idle time.
@@ -48,6 +49,7 @@ pub struct Deployment {
     levels: Vec<(String, Regional)>,
     config: Config,
     down_after: u64,
+    chain_members_min: u8,
 }
 
 /// The machines and links of an experiment. Times are in microseconds.
@@ -65,7 +67,13 @@ pub struct Hardware {
 
 impl Deployment {
     /// Describes the cluster of `bootstrap`, whose members have the names that `name` returns.
-    pub fn new(bootstrap: &BootstrapConfig, name: &dyn Fn(NodeId) -> String, config: Config, down_after: u64) -> Self {
+    pub fn new(
+        bootstrap: &BootstrapConfig,
+        name: &dyn Fn(NodeId) -> String,
+        config: Config,
+        down_after: u64,
+        chain_members_min: u8,
+    ) -> Self {
         let mut regions: Vec<String> = Vec::new();
         let member = |Member { id, region, zone, rack }: &Member| {
             let position = regions.iter().position(|known| known == region).unwrap_or(regions.len());
@@ -96,7 +104,14 @@ impl Deployment {
             ..config
         };
         let levels = bootstrap.keyspaces().iter().filter_map(|it| Some((prefix(it), it.level?))).collect();
-        Self { cluster, layout: LayoutPlan { regions, members, penalties: Vec::new() }, levels, config, down_after }
+        Self {
+            cluster,
+            layout: LayoutPlan { regions, members, penalties: Vec::new() },
+            levels,
+            config,
+            down_after,
+            chain_members_min,
+        }
     }
 
     /// Returns the keyspace of a key.
@@ -189,7 +204,8 @@ impl Deployment {
         let slowest = [shape.patience.request, shape.patience.election, shape.patience.probe, shape.patience.repair];
         shape.phases.live_within = shape.phases.live_within.max(slowest.into_iter().max().map(|it| 100 * it));
         let steps = [WorkloadStep::Realistic(settings), WorkloadStep::Version3 { at: 0 }, WorkloadStep::Layout(layout)];
-        let directives = steps.map(Into::into).into();
+        let minimum = (self.chain_members_min > 1).then_some(WorkloadStep::ChainMembersMin(self.chain_members_min));
+        let directives = steps.into_iter().chain(minimum).map(Into::into).collect();
         Plan { scenario: SCENARIO.to_owned(), shape, ops: Vec::new(), faults: Vec::new(), directives }
     }
 }

@@ -1,8 +1,9 @@
 //! Generates one long fault, and the shorter ones that happen inside it.
 
-use super::{MS, SECOND, Theme};
+use super::{MS, REALISTIC, SECOND, Theme};
 use crate::layout::Layout;
 use crate::rng::Stream;
+use crate::world::machine::host::HUNG_DISK_LATENCY;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::internal::{PlanSteps, RealisticPlan};
@@ -66,9 +67,13 @@ enum Incident {
     /// An old disk starts while the only member of its region that has seen its later state is down.
     OldDiskWithoutWitness,
     SlowDisk,
+    BadDisk,
+    Pause,
 }
 
-const INCIDENTS: [Incident; 10] = [
+const INCIDENTS: [Incident; 12] = [
+    Incident::BadDisk,
+    Incident::Pause,
     Incident::Restart,
     Incident::Restart,
     Incident::RegionPowerLoss,
@@ -84,7 +89,8 @@ const INCIDENTS: [Incident; 10] = [
 /// Adds the faults and sets the time at which they heal. Returns the nodes that most clients should use.
 pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
     let cluster = plan.shape.cluster.clone();
-    let layout = Layout::of(&cluster, &PlanSteps::decode(&plan.directives));
+    let steps = PlanSteps::decode(&plan.directives);
+    let layout = Layout::of(&cluster, &steps);
     let subjects = Subjects::choose(theme, &cluster, &layout, rng);
     let Subjects { one, target, ref neighbours, .. } = subjects;
     let mut incidents = choose_incidents(theme, rng);
@@ -92,9 +98,15 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     let loses_disk = |incident: &Incident| {
         matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
     };
-    incidents.retain(|incident| cluster.keyspaces.iter().any(survives_lost_disk) || !loses_disk(incident));
+    // An old disk may go unnoticed, which would excuse all chain keys. An operator's own cluster may allow chains of one.
+    let has_old_disk = incidents.iter().any(|incident| loses_disk(incident) && *incident != Incident::LostDisk);
+    let has_minimum = plan.scenario == REALISTIC || steps.chain_members_min > Some(1);
+    let survives = |keyspace: &KeyspacePlan| {
+        survives_lost_disk(keyspace) && (keyspace.mode != Mode::Chain || has_minimum && !has_old_disk)
+    };
+    incidents.retain(|incident| cluster.keyspaces.iter().any(survives) || !loses_disk(incident));
     if incidents.iter().any(loses_disk) {
-        plan.shape.cluster.keyspaces.retain(survives_lost_disk);
+        plan.shape.cluster.keyspaces.retain(survives);
     }
     let mut at = START + if incidents.is_empty() { 0 } else { rng.between(SECOND, 9 * SECOND) };
     for &incident in &incidents {
@@ -132,9 +144,9 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     }
 }
 
-/// Returns whether a lost disk is a minority of the replicas. The long fault may have shrunk a chain to that one member.
+/// Returns whether a lost disk is a minority of the replicas.
 pub(super) fn survives_lost_disk(keyspace: &KeyspacePlan) -> bool {
-    keyspace.n >= 3 && keyspace.mode != Mode::Chain
+    keyspace.n >= 3
 }
 
 /// Returns the shortest duration of the long fault.
@@ -145,7 +157,7 @@ fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
         Theme::Transfer => 40,
         Theme::RegionCut | Theme::RegionDown if !has_incidents => 36,
         Theme::FullDisks => 32,
-        Theme::Growth | Theme::CutLink => 22,
+        Theme::Growth | Theme::CutLink | Theme::BadDisk | Theme::SlowDisks => 22,
         Theme::CutDelegate | Theme::Pair => 19,
         Theme::Quiet | Theme::Flapping | Theme::Reordering => 16,
         Theme::CutNeighbours | Theme::LargeCluster => 5,
@@ -158,10 +170,12 @@ fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) 
     match theme {
         Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::Restore => Vec::new(),
         Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
+        Theme::DeadNode if rng.one_in(4) => vec![Fault::Pause { n: one, until }],
         Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor | Theme::Pair => {
             down.iter().map(|&n| crash(n, until - START, rng)).collect()
         }
         Theme::CutLink | Theme::CutNeighbours | Theme::CutDelegate if one == target => Vec::new(),
+        Theme::CutLink if rng.one_in(3) => vec![Fault::OneWay { from: vec![one], to: vec![target], until }],
         Theme::CutDelegate if all.len() > 2 && rng.one_in(2) => {
             let a = all.iter().copied().filter(|node| ![one, target].contains(node)).collect();
             vec![Fault::Partition { a, b: vec![target], until }]
@@ -175,6 +189,7 @@ fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) 
         }
         Theme::Reordering => vec![crash(one, 4 * SECOND, rng), Fault::SlowDisk { n: one, by: 150 * MS, until }],
         Theme::SlowMember => vec![Fault::SlowDisk { n: one, by: SECOND, until }],
+        Theme::BadDisk => vec![bad_disk(one, (START, until), rng)],
         Theme::SlowDisks => {
             let (by, slow) = (slow_sync(rng), if rng.one_in(2) { &neighbours[..] } else { &[target][..] });
             slow.iter().map(|&n| Fault::SlowDisk { n, by, until }).collect()
@@ -220,7 +235,7 @@ fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
         Theme::LoneSurvivor => return vec![Incident::Restart],
         Theme::RegionCut => rng.pick(&[0, 1, 1, 1, 2, 2, 3]),
         Theme::RegionDown | Theme::DeadNode => rng.pick(&[0, 0, 1, 2]),
-        Theme::CutLink | Theme::SlowDisks => rng.pick(&[0, 0, 1]),
+        Theme::CutLink | Theme::SlowDisks | Theme::BadDisk => rng.pick(&[0, 0, 1]),
     };
     let mut incidents = INCIDENTS.to_vec();
     rng.shuffle(&mut incidents);
@@ -253,6 +268,8 @@ fn incident_faults(
             faults
         }
         Incident::OldDiskWithoutWitness => return old_disk_without_witness((n, region), (at, until), rng),
+        Incident::BadDisk => vec![bad_disk(n, (at, until), rng)],
+        Incident::Pause => vec![Fault::Pause { n, until: at + 3 * down }],
         Incident::SlowDisk => vec![Fault::SlowDisk { n, by: slow_sync(rng), until }],
     };
     faults.into_iter().map(|fault| FaultRecord { at, fault }).collect()
@@ -276,6 +293,15 @@ fn old_disk_without_witness(
 
 pub(super) fn crash(n: NodeId, down: u64, rng: &mut Stream) -> Fault {
     Fault::Crash { n, point: CrashPoint::Now, disk: rng.pick(&[DiskFate::AnySubset, DiskFate::KeepUnsynced]), down }
+}
+
+fn bad_disk(n: NodeId, (at, until): (u64, u64), rng: &mut Stream) -> Fault {
+    match rng.below(5) {
+        0 => Fault::SyncFails { n, persisted: rng.next_u64(), visible: rng.one_in(2), down: until - at },
+        1 => Fault::WriteFails { n, sectors: rng.below(2) as u32, down: until - at },
+        2 => Fault::SlowDisk { n, by: rng.pick(&[350, 1_000]) * MS, until },
+        _ => Fault::SlowDisk { n, by: HUNG_DISK_LATENCY, until },
+    }
 }
 
 /// Returns the delay of each write and each sync, so that a batch takes from 100 ms to 2 s.

@@ -51,6 +51,8 @@ enum Theme {
     CutLink,
     LoneSurvivor,
     SlowDisks,
+    /// One member's disk fails, hangs or is very slow, and stays so.
+    BadDisk,
     /// The disks of some or all members are full, and a member may leave meanwhile.
     FullDisks,
     /// A distant replica is rebuilt from data that fills many windows, or takes seconds on its link.
@@ -74,7 +76,7 @@ enum Theme {
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
-const THEMES: [(Theme, usize, &[u32]); 18] = [
+const THEMES: [(Theme, usize, &[u32]); 19] = [
     (Theme::Quiet, 7, &[1, 2, 2, 3, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
@@ -84,6 +86,7 @@ const THEMES: [(Theme, usize, &[u32]); 18] = [
     (Theme::CutLink, 4, &[1, 2, 3, 3]),
     (Theme::LoneSurvivor, 2, &[1, 1, 2]),
     (Theme::SlowDisks, 2, &[1, 2]),
+    (Theme::BadDisk, 7, &[1, 1, 1, 2, 3]),
     (Theme::FullDisks, 4, &[1, 1, 1, 2]),
     (Theme::Transfer, 2, &[3]),
     (Theme::CutNeighbours, 1, &[2, 3]),
@@ -138,6 +141,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
     workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
     plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
+    super::outages::add_steps(options, &mut plan);
     plan
 }
 
@@ -190,19 +194,21 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
             | Theme::SlowMember
             | Theme::Reordering
             | Theme::Pair
+            | Theme::BadDisk
+            | Theme::FullDisks
     );
     if !matches!(theme, Theme::Backlog | Theme::LargeCluster) {
         let optional = [
             (theme == Theme::CutDelegate || rng.one_in(2), keyspace("sib/", Mode::Siblings, per_region)),
             (rng.one_in(3), keyspace("reg/", Mode::Register, None)),
             (
-                if theme == Theme::FullDisks { regions == 1 } else { needs_chain || rng.one_in(3) },
+                needs_chain || rng.one_in(3),
                 keyspace("cas/", Mode::Chain, rng.pick(&[None, Some(2)]).or((theme == Theme::Reordering).then_some(2))),
             ),
         ];
         keyspaces.extend(optional.into_iter().filter(|(is_used, _)| *is_used).map(|(_, keyspace)| keyspace));
     }
-    if theme == Theme::FullDisks && rng.one_in(3) {
+    if theme == Theme::FullDisks && regions == 1 && rng.one_in(3) {
         // The only member of a chain cannot leave it.
         for chain in keyspaces.iter_mut().filter(|keyspace| keyspace.mode == Mode::Chain) {
             (chain.n, chain.r, chain.w) = (1, 1, 1);

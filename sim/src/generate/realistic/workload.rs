@@ -110,6 +110,9 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             .flat_map(|&via| series(&format!("cas/{via}-"), via, (START + 200 * MS, 20 * MS), 6, &small))
             .collect(),
         Theme::CutDelegate => series("sib/d", focus[0], (START + 16 * SECOND, 20 * MS), 16, &small),
+        Theme::BadDisk if has_chain(&shape.cluster) => {
+            series("cas/b", via, (START + 17 * SECOND, 200 * MS), 12, &small)
+        }
         Theme::Pair => series("cas/p", focus[0], (START + 16 * SECOND, 20 * MS), 4, &small),
         Theme::Flapping | Theme::SlowMember => series("cas/f", via, (START, 400 * MS), 36, &small),
         Theme::Reordering => series("cas/{r}", via, (START + 2 * SECOND, 150 * MS), 90, &small),
@@ -131,7 +134,7 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             (0..4).flat_map(|number| steps(format!("{}last{number}", keyspace.prefix))).collect()
         }
         Theme::Growth | Theme::RegionCut | Theme::RegionDown | Theme::DeadNode | Theme::CutLink => Vec::new(),
-        Theme::LoneSurvivor | Theme::SlowDisks | Theme::LargeCluster => Vec::new(),
+        Theme::LoneSurvivor | Theme::SlowDisks | Theme::BadDisk | Theme::LargeCluster => Vec::new(),
     }
 }
 

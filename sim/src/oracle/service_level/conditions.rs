@@ -30,6 +30,8 @@ pub(crate) struct Machine {
     pub(crate) has_original_disk: bool,
     /// The longest time that it takes to write and sync one batch.
     pub(crate) sync: u64,
+    /// Whether its node has used the disk since that became slow or failed.
+    pub(crate) has_met_slow_disk: bool,
     /// Whether its disk has no space for values.
     pub(crate) is_full: bool,
     /// The sum of the steps of its wall clock.
@@ -42,6 +44,7 @@ pub(crate) struct Machine {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Conditions {
     pub(super) timeouts: Timeouts,
+    pub(super) chain_members_min: u8,
     layout: Layout,
     /// The longest round trip within a region, and the longest one anywhere.
     pub(super) local_round_trip: u64,
@@ -66,7 +69,7 @@ pub(super) struct Conditions {
 
 impl Conditions {
     /// Returns `None` unless every delay of the hardware has a bound.
-    pub(super) fn new(plan: &Plan, layout: Layout, region_bandwidth: u64) -> Option<Self> {
+    pub(super) fn new(plan: &Plan, layout: Layout, region_bandwidth: u64, chain_members_min: u8) -> Option<Self> {
         let shape = &plan.shape;
         let restored =
             |record: &FaultRecord| if let Fault::Restore { n, .. } = record.fault { Some(index(n)) } else { None };
@@ -76,6 +79,7 @@ impl Conditions {
         let remote_bandwidth = if regions > 1 { region_bandwidth } else { 0 };
         Some(Self {
             timeouts: shape.patience.clone(),
+            chain_members_min,
             layout,
             local_round_trip,
             round_trip: local_round_trip + if regions > 1 { 2 * net.region_penalty } else { 0 },
@@ -111,6 +115,17 @@ impl Conditions {
 
     pub(super) fn is_fast(&self, node: usize) -> bool {
         self.machines[node].sync <= FAST_SYNC_MAX
+    }
+
+    /// Returns whether a disk has failed, hangs, or is so slow that nodes with fast disks must do without it.
+    pub(super) fn is_bad(&self, node: usize) -> bool {
+        self.machines[node].sync > self.timeouts.request / 4 + FAST_SYNC_MAX
+    }
+
+    /// Returns whether `observer` must know that the disk of `node` is bad, once the conditions are stable.
+    pub(super) fn avoids(&self, observer: usize, node: usize) -> bool {
+        let are_members = [observer, node].iter().all(|&it| self.claims[it] == Service::Full);
+        self.is_bad(node) && self.is_fast(observer) && self.are_linked(observer, node) && are_members
     }
 
     pub(super) fn is_full(&self, node: usize) -> bool {
@@ -179,16 +194,26 @@ impl Conditions {
         })
     }
 
-    /// Returns the full members around `node`, if they can commit changes: they include a majority of the voters, no
-    /// disk among them is slow, and at most one of their links is cut.
+    /// Returns the full members with fast disks around `node`, if they can commit changes: they include a majority of the
+    /// voters, and at most one link around them is cut.
     pub(super) fn log_quorum(&self, node: usize, cluster: &ClusterState, stable_for: u64) -> Option<Vec<usize>> {
+        let can_vote = |other: usize| self.is_fast(other) && self.role(other, cluster, stable_for) == Service::Full;
+        self.voter_majority(node, cluster, can_vote).filter(|_| self.cut_links(&self.component(node)) <= 1)
+    }
+
+    /// Returns the nodes around `node` that `can_vote`, if they include it and a majority of the voters.
+    pub(super) fn voter_majority(
+        &self,
+        node: usize,
+        cluster: &ClusterState,
+        can_vote: impl Fn(usize) -> bool,
+    ) -> Option<Vec<usize>> {
         let mut nodes = self.component(node);
-        let is_healthy = self.cut_links(&nodes) <= 1 && nodes.iter().all(|&other| self.is_fast(other));
-        nodes.retain(|&other| self.role(other, cluster, stable_for) == Service::Full);
+        nodes.retain(|&other| can_vote(other));
         let voters = cluster.voters();
         let present =
             voters.iter().filter(|it| nodes.contains(&index(it.node)) && cluster.as_voter(it.node) == Some(**it));
-        (is_healthy && nodes.contains(&node) && 2 * present.count() > voters.len()).then_some(nodes)
+        (nodes.contains(&node) && 2 * present.count() > voters.len()).then_some(nodes)
     }
 
     /// Returns the time within which SWIM declares a silent member down.

@@ -11,6 +11,7 @@
 //! | requests.rs | which requests must succeed, and which must fail |
 //! | progress.rs | deadlines for hints, rebuilds and voter changes |
 //! | positions.rs | the log positions that a region must remember after a power failure |
+//! | disks.rs | the readiness of nodes with bad disks |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
 //! | transfers.rs | the pace of streams, hint replay and anti-entropy, and their queues |
 //! | chain_links.rs | relays across a cut link, and the backoff of an unstable chain member |
@@ -19,6 +20,7 @@
 mod chain_links;
 mod conditions;
 mod costs;
+mod disks;
 mod positions;
 mod progress;
 mod refutations;
@@ -28,12 +30,13 @@ mod transfers;
 pub(crate) use conditions::Machine;
 pub(crate) use costs::LARGE_BYTES_MIN;
 
-use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
+use super::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
+use crate::exemption::Exemption;
 use crate::keys::Keys;
 use crate::layout::Layout;
 use chain_links::ChainLinks;
-use conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
+use conditions::{Conditions, LOG_SETTLE_TIME, SECOND, index, members};
 use costs::Costs;
 use positions::{NodePosition, SavedPositions};
 use progress::Progress;
@@ -47,7 +50,7 @@ use quorate_node::types::keyspace::{Need, Versions};
 use quorate_traces::internal::{MessageDelays, PlanSteps};
 use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler, Shape};
 use refutations::Refutations;
-use requests::{Assessment, ClockHistory, Duty, Request};
+use requests::{Assessment, ClockHistory, Duty, EXEMPTIONS, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use transfers::Transfers;
@@ -64,6 +67,8 @@ pub(crate) enum ServiceEvent<'a> {
     RoleChanged { node: usize, claim: Service },
     /// A periodic report of each holder of hints, with their target.
     Hints(&'a [(usize, usize)]),
+    /// A periodic report of whether each node calls its disk faulty.
+    FaultyDisks(Vec<bool>),
     /// A call arrives at a node with this configuration.
     Arrived { call: usize, node: usize, need: Need, bytes: u64, cluster: &'a ClusterState },
     /// A node with this configuration answers a call.
@@ -96,8 +101,8 @@ pub(super) struct ServiceLevelOracle {
     clocks: ClockHistory,
     /// The latest configuration that any node has applied.
     latest: Option<ClusterState>,
-    /// The open calls that have a duty.
-    open: BTreeMap<usize, (Request, Duty)>,
+    /// The calls that have been open only under the current conditions, with their duties.
+    open: BTreeMap<usize, (Request, Option<Duty>)>,
     /// The size of the largest value of each key that has had a large one.
     large_keys: BTreeMap<usize, u64>,
     /// The time at which the last write of each key with timestamps arrived.
@@ -110,8 +115,6 @@ pub(super) struct ServiceLevelOracle {
     transfers: Transfers,
     chain_links: ChainLinks,
     refutations: Refutations,
-    /// The end of the time in which a chain may be excluding a member that had no space for a value.
-    chains_stalled_until: u64,
 }
 
 impl Oracles {
@@ -136,24 +139,22 @@ impl Oracles {
                 oracle.on_arrived(keys, (call, request), bytes, cluster);
             }
             ServiceEvent::Answered { call, outcome, cluster } => {
-                let Some((request, duty)) = oracle.open.remove(&call) else { return };
-                // The conditions or the replicas may have changed since the request arrived.
-                if oracle.duty(keys, &request, cluster) == Some(duty) && !oracle.is_overtaken(&request, outcome) {
-                    found.checked.insert(Property::Available);
-                    found.record(request.key, request.op, check_outcome(at, &request, duty, outcome));
-                    if oracle.is_fault_free {
-                        let (subject, elapsed) = ((&request, &keys[request.key]), at - request.at);
-                        let result = oracle.costs.check_latency(&oracle.conditions, cluster, subject, elapsed);
-                        found.record(request.key, request.op, result);
-                    }
+                oracle.on_answered(keys, (at, call), outcome, cluster, found)
+            }
+            ServiceEvent::FaultyDisks(claims) => {
+                found.checked.insert(Guarantee::DiskReadiness);
+                for (node, is_faulty) in claims.into_iter().enumerate() {
+                    found.record(None, None, disks::check_readiness(at, &oracle.conditions, node, is_faulty));
                 }
             }
             ServiceEvent::Configured { node, cluster } => {
+                found.checked.insert(Guarantee::StableLayout);
                 oracle.chain_links.on_applied(at, &oracle.conditions, node, cluster);
                 found.record(None, None, oracle.on_configured(at, cluster));
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
             ServiceEvent::ServesFromOldDisk(start) => {
+                found.checked.insert(Guarantee::SavedPositions);
                 found.record(None, None, oracle.positions.check_old_disk(&oracle.conditions, start));
             }
             ServiceEvent::Sent(sent) => oracle.on_sent(at, sent, found),
@@ -177,8 +178,13 @@ impl ServiceLevelOracle {
         Some(Self {
             heal_at: shape.phases.heal_at,
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
-            conditions: Conditions::new(plan, Layout::of(&shape.cluster, steps), settings.region_bandwidth)
-                .filter(|_| is_predictable)?,
+            conditions: Conditions::new(
+                plan,
+                Layout::of(&shape.cluster, steps),
+                settings.region_bandwidth,
+                steps.chain_members_min.unwrap_or(1),
+            )
+            .filter(|_| is_predictable)?,
             clocks: ClockHistory::default(),
             latest: None,
             open: BTreeMap::new(),
@@ -191,7 +197,6 @@ impl ServiceLevelOracle {
             transfers: Transfers::default(),
             chain_links: ChainLinks::default(),
             refutations: Refutations::default(),
-            chains_stalled_until: 0,
         })
     }
 
@@ -208,15 +213,9 @@ impl ServiceLevelOracle {
                 self.refutations.on_restart(node);
             }
         }
-        for (node, machine) in machines.iter().enumerate().filter(|(_, machine)| machine.clock_step != 0) {
-            self.clocks.has_stepped = true;
-            let is_far_off = machine.clock_step.unsigned_abs() > conditions.timeouts.drift_max / 2;
-            if is_far_off && !self.clocks.far_off.contains(&node) {
-                self.clocks.far_off.push(node);
-            }
-        }
         (conditions.machines, conditions.since) = (machines, at);
         conditions.record_faults();
+        self.clocks.record(conditions);
         self.transfers = Transfers::default();
         self.open.clear();
         self.positions.on_conditions_changed(at);
@@ -243,21 +242,55 @@ impl ServiceLevelOracle {
         if let Some(bytes) = largest {
             self.link_busy_until = self.link_busy_until.max(request.at) + self.conditions.transfer_time(bytes);
             request.transfer_time = self.link_busy_until - request.at;
-            // After a fault, a large value shares its queue with hints and streams.
-            if !self.is_fault_free {
-                return;
-            }
         }
         // The updates of a chain are sent in order, so a small one waits for a large one too.
         if keys[request.key].is_chained() {
             request.transfer_time = self.link_busy_until.saturating_sub(request.at);
         }
-        if Assessment::may_exclude_full_member(&self.conditions, cluster, &request, &keys[request.key]) {
-            self.chains_stalled_until = request.at + QUORUM_SETTLE_TIME;
+        self.open.insert(call, (request, self.duty(keys, &request, cluster, None)));
+    }
+
+    fn on_answered(
+        &mut self,
+        keys: &Keys,
+        (at, call): (u64, usize),
+        outcome: &Outcome,
+        cluster: &ClusterState,
+        found: &mut ViolationSink,
+    ) {
+        let Some((request, duty)) = self.open.remove(&call) else { return };
+        let current = self.duty(keys, &request, cluster, None);
+        if duty.or(current).is_none() && is_failure(outcome) {
+            let lifts_duty =
+                |exemption: &Exemption| self.duty(keys, &request, cluster, Some(*exemption)) == Some(Duty::Serve);
+            if let Some(exemption) = EXEMPTIONS.into_iter().find(lifts_duty) {
+                found.record(
+                    request.key,
+                    request.op,
+                    check_outcome(at, &request, Duty::Serve, outcome).excused_by(exemption, true),
+                );
+            }
         }
-        if let Some(duty) = self.duty(keys, &request, cluster) {
-            self.open.insert(call, (request, duty));
+
+        // The replicas may have changed since the request arrived.
+        let Some(duty) = duty.filter(|_| duty == current) else { return };
+        found.checked.insert(match duty {
+            Duty::Serve => Guarantee::StableService,
+            Duty::RefuseAtOnce => Guarantee::FailFast,
+            Duty::RefuseLevel => Guarantee::ConfirmedReplicas,
+        });
+        let mut result = check_outcome(at, &request, duty, outcome);
+        if self.is_fault_free {
+            found.checked.insert(Guarantee::LocalLatency);
+            result = result.and_then(|()| {
+                self.costs.check_latency(&self.conditions, cluster, (&request, &keys[request.key]), at - request.at)
+            });
         }
+        found.record(
+            request.key,
+            request.op,
+            result.excused_by(Exemption::OvertakenWrite, self.is_overtaken(&request, outcome)),
+        );
     }
 
     /// Returns whether a slow write has met the version of a much later one, which looks like that of a wrong clock.
@@ -268,12 +301,10 @@ impl ServiceLevelOracle {
     }
 
     /// Returns the duty on which the coordinator's configuration and the latest one agree.
-    fn duty(&self, keys: &Keys, request: &Request, cluster: &ClusterState) -> Option<Duty> {
+    fn duty(&self, keys: &Keys, request: &Request, cluster: &ClusterState, without: Option<Exemption>) -> Option<Duty> {
         let (conditions, clocks, info) = (&self.conditions, &self.clocks, &keys[request.key]);
-        if info.is_chained() && request.at < self.chains_stalled_until {
-            return None;
-        }
-        let under = |cluster| Assessment { conditions, clocks, cluster, request, info }.duty();
+
+        let under = |cluster| Assessment { conditions, clocks, cluster, request, info, without }.duty();
         under(cluster).filter(|&duty| self.latest.as_ref().is_none_or(|latest| under(latest) == Some(duty)))
     }
 
@@ -284,10 +315,11 @@ impl ServiceLevelOracle {
         }
         let (conditions, has_large_values) = (&self.conditions, !self.large_keys.is_empty());
         match sent.body {
-            // After a refusal, a coordinator may keep a hint itself, which takes no message.
-            Body::Hint(HintMessage::Keep { .. }) | Body::ReplicaReply(ReplicaReply::Refused { .. }) => {
-                self.progress.on_new_hint(sent.to)
+            Body::Hint(HintMessage::Keep { replicas, .. }) => {
+                replicas.iter().for_each(|&target| self.progress.on_new_hint(sent.to, index(target)))
             }
+            // After a refusal, a coordinator may keep a hint itself, which takes no message.
+            Body::ReplicaReply(ReplicaReply::Refused { .. }) => self.progress.on_new_hint(sent.to, sent.from),
             Body::Repair(RepairMessage::List { .. }) => self.costs.on_keys_listed(),
             // A large value on a thin link holds up the updates behind it.
             Body::Chain(ChainMessage::Append { of, update })
@@ -312,7 +344,9 @@ impl ServiceLevelOracle {
 
     fn check_deadlines(&mut self, at: u64, hints: &[(usize, usize)], found: &mut ViolationSink) {
         let timeout = self.conditions.timeouts.request;
-        if let Some((request, _)) = self.open.values().find(|(request, _)| at > request.at + 2 * timeout) {
+        if let Some((request, _)) =
+            self.open.values().find(|(request, duty)| duty.is_some() && at > request.at + 2 * timeout)
+        {
             let message = format!("{} has not answered a request after two timeouts", node_id_at(request.via));
             found.record(request.key, request.op, fail_check(Guarantee::StableService, message));
         }
@@ -410,6 +444,12 @@ fn has_known_effect(fault: &Fault) -> bool {
         fault,
         Fault::Partition { .. }
             | Fault::RegionCut { .. }
+            | Fault::OneWay { .. }
+            | Fault::Pause { .. }
+            | Fault::PowerLoss { .. }
+            | Fault::SyncFails { .. }
+            | Fault::WriteFails { .. }
+            | Fault::CreateFails { .. }
             | Fault::Crash { point: CrashPoint::Now, .. }
             | Fault::SlowDisk { .. }
             | Fault::DiskFull { .. }
@@ -419,13 +459,16 @@ fn has_known_effect(fault: &Fault) -> bool {
     )
 }
 
+fn is_failure(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Unknown | Outcome::Unavailable(_) | Outcome::Overloaded { .. })
+}
+
 fn check_outcome(at: u64, request: &Request, duty: Duty, outcome: &Outcome) -> CheckResult {
     let Request { via, need, is_read, .. } = *request;
     let what = format!("{} answers a {} that needs {need:?}", node_id_at(via), if is_read { "read" } else { "write" });
-    let is_failure = matches!(outcome, Outcome::Unknown | Outcome::Unavailable(_) | Outcome::Overloaded { .. });
     let is_success = matches!(outcome, Outcome::Values(_) | Outcome::Missing | Outcome::Stored);
     match duty {
-        Duty::Serve if is_failure => {
+        Duty::Serve if is_failure(outcome) => {
             fail_check(Guarantee::StableService, format!("{what} with {outcome:?}, although all that it needs is up"))
         }
         Duty::RefuseAtOnce if at > request.at => {

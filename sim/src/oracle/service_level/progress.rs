@@ -57,18 +57,26 @@ impl Progress {
     ) -> CheckResult {
         let stable_for = at - conditions.since;
         let is_ready = |node| conditions.role(node, cluster, stable_for) == Service::Full && conditions.is_fast(node);
-        // A full disk stores no hints, and leaves the missed writes to anti-entropy.
-        let has_space = |holder, target| !conditions.were_full.contains(&holder) && !conditions.is_full(target);
-        let possible = hints
-            .iter()
-            .filter(|&&(a, b)| conditions.are_linked(a, b) && is_ready(a) && is_ready(b) && has_space(a, b));
+
+        let possible = hints.iter().filter(|&&(a, b)| {
+            conditions.are_linked(a, b)
+                && is_ready(a)
+                && is_ready(b)
+                && !conditions.is_full(a)
+                && !conditions.is_full(b)
+        });
         let mut work: Vec<Work> = possible.map(|&(holder, target)| Work::Hints { holder, target }).collect();
         let quorum = members(cluster).find_map(|node| conditions.log_quorum(node, cluster, stable_for));
+        if let Some(nodes) = &quorum {
+            work.extend(
+                cluster.each_partition().filter_map(|partition| rebuild_work(conditions, cluster, nodes, partition)),
+            );
+        }
+        // The leader plans other changes only for the members that it reaches itself.
         if let Some(nodes) = quorum.filter(|nodes| conditions.cut_links(nodes) == 0) {
             work.extend(voter_work(conditions, cluster, &nodes));
             work.extend(scattered_chain(conditions, cluster, &nodes));
             for partition in cluster.each_partition() {
-                work.extend(rebuild_work(conditions, cluster, &nodes, partition));
                 work.extend(self.dead_replica(conditions, cluster, &nodes, partition));
                 work.extend(leaving_replica(conditions, cluster, &nodes, partition));
             }
@@ -83,21 +91,27 @@ impl Progress {
         overdue.map_or(Ok(()), |(work, since)| report(*work, at - since))
     }
 
-    /// Restarts the deadlines of a node's hints, because those that it holds next may all be new.
-    pub(super) fn on_new_hint(&mut self, node: usize) {
-        self.outstanding.retain(|work, _| !matches!(work, Work::Hints { holder, .. } if *holder == node));
+    /// Restarts the deadline of a node's hints for one target, because those that it holds next may all be new.
+    pub(super) fn on_new_hint(&mut self, holder: usize, target: usize) {
+        self.outstanding.remove(&Work::Hints { holder, target });
     }
 
     fn bound(&self, conditions: &Conditions, work: Work) -> u64 {
         let transfer = BANDWIDTH_DIVISOR * conditions.transfer_time(self.bytes);
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
-            Work::Hints { target, .. } => {
+            Work::Hints { holder, target } => {
                 // The backlog of a finished rebuild stays until anti-entropy has found the two nodes equal. Those
                 // rounds count from the change of the replicas, even if a fault has begun or ended since.
                 let compared_by = conditions.replicas_since + 2 * conditions.timeouts.repair;
                 let waiting_since = conditions.since.max(conditions.replicas_since);
                 let rounds = if conditions.replicas_since > 0 { compared_by.saturating_sub(waiting_since) } else { 0 };
+                // A full disk stores no hints, and leaves the missed writes to anti-entropy too.
+                let rounds = if conditions.were_full.contains(&holder) {
+                    conditions.machines.len() as u64 * conditions.timeouts.repair
+                } else {
+                    rounds
+                };
                 let patience = if conditions.were_slow.contains(&target) { 2 * SLOW_ACK_TIME_MAX } else { 0 };
                 QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + rounds + patience
             }
@@ -158,7 +172,9 @@ fn rebuild_work(
         return None;
     }
     let sources = || replicas.old_replicas().filter(|slot| index(slot.node) != node);
-    let is_available = |slot: ReplicaSlot| slot.counted && nodes.contains(&index(slot.node));
+    let is_available = |slot: ReplicaSlot| {
+        slot.counted && nodes.contains(&index(slot.node)) && conditions.are_linked(node, index(slot.node))
+    };
     let local = || sources().filter(|slot| conditions.region(index(slot.node)) == conditions.region(node));
     let has_local_levels =
         cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.rules().levels == Levels::PerRequest);

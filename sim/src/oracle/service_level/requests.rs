@@ -1,14 +1,26 @@
 //! Decides whether a request must succeed, must fail, or may do either.
 
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
+use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas};
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The time for which the last reading of an unreachable peer's clock still counts.
 const READING_TTL: u64 = 10 * SECOND;
+
+/// The exemptions that can lift the duty to serve a request.
+pub(super) const EXEMPTIONS: [Exemption; 6] = [
+    Exemption::Settling,
+    Exemption::SlowHardware,
+    Exemption::FullReplicas,
+    Exemption::WrongClock,
+    Exemption::CutLinks,
+    Exemption::UnconfirmedVoter,
+];
 
 /// A request that has reached its coordinator.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -35,10 +47,34 @@ pub(super) enum Duty {
 /// What is known about the steps of wall clocks since the start of the run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ClockHistory {
-    /// The nodes whose clock was ever further off than a region can vouch for.
-    pub(super) far_off: Vec<usize>,
+    /// The nodes whose clock was further off than a region can vouch for: by how much at most, and when that ended.
+    far_off: BTreeMap<usize, (u64, Option<u64>)>,
     /// Whether any wall clock has stepped.
-    pub(super) has_stepped: bool,
+    has_stepped: bool,
+}
+
+impl ClockHistory {
+    pub(super) fn record(&mut self, conditions: &Conditions) {
+        for (node, machine) in conditions.machines.iter().enumerate() {
+            let error = machine.clock_step.unsigned_abs();
+            self.has_stepped |= error > 0;
+            if error > conditions.timeouts.drift_max / 2 {
+                let known = self.far_off.entry(node).or_default();
+                *known = (known.0.max(error), None);
+            } else if let Some((_, ended_at)) = self.far_off.get_mut(&node) {
+                ended_at.get_or_insert(conditions.since);
+            }
+        }
+    }
+
+    /// Returns the nodes whose clock is far off, or whose timestamps from such a time may still lie ahead.
+    fn far_off_at(&self, at: u64) -> impl Iterator<Item = usize> {
+        let current = self
+            .far_off
+            .iter()
+            .filter(move |(_, (error, ended_at))| ended_at.is_none_or(|end| at < end + error + READING_TTL));
+        current.map(|(node, _)| *node)
+    }
 }
 
 /// One request, under one configuration.
@@ -48,15 +84,17 @@ pub(super) struct Assessment<'a> {
     pub(super) cluster: &'a ClusterState,
     pub(super) request: &'a Request,
     pub(super) info: &'a KeyInfo,
+    /// The exemption to do without, in order to find out whether it alone has excused a failure.
+    pub(super) without: Option<Exemption>,
 }
 
 impl Assessment<'_> {
     pub(super) fn duty(&self) -> Option<Duty> {
         let Self { conditions, request, info, .. } = *self;
         if info.is_chained() {
-            return (self.stable_for() >= LOG_SETTLE_TIME && self.is_chain_available()).then_some(Duty::Serve);
+            return (self.has_settled(LOG_SETTLE_TIME) && self.is_chain_available()).then_some(Duty::Serve);
         }
-        if self.stable_for() >= QUORUM_SETTLE_TIME && self.is_quorum_available() {
+        if self.has_settled(QUORUM_SETTLE_TIME) && self.is_quorum_available() {
             return Some(Duty::Serve);
         }
         // Fallback replicas may serve a request for which its own replicas are too few.
@@ -79,16 +117,12 @@ impl Assessment<'_> {
         (is_checked && !self.has_quorum(|slot| is_full(index(slot.node)))).then_some(Duty::RefuseLevel)
     }
 
-    /// Returns whether a request brings a value to a chain in which only some members have space. The others leave then.
-    pub(super) fn may_exclude_full_member(
-        conditions: &Conditions,
-        cluster: &ClusterState,
-        request: &Request,
-        info: &KeyInfo,
-    ) -> bool {
-        let serving = || cluster.replicas(info.partition.group, info.partition.id).chain().serving;
-        let has = |is_full: bool| serving().into_iter().any(|node| conditions.is_full(index(node)) == is_full);
-        info.is_chained() && !request.is_read && !request.is_delete && has(true) && has(false)
+    fn ignores(&self, exemption: Exemption) -> bool {
+        self.without == Some(exemption)
+    }
+
+    fn has_settled(&self, time: u64) -> bool {
+        self.stable_for() >= time || self.ignores(Exemption::Settling)
     }
 
     /// Returns whether the request may fail on full disks. A delete of some siblings sends the remaining ones, and a read
@@ -114,7 +148,7 @@ impl Assessment<'_> {
     }
 
     fn has_space(&self, node: usize) -> bool {
-        !self.conditions.is_full(node) || !self.needs_space()
+        !self.conditions.is_full(node) || !self.needs_space() || self.ignores(Exemption::FullReplicas)
     }
 
     fn stable_for(&self) -> u64 {
@@ -149,6 +183,7 @@ impl Assessment<'_> {
             info.versions == Versions::Home
                 && !request.is_read
                 && conditions.are_linked(via, index(slot.node))
+                && !conditions.avoids(via, index(slot.node))
                 && (self.is_local(index(slot.node)) || !request.need.is_local())
         };
         let assigners: Vec<ReplicaSlot> = self.replicas().replicas().filter(may_assign_dot).collect();
@@ -168,7 +203,7 @@ impl Assessment<'_> {
             let node = index(slot.node);
             // An old disk that no peer could detect assigns some dots again, and those writes fail.
             let may_reuse_dots = conditions.restored.contains(&node) && !conditions.machines[node].has_original_disk;
-            conditions.is_fast(node)
+            self.answers_in_time(node, delay)
                 && (!self.takes_part(node) || !may_reuse_dots && self.is_clock_trusted(node) && has_quorum_from(node))
         };
         has_quorum_from(via) && assigners.iter().all(is_ready) && (assigners.is_empty() || declining < assigners.len())
@@ -207,11 +242,14 @@ impl Assessment<'_> {
             Service::None => false,
         };
         // A replica refuses timestamps far ahead of its clock, even those of a read repair.
-        is_allowed && (self.info.is_register || !self.clocks.far_off.contains(&node) && self.are_most_clocks_sane())
+        is_allowed && (self.info.is_register || self.has_sane_clocks(node))
     }
 
-    fn are_most_clocks_sane(&self) -> bool {
-        2 * self.clocks.far_off.len() < self.cluster.members_len()
+    /// Returns whether neither the clock of `node` nor most others are far off.
+    fn has_sane_clocks(&self, node: usize) -> bool {
+        let far_off = || self.clocks.far_off_at(self.request.at);
+        far_off().all(|other| other != node) && 2 * far_off().count() < self.cluster.members_len()
+            || self.ignores(Exemption::WrongClock)
     }
 
     fn is_counted(&self, slot: ReplicaSlot) -> bool {
@@ -224,6 +262,9 @@ impl Assessment<'_> {
     /// Returns whether a replica's link and disk leave time for every phase, for one resend, and for `delay`.
     fn answers_in_time(&self, node: usize, delay: u64) -> bool {
         let Self { conditions, request, info, .. } = *self;
+        if self.ignores(Exemption::SlowHardware) {
+            return true;
+        }
         // A node stores a change of the replicas before it acts on it, which a slow disk leaves no time for.
         let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
         if is_changing && !(conditions.is_fast(node) && conditions.is_fast(request.via)) {
@@ -240,7 +281,7 @@ impl Assessment<'_> {
 
     fn is_clock_trusted(&self, node: usize) -> bool {
         let Self { conditions, cluster, clocks, .. } = *self;
-        if !clocks.has_stepped {
+        if !clocks.has_stepped || self.ignores(Exemption::WrongClock) {
             return true;
         }
         let step = |node: usize| conditions.machines[node].clock_step;
@@ -267,21 +308,46 @@ impl Assessment<'_> {
         }
     }
 
-    /// Returns whether a serving member of the chain is reachable, and the others can be removed if they are not.
-    fn is_chain_available(&self) -> bool {
+    /// Returns the nodes around the coordinator that can serve in a chain, if they can remove the others from it.
+    fn chain_quorum(&self) -> Option<Vec<usize>> {
         let Self { conditions, cluster, request, .. } = *self;
-        let hops = u64::from(self.info.replication_factor()) + 3;
-        let slowest_sync = conditions.component(request.via).iter().map(|&node| conditions.machines[node].sync).max();
-        let hop = conditions.round_trip / 2 + 2 * slowest_sync.unwrap_or(0) + request.transfer_time;
-        let Some(nodes) = conditions.log_quorum(request.via, cluster, self.stable_for()) else { return false };
+        let is_unconfirmed = |node: usize| node != request.via && conditions.machines[node].has_original_disk;
+        let can_vote = |node: usize| {
+            (!conditions.is_bad(node) || self.ignores(Exemption::SlowHardware))
+                && (self.role(node) == Service::Full
+                    || is_unconfirmed(node) && self.ignores(Exemption::UnconfirmedVoter))
+        };
+        let is_connected =
+            conditions.cut_links(&conditions.component(request.via)) <= 1 || self.ignores(Exemption::CutLinks);
+        conditions.voter_majority(request.via, cluster, can_vote).filter(|_| is_connected)
+    }
+
+    /// Returns whether enough serving members of the chain are reachable, and the others can be removed if they are not.
+    fn is_chain_available(&self) -> bool {
+        let Self { conditions, request, .. } = *self;
+        let Some(nodes) = self.chain_quorum() else { return false };
         let serving = self.replicas().chain().serving;
+        let usable =
+            serving.iter().filter(|&&member| nodes.contains(&index(member)) && self.has_space(index(member))).count();
+        let minimum = self.replicas().old_replicas().count().min(conditions.chain_members_min.into());
+
+        // A bad disk delays nothing, because it leaves the chain, unless the chain needs it or the others are slow too.
+        let has_left = |node: usize| usable >= minimum && nodes.iter().all(|&other| conditions.avoids(other, node));
+        let members = self.replicas().replicas().map(|slot| index(slot.node)).chain([request.via]);
+        let slowest_sync = members
+            .filter(|&node| conditions.is_up(node) && !has_left(node))
+            .map(|node| conditions.machines[node].sync)
+            .max();
+        let hops = u64::from(self.info.replication_factor()) + 3;
+        let hop = conditions.round_trip / 2 + 2 * slowest_sync.unwrap_or(0) + request.transfer_time;
+
         // A coordinator waits somewhat longer than one pass before it tries a relay.
         let passes =
             if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 3 };
         // After a change, neighbours exchange the configuration first, and an update that arrived too early is resent.
         let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
         let delay = u64::from(is_changing) * (hops * conditions.round_trip + 2 * conditions.timeouts.resend);
-        passes * hops * hop + delay <= conditions.timeouts.request
-            && serving.iter().any(|&member| nodes.contains(&index(member)) && self.has_space(index(member)))
+        (passes * hops * hop + delay <= conditions.timeouts.request || self.ignores(Exemption::SlowHardware))
+            && usable >= if request.is_read { 1 } else { minimum }
     }
 }

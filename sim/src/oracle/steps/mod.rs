@@ -30,10 +30,12 @@
 //! | lease_grants.rs | the waits for leases, and differing lease settings |
 //! | exclusions.rs | a chain member blames another only if it can tell |
 //! | chain_state.rs | the client table, watches, and scans that wait for a commit |
+//! | chain_minimum.rs | a chain with too few members acknowledges no value |
 //! | cleanup.rs | the deletion of a moved partition goes on to its end |
 //! | joins.rs | a joiner deletes the rows that it cannot keep |
 //! | moves.rs | the limit on concurrent moves |
 
+mod chain_minimum;
 mod chain_state;
 mod cleanup;
 mod exclusions;
@@ -125,6 +127,7 @@ struct ProcessOracles {
     lease_grants: lease_grants::LeaseGrantOracle,
     exclusions: exclusions::ExclusionOracle,
     chain_state: chain_state::ChainStateOracle,
+    chain_minimum: chain_minimum::ChainMinimumOracle,
     moves: moves::MoveOracle,
 }
 
@@ -173,6 +176,7 @@ impl ProcessOracles {
         if check.cluster.has_chains() {
             self.chain_state.on_step(check);
             self.exclusions.on_step(check);
+            self.chain_minimum.on_step(check);
         }
     }
 }
@@ -276,6 +280,11 @@ impl Oracles {
 }
 
 impl<'a> Check<'a> {
+    /// Returns whether the node takes a member's disk for faulty. `disk-readiness` checks that view itself.
+    fn knows_faulty_disk(&self, member: NodeId) -> bool {
+        self.view.node.write_limits().faulty_disks.contains(&member)
+    }
+
     /// Checks one rule. `problem` continues a sentence that starts with the node's name.
     fn require(
         &self,

@@ -117,7 +117,8 @@ impl RequestOracle {
             return;
         }
         let mut replicas = check.replicas(key).into_iter().flat_map(|all| all.old_replicas());
-        let prompt = replicas.find(|slot| slot.counted && self.prompt.contains(&slot.node));
+        let prompt = replicas
+            .find(|slot| slot.counted && self.prompt.contains(&slot.node) && !check.knows_faulty_disk(slot.node));
         check.require(DelegateChoice, key, prompt.is_none(), || {
             format!("forwards a write to {chosen}, which has not answered the last, instead of {prompt:?}")
         });

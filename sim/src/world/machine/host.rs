@@ -27,6 +27,9 @@ use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
+/// A slow disk with at least this latency completes nothing until its fault ends.
+pub(crate) const HUNG_DISK_LATENCY: u64 = 60_000_000;
+
 /// A simulated machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Host {
@@ -45,11 +48,15 @@ pub(crate) struct Host {
     pub(crate) backlog: VecDeque<Event>,
     /// The extra latency added to every disk operation.
     pub(crate) extra_disk_latency: u64,
+    /// The time until which no disk operation completes.
+    pub(crate) disk_hung_until: u64,
+    /// Whether the node has issued a write since its disk last became slower, and so can know that.
+    pub(crate) has_met_slow_disk: bool,
     /// The processing time per input, and the time until which the machine is busy with the last one.
     pub(crate) slow_inputs: (u64, u64),
     /// The number of inputs deferred since the last one was accepted.
     pub(crate) deferred_inputs: u32,
-    /// The downtime after a disk error stops the process.
+    /// The time from a disk error to the restart of the process.
     pub(crate) down_after_stop: u64,
     /// A crash that is waiting for its crash point.
     pub(crate) pending_crash: Option<PendingCrash>,
@@ -80,6 +87,8 @@ pub(crate) struct Host {
     pub(crate) gc_delay: Duration,
     /// See [`Node::set_down_after`].
     pub(crate) down_after: Duration,
+    /// See [`Node::set_chain_members_min`].
+    pub(crate) chain_members_min: u8,
 }
 
 /// Returns the highest version that the builds of a plan support.
@@ -125,6 +134,8 @@ pub(crate) struct Running {
     /// The batch in flight, and the result of writing it.
     pub(crate) batch: Option<(Batch, Result<(), DiskError>)>,
     pub(crate) preparing: Option<Prepare>,
+    /// Whether a disk error has stopped all writes of this process.
+    pub(crate) has_disk_failed: bool,
     /// For each operation buffered in the WAL, in order, the key that each of its steps merges, if any.
     pub(crate) keys_waiting: VecDeque<Vec<Option<(u32, KeyWrite)>>>,
     /// The slow reads and scans in progress.
@@ -206,6 +217,9 @@ impl Host {
             paused_until: None,
             backlog: VecDeque::new(),
             extra_disk_latency: 0,
+            disk_hung_until: 0,
+            has_met_slow_disk: false,
+            chain_members_min: 1,
             slow_inputs: (0, 0),
             deferred_inputs: 0,
             down_after_stop: 0,
@@ -315,6 +329,7 @@ impl Host {
         let mut node = node.with_disk_version(self.versions.disk);
         node.set_gc_delay(self.gc_delay);
         node.set_down_after(self.down_after);
+        node.set_chain_members_min(self.chain_members_min);
         // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;
@@ -324,6 +339,7 @@ impl Host {
             store,
             batch: None,
             preparing: None,
+            has_disk_failed: false,
             keys_waiting: VecDeque::new(),
             reads: BTreeMap::new(),
             wake: None,
@@ -344,6 +360,15 @@ impl Host {
     pub(crate) fn lost_synced_range(&self) -> Option<(LogPosition, LogPosition)> {
         let recovered = self.running()?.store.synced();
         (recovered < self.synced).then_some((self.synced, recovered))
+    }
+
+    pub(crate) fn has_disk_failed(&self) -> bool {
+        self.running().is_some_and(|running| running.has_disk_failed)
+    }
+
+    /// Returns the time at which a disk operation that is issued `now` begins.
+    pub(crate) fn disk_ready_at(&self, now: u64) -> u64 {
+        now.max(self.disk_hung_until)
     }
 
     /// Returns whether each input takes time to process.
@@ -467,7 +492,7 @@ impl Running {
     /// Returns whether every WAL record is followed by a later batch, so that damage to it cannot be mistaken for a
     /// torn tail.
     pub(crate) fn is_damage_detectable(&self) -> bool {
-        self.is_idle() && !self.store.is_commit_marker_due()
+        self.is_idle() && !self.store.is_commit_marker_due() && !self.has_disk_failed
     }
 
     /// Completes a flush of the tree, and deletes the WAL segments that it made obsolete.

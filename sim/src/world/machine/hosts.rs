@@ -18,7 +18,7 @@ use quorate_node::types::time::Duration;
 use quorate_node::types::version::Hlc;
 use quorate_node::{Effects, IdentityStatus};
 use quorate_traces::internal::PlanSteps;
-use quorate_traces::{Fault, FaultKind, FaultRecord, Latency, NodeTrace, TriggerPlan};
+use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, Latency, NodeTrace, TriggerPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -98,9 +98,12 @@ impl Hosts {
         // GC needs the Raft log.
         let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
         let down_after = Duration::from_micros(steps.realistic.map_or(0, |it| it.down_after));
+        let chain_members_min = steps.chain_members_min.unwrap_or(1);
 
         Self {
-            all: (0..nodes).map(|node| Host { down_after, ..Host::new(shape, node, gc_delay) }).collect(),
+            all: (0..nodes)
+                .map(|node| Host { down_after, chain_members_min, ..Host::new(shape, node, gc_delay) })
+                .collect(),
             network: Network::new(
                 seed,
                 nodes,
@@ -323,11 +326,14 @@ impl Hosts {
         (0..bootstrap_nodes).for_each(|node| self.start(cx, node));
     }
 
-    /// Starts a process on a machine that is down, unless its generation has changed since the restart was scheduled.
+    /// Starts a process on a machine that is down, or replaces one whose disk has failed, unless its generation has changed
+    /// since the restart was scheduled.
     pub(crate) fn restart(&mut self, cx: &mut Context, node: usize, generation: u32) {
         let host = &self.all[node];
         if host.generation == generation && host.running().is_none() {
             self.start(cx, node);
+        } else if host.generation == generation && host.has_disk_failed() {
+            self.crash(cx, node, DiskFate::AnySubset, 0);
         }
     }
 
@@ -361,6 +367,12 @@ impl Hosts {
             host.slow_inputs = (0, 0);
             host.pending_crash = None;
             host.clock.correct(cx.now);
+            // A write may have failed without the process knowing yet.
+            host.down_after_stop = 0;
+            if host.has_disk_failed() {
+                self.crash(cx, node, DiskFate::AnySubset, 0);
+            }
+            let host = &mut self.all[node];
             if host.paused_until.is_some() {
                 host.paused_until = Some(cx.now);
                 self.resume(cx, node);
@@ -390,9 +402,12 @@ impl Hosts {
 
     /// Returns whether any node holds hints for a replica that could accept them, or may still have to store some.
     fn has_pending_hints(&self) -> bool {
-        // A node that is fenced at its start never opens its chains.
+        // A node that is fenced at its start, or is not admitted, never opens its chains.
         let mut nodes = self.all.iter().filter_map(Host::running).map(|running| &running.node);
-        if nodes.any(|node| node.has_background_writes() && !matches!(node.standing(), IdentityStatus::Blank(_))) {
+        if nodes.any(|node| {
+            node.has_background_writes()
+                && !matches!(node.standing(), IdentityStatus::Blank(_) | IdentityStatus::Joining)
+        }) {
             return true;
         }
         let holders = self.all.iter().enumerate().filter(|(holder, _)| self.is_intact_member(*holder));

@@ -33,7 +33,7 @@ impl Hosts {
     /// Seals the pending operations into a batch and writes it, unless a batch is already in flight.
     pub(crate) fn seal_batch(&mut self, cx: &mut Context, node: usize) {
         let Some(running) = self.all[node].running_mut() else { return };
-        if running.batch.is_some() {
+        if running.batch.is_some() || running.has_disk_failed {
             return;
         }
         if let Some(batch) = running.store.seal() {
@@ -49,7 +49,8 @@ impl Hosts {
         }
         let plan = &cx.plan.shape.disk;
         let wait = host.rng.latency(&plan.write) + host.rng.latency(&plan.sync) + 2 * host.extra_disk_latency;
-        if host.extra_disk_latency > 0 {
+        let begins_at = host.disk_ready_at(cx.now);
+        if host.extra_disk_latency > 0 || begins_at > cx.now {
             cx.fault_had_effect(FaultKind::SlowDisk);
         }
         let written = batch.write(&mut host.disk);
@@ -62,7 +63,7 @@ impl Hosts {
         }
         let Process::Up(running) = &mut host.process else { unreachable!("the process is running, as checked above") };
         running.batch = Some((batch, written));
-        cx.schedule_at(cx.now + wait, node, Event::Sync { node: node as u32, generation });
+        cx.schedule_at(begins_at + wait, node, Event::Sync { node: node as u32, generation });
     }
 
     fn prepare_segment(&mut self, cx: &mut Context, node: usize) {
@@ -73,7 +74,7 @@ impl Hosts {
             // A new file is first filled with zeros, which takes much longer than a sync.
             let wait = 3 * host.rng.latency(&cx.plan.shape.disk.sync) + host.extra_disk_latency;
             let generation = host.generation;
-            cx.schedule_at(cx.now + wait, node, Event::Prepared { node: node as u32, generation });
+            cx.schedule_at(host.disk_ready_at(cx.now) + wait, node, Event::Prepared { node: node as u32, generation });
         }
     }
 
@@ -94,7 +95,7 @@ impl Hosts {
 
     pub(crate) fn on_segment_prepared(&mut self, cx: &mut Context, node: usize) {
         let Host { process: Process::Up(running), disk, .. } = &mut self.all[node] else { return };
-        let Some(prepare) = running.preparing.take() else { return };
+        let Some(prepare) = running.preparing.take().filter(|_| !running.has_disk_failed) else { return };
         let result = prepare.execute(disk);
         if result == Err(DiskError::Full) {
             cx.fault_had_effect(FaultKind::DiskFull);
@@ -102,7 +103,7 @@ impl Hosts {
         }
         match running.store.prepared(result) {
             wal::Prepared::Ready | wal::Prepared::Full => self.seal_batch(cx, node),
-            wal::Prepared::Stopped => return self.fail_stop(cx, node),
+            wal::Prepared::Stopped => return self.stop_writing(cx, node),
         }
         self.collect_coverage(cx, node);
     }
@@ -117,6 +118,9 @@ impl Hosts {
         let Process::Up(running) = &mut host.process else { return };
         let (batch, written) = running.batch.take().expect("a batch is written before it is synced");
         let result = written.and_then(|()| batch.sync(&mut host.disk));
+        if running.has_disk_failed {
+            return;
+        }
         if result == Ok(()) {
             running.ends_with_marker = batch.records() == 0;
         }
@@ -155,7 +159,7 @@ impl Hosts {
         running.store.tree_mut().read_fault = None;
         let TreeChanges { records, has_raft_rows } = running.store.tree_mut().changes.take().unwrap_or_default();
         if committed.is_err() {
-            return self.fail_stop(cx, node);
+            return self.stop_writing(cx, node);
         }
 
         if result == Ok(()) {
@@ -223,12 +227,14 @@ impl Hosts {
     pub(in crate::world) fn start_flush(&mut self, cx: &mut Context, node: usize) {
         let plan = &cx.plan.shape.disk;
         let host = &mut self.all[node];
-        let (generation, slow_by) = (host.generation, host.extra_disk_latency);
-        let Some(running) = host.running_mut().filter(|running| !running.flushing) else { return };
+        let (generation, at) = (host.generation, host.disk_ready_at(cx.now) + plan.flush + host.extra_disk_latency);
+        let Some(running) = host.running_mut().filter(|running| !running.flushing && !running.has_disk_failed) else {
+            return;
+        };
         running.batches_unflushed = 0;
         running.flushing = true;
         let position = running.store.tree().applied();
-        let at = cx.now + plan.flush + slow_by;
+
         cx.schedule_at(at, node, Event::Flushed { node: node as u32, generation, position });
     }
 
@@ -275,7 +281,7 @@ impl Hosts {
         if running.store.is_stalled() {
             return self.apply_batch(cx, node, None, Ok(()));
         }
-        if running.batch.is_some() {
+        if running.batch.is_some() || running.has_disk_failed {
             return;
         }
         if let Some(batch) = running.store.seal_commit_marker() {
@@ -283,11 +289,24 @@ impl Hosts {
         }
     }
 
-    /// Stops a node after a disk error. It acknowledges nothing more, and restarts from its disk.
-    fn fail_stop(&mut self, cx: &mut Context, node: usize) {
-        cx.hit_coverage_point("host: the disk failed and the node stopped");
-        let down = self.all[node].down_after_stop;
-        self.crash(cx, node, DiskFate::AnySubset, down);
+    /// Handles a disk error as a server does: the node runs on, and all its writes fail until it is restarted.
+    pub(in crate::world) fn stop_writing(&mut self, cx: &mut Context, node: usize) {
+        cx.hit_coverage_point("host: the disk failed and the node runs on");
+        let host = &mut self.all[node];
+        let generation = host.generation;
+        cx.schedule_at(
+            cx.now.saturating_add(host.down_after_stop),
+            node,
+            Event::Restart { node: node as u32, generation },
+        );
+
+        let Some(running) = host.running_mut() else { return };
+        running.has_disk_failed = true;
+        let mut completed = Vec::new();
+        running.store.abort_pending(&mut completed);
+        self.report_conditions(cx);
+        self.feed_input(cx, node, Input::DiskFailed);
+        self.report_completed(cx, node, completed);
     }
 
     pub(crate) fn crash_as_planned(&mut self, cx: &mut Context, node: usize) {

@@ -1,7 +1,8 @@
-//! The last phases: one more write of each key, and one more scan.
+//! The closing phases: one more write of each key, and one more scan.
 
 use super::Phase;
-use super::replicas::{check_final_records, final_records};
+use super::outages::Outage;
+use super::replicas::{SMALL_RECORD_BYTES, check_final_records, final_records};
 use super::requests::start_closing_write;
 use crate::oracle::node_id_at;
 use crate::world::clients::Clients;
@@ -14,10 +15,8 @@ use quorate_node::types::keyspace::Versions;
 use quorate_node::types::version::Record;
 use quorate_traces::{Level, ScanPlan};
 
-/// The maximum expected number of attempts at a key's closing write, and (`SMALL_RECORD_BYTES`) the largest existing
-/// record that leaves room for them.
+/// The maximum expected number of attempts at a key's closing write.
 const CLOSING_ATTEMPTS_MAX: usize = 10;
-const SMALL_RECORD_BYTES: usize = 512;
 
 /// The final scan covers all partitions in one of this many runs, and otherwise one partition that holds a key.
 const WHOLE_SCAN_ONE_IN: u64 = 3;
@@ -59,7 +58,7 @@ pub(super) fn start_closing_writes(
 pub(super) fn start_final_scan(
     cx: &mut Context,
     clients: &mut Clients,
-    hosts: &Hosts,
+    hosts: &mut Hosts,
     service: &ConfigService,
     deadline: u64,
 ) -> Phase {
@@ -70,7 +69,7 @@ pub(super) fn start_final_scan(
     };
     let is_required = !clients.scans.is_empty() && cluster.version() > ClusterVersion::INITIAL;
     if !is_required || cx.oracles.has_undetected_rollback() || !cluster.each_partition().all(is_complete) {
-        return Phase::Over { complete: true };
+        return Phase::during(Outage::first(cx, hosts, service));
     }
     let members = (0..hosts.len()).filter(|&node| hosts.is_member(node)).map(node_id_at).collect();
     let mut scan = ScanPlan::new(cx.now, members, 2);

@@ -15,6 +15,7 @@
 //! 5. After all checks of stored data, each key is written once more, and the write must be acknowledged. Nothing else
 //!    would expose a cluster that answers every write with an unknown outcome.
 //! 6. In a run with scans, one more scan must complete.
+//! 7. One or two members fail for good, and the others must take writes (`outages.rs`).
 //!
 //! Reads at ALL repair earlier losses and so can hide them. In some runs a single node therefore reads first, at the
 //! level that clients use: two such reads must repair every replica that answers in time. They may miss a version that
@@ -26,6 +27,7 @@
 
 mod closing;
 mod idle;
+mod outages;
 mod readiness;
 mod replicas;
 mod requests;
@@ -41,6 +43,7 @@ use super::service::ConfigService;
 use crate::oracle::{Guarantee, Invariant, MessageCounts, Observation, Property};
 use closing::start_final_scan;
 use idle::{IDLE_DURATION, await_cleanup, enter_idle, latest_epoch};
+use outages::Outage;
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_traces::{FaultKind, LastReads};
 use readiness::{describe_pending, is_ready, may_back_off};
@@ -85,11 +88,17 @@ pub(crate) enum Phase {
     ClosingWrites { deadline: u64, writes: Vec<u32> },
     /// The keys are scanned once more.
     FinalScan { deadline: u64 },
+    /// Members have failed for good.
+    Outage(Outage),
     /// The run has ended.
     Over { complete: bool },
 }
 
 impl Phase {
+    fn during(outage: Option<Outage>) -> Self {
+        outage.map_or(Self::Over { complete: true }, Self::Outage)
+    }
+
     pub(crate) fn is_over(&self) -> bool {
         matches!(self, Self::Over { .. })
     }
@@ -236,11 +245,16 @@ impl Phase {
                 self.check_deadline(cx, (clients, hosts, service), deadline, "every key could be written");
             }
             Self::FinalScan { deadline } => {
-                *self = if clients.are_done() { Self::Over { complete: true } } else { Self::FinalScan { deadline } };
+                *self = if clients.are_done() {
+                    Self::during(Outage::first(cx, hosts, service))
+                } else {
+                    Self::FinalScan { deadline }
+                };
                 let invariant = Invariant::from(Guarantee::ScanTerminates);
                 cx.mark_checked(invariant);
                 self.check_deadline_of(invariant, cx, (clients, hosts, service), deadline, "a scan completed");
             }
+            Self::Outage(outage) => *self = Self::during(outage.advance(cx, clients, hosts, service)),
             phase @ (Self::Faults | Self::Idle { .. } | Self::Over { .. }) => *self = phase,
         }
         if !self.is_over() {
@@ -266,7 +280,7 @@ impl Phase {
         deadline: u64,
         what: &str,
     ) {
-        if cx.now < deadline || self.is_over() {
+        if cx.now < deadline || matches!(self, Self::Outage(_) | Self::Over { .. }) {
             return;
         }
         *self = Self::Over { complete: false };

@@ -13,6 +13,9 @@ use quorate_node::types::time::{Duration, WallTime};
 use quorate_node::types::version::{Hlc, Record};
 use quorate_traces::LastReads;
 
+/// The largest record with siblings that surely has room for a few more.
+pub(super) const SMALL_RECORD_BYTES: usize = 512;
+
 /// Returns whether anti-entropy is enabled and required to converge.
 pub(super) fn requires_anti_entropy(cx: &Context) -> bool {
     cx.plan.shape.patience.repair > 0 && cx.plan.shape.phases.live_within.is_some()
@@ -122,4 +125,16 @@ pub(super) fn is_partly_purged(cx: &Context, hosts: &Hosts, service: &ConfigServ
     let summary = |replica: usize| hosts.all[replica].tree().record(&row).map(Record::summary);
     let summaries: Vec<_> = service.in_sync_replicas(&cx.keys[key].key).into_iter().map(summary).collect();
     summaries.windows(2).any(|pair| pair[0] != pair[1])
+}
+
+/// Returns whether a key can take one more write that has not seen its siblings.
+pub(super) fn has_room_for_sibling(cx: &Context, hosts: &Hosts, service: &ConfigService, key: usize) -> bool {
+    let has_room = |record: &Record| match record {
+        Record::Stamped(_) => true,
+        Record::Siblings(all) => {
+            all.values().len() < usize::from(cx.plan.shape.patience.siblings_max)
+                && record.encoded_bytes() <= SMALL_RECORD_BYTES
+        }
+    };
+    final_records(cx, hosts, service, key).iter().filter_map(|(_, record)| *record).all(has_room)
 }

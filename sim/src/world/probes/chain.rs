@@ -1,10 +1,12 @@
 //! Chain probes: inspect the disks of a chain's members when an update is committed or the configuration changes.
 
+use crate::exemption::Exemption;
 use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::machine::tree::SimTree;
 use quorate_node::cluster::ClusterState;
+use quorate_node::cluster::Metadata;
 use quorate_node::io::message::ChainId;
 use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
 use quorate_node::types::id::PartitionRef;
@@ -39,6 +41,20 @@ impl Hosts {
                 cx.observe(Observation::ChainUpdateMissing { node, member, place: up_to });
             }
         }
+    }
+
+    /// Returns whether the run must end, because other faults have left a chain with only damaged members. A chain with a
+    /// minimum of one meets no such faults.
+    pub(in crate::world) fn is_lost_chain_exempt(&self, cx: &mut Context, cluster: &ClusterState) -> bool {
+        let minimum = usize::from(self.all[0].chain_members_min);
+        let chains =
+            cluster.each_partition().take_while(|_| minimum > 1).filter(|partition| cluster.is_chain(partition.group));
+        let mut members = chains.map(|chain| cluster.replicas(chain.group, chain.id).chain().serving);
+        let lost = members.find(|serving| serving.iter().all(|member| self.all[member.0 as usize - 1].is_disk_damaged));
+        let has_damage = || cx.plan.faults.iter().any(|record| record.fault.kind().can_lose_durable_data());
+        lost.filter(|_| has_damage()).is_some_and(|serving| {
+            cx.is_exempt(if serving.len() < minimum { Exemption::LastChainMember } else { Exemption::LostHolders })
+        })
     }
 
     /// Checks that `node`, having applied a new configuration, holds the acknowledged writes of every chain key that it

@@ -58,6 +58,7 @@ mod with_store {
         }
         let Topology { bootstrap, members, node } = topology(config)?;
         let name = |id: NodeId| members.iter().find(|it| it.id == id.0).map_or(id.to_string(), |it| it.name.clone());
-        Ok(Deployment::new(&bootstrap, &name, node, config.sections.cluster.down_after.0.as_micros()))
+        let cluster = &config.sections.cluster;
+        Ok(Deployment::new(&bootstrap, &name, node, cluster.down_after.0.as_micros(), cluster.chain_members_min))
     }
 }

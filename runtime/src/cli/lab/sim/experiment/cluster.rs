@@ -10,11 +10,12 @@ use super::values::{count, micros, one_of, size, text};
 use crate::cli::lab::sim::own_cluster::{self, NODES_MAX};
 
 /// The keys of a node's configuration that change a simulated run.
-const NODE_KEYS: [[&str; 2]; 14] = [
+const NODE_KEYS: [[&str; 2]; 15] = [
     ["cluster", "rf"],
     ["cluster", "partitions"],
     ["cluster", "voters"],
     ["cluster", "down_after"],
+    ["cluster", "chain_members_min"],
     ["timeouts", "request"],
     ["timeouts", "replica"],
     ["timeouts", "clock_drift_max"],

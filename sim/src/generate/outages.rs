@@ -1,0 +1,59 @@
+//! Generates disks that hang, the minimum size of chains, and the outages at the end of a run.
+
+use super::GenerateOptions;
+use super::chains::is_permanent_damage;
+use crate::rng::{Purpose, Stream};
+use crate::world::machine::host::HUNG_DISK_LATENCY;
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Mode;
+use quorate_traces::internal::{OutageKind, OutagePlan};
+use quorate_traces::{Fault, FaultKind, Plan, WorkloadStep};
+
+const KINDS: [(OutageKind, FaultKind); 3] = [
+    (OutageKind::Stop, FaultKind::Crash),
+    (OutageKind::FailedDisk, FaultKind::SyncFails),
+    (OutageKind::HungDisk, FaultKind::SlowDisk),
+];
+
+/// Makes some of the slow disks of a swarm run hang.
+pub(super) fn hang_disks(plan: &mut Plan) {
+    let rng = &mut Stream::new(plan.shape.seed, Purpose::Outages, 0);
+    for record in &mut plan.faults {
+        if let Fault::SlowDisk { by, .. } = &mut record.fault
+            && rng.one_in(3)
+        {
+            *by = HUNG_DISK_LATENCY;
+        }
+    }
+}
+
+/// Adds the steps to a plan that is otherwise complete.
+pub(super) fn add_steps(options: &GenerateOptions, plan: &mut Plan) {
+    if options.scenario.fails_on_purpose() {
+        return;
+    }
+    let rng = &mut Stream::new(plan.shape.seed, Purpose::Outages, 1);
+    choose_chain_minimum(plan, rng);
+
+    // An operator would repair the member.
+    if !plan.operator_steps().is_empty() {
+        return;
+    }
+    let mut members: Vec<NodeId> = (1..=plan.shape.cluster.machines()).map(NodeId).collect();
+    rng.shuffle(&mut members);
+    for &n in members.iter().skip(1).take(rng.pick(&[1, 1, 2])) {
+        let (kind, fault) = rng.pick(&KINDS);
+        plan.directives.extend(options.allows(fault).then(|| WorkloadStep::Outage(OutagePlan { n, kind }).into()));
+    }
+}
+
+fn choose_chain_minimum(plan: &mut Plan, rng: &mut Stream) {
+    if plan.shape.cluster.keyspaces.iter().all(|keyspace| keyspace.mode != Mode::Chain) {
+        return;
+    }
+    // With a minimum of one, a damaged disk may hold the only copy of a write.
+    let has_damage = plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind()));
+    if has_damage || rng.one_in(2) {
+        plan.directives.push(WorkloadStep::ChainMembersMin(2).into());
+    }
+}

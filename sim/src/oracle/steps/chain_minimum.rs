@@ -1,0 +1,42 @@
+//! Chain minimum oracle: a head tells no coordinator that a value is stored while its chain has too few members.
+
+use super::Check;
+use crate::oracle::property::Guarantee::ChainMinimum;
+use quorate_node::io::message::{Body, ChainAnswer, ChainId, ChainMessage};
+use quorate_node::types::chain_update::Edit;
+use quorate_node::types::id::RequestId;
+use quorate_node::types::transaction::ChainWrite;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Follows one process.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ChainMinimumOracle {
+    /// The chain of each unanswered request that stores a value if it succeeds.
+    writes: BTreeMap<RequestId, ChainId>,
+}
+
+impl ChainMinimumOracle {
+    pub(super) fn on_step(&mut self, check: &Check<'_>) {
+        if let Some((_, Body::Chain(ChainMessage::Order { of, request_id, write: ChainWrite::Attempt(attempt), .. }))) =
+            check.received()
+            && attempt.then != Edit::Delete
+        {
+            self.writes.insert(*request_id, *of);
+        }
+
+        for (_, body) in check.sent() {
+            let Body::Chain(ChainMessage::Answer { request, answer }) = body else { continue };
+            let (Some(chain), ChainAnswer::Done { .. }) = (self.writes.remove(request), answer) else { continue };
+            let replicas = check.cluster.replicas(chain.group, chain.partition);
+            let (serving, setting) = (replicas.chain().serving.len(), check.view.node.write_limits().chain_members_min);
+            // While the number of replicas changes, the smaller one counts.
+            let sizes = [replicas.old_replicas().count(), replicas.new_replicas().count(), setting.into()];
+            if let Some(minimum @ 2..) = sizes.into_iter().filter(|size| *size > 0).min() {
+                check.require(ChainMinimum, None, serving >= minimum, || {
+                    format!("acknowledges a write with {serving} members, although the minimum is {minimum}")
+                });
+            }
+        }
+    }
+}
