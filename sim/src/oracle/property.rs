@@ -203,7 +203,7 @@ guarantees! {
     ChainSweep "chain-sweep" Liveness ["E08"],
 
     /// A chain with fewer members than `chain_members_min` acknowledges no value.
-    ChainMinimum "chain-minimum" DurableAck [],
+    ChainMinimum "chain-minimum" DurableAck ["BD05"],
     /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
     ChainBookkeeping "chain-bookkeeping" WholeCopies ["K11", "RU01", "X32"],
     /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
@@ -275,11 +275,11 @@ guarantees! {
     /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
     StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H18", "H19", "HC06", "HS01", "FD01", "FD02", "FD03"],
     /// Once `can-stop` has called a member safe, every key can be written while it is down or its disk has failed or hangs.
-    SafeStop "safe-stop" Available [],
+    SafeStop "safe-stop" Available ["BD01", "BD02"],
     /// While members are down, a key that the status calls writable can be written.
-    TrueStatus "true-status" Available [],
+    TrueStatus "true-status" Available ["BD04"],
     /// A node whose disk has failed, hangs or is far slower than the others is not ready, and its peers know. No other node says so.
-    DiskReadiness "disk-readiness" Available [],
+    DiskReadiness "disk-readiness" Available ["BD03", "BD06"],
     /// A level whose replicas have long been unreachable fails at once.
     FailFast "fail-fast" Available ["H02"],
     /// A level that spans the cluster counts no replica that only its region has confirmed.

@@ -283,3 +283,23 @@ fn status_rates_each_keyspace_at_its_own_levels() {
         assert!(found != Fail || !summary.contains("every key"), "{summary}");
     }
 }
+
+#[test]
+fn claims_count_neither_on_faulty_disks_nor_on_chains_below_their_minimum() {
+    use quorate_node::cluster::availability::failures_without;
+    let members = (1..=5).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
+    let chain = Keyspace::new("".into(), Mode::Chain, [3, 2, 2]);
+    let state =
+        ClusterState::bootstrapped(BootstrapConfig::checked(ClusterId(1), members, 16, 3, vec![chain]).unwrap());
+    for (faulty, chain_members_min, is_safe) in
+        [(&[][..], 2, true), (&[2], 1, true), (&[2], 2, false), (&[2, 3], 1, false), (&[1, 2], 2, true)]
+    {
+        let limits = WriteLimits {
+            faulty_disks: faulty.iter().copied().map(NodeId).collect(),
+            chain_members_min,
+            full_disks: Vec::new(),
+        };
+        let failures = failures_without(&state, NodeId(1), |_| true, &limits);
+        assert_eq!(failures.is_empty(), is_safe, "{limits:?}: {failures:?}");
+    }
+}

@@ -361,3 +361,38 @@ fn node_with_damaged_directory_serves_all_data_or_reports_the_loss() {
     cluster[2].restart();
     wait_until("the node is fenced", || cluster[2].call(&["GET", "k0"]).is_error());
 }
+
+/// Returns whether a node can write chain keys in many partitions, so that each member is the head of some.
+fn can_write_chains(node: &Node) -> bool {
+    (0..24).all(|key| node.call(&["SET", &format!("cas:{key}"), "value"]) == Reply::ok())
+}
+
+#[test]
+fn failed_or_hung_disk_is_a_minority_failure() {
+    let Some(mut cluster) = start_with_failing_disks(3) else {
+        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+    };
+    for (bad, good, is_hung) in [(0, 1, false), (1, 2, true)] {
+        assert_eq!(cluster[bad].cluster_command("can-stop --within 120s -q").0, 0);
+        if is_hung {
+            // The first slow sync moves the later ones off the event loop.
+            slow_disk(&cluster[bad], 300);
+            cluster[bad].call(&["SET", "key", "slow"]);
+            cluster[bad].wait_for_log("a WAL sync");
+            slow_disk(&cluster[bad], u32::MAX / 4);
+        } else {
+            fail_disk(&cluster[bad], "5");
+        }
+
+        wait_until("chains take writes without the bad disk", || can_write_chains(&cluster[good]));
+        wait_until("its node is not ready", || cluster[bad].http("GET /readyz").text().contains("disk-working failed"));
+        let cause = format!("n{} has a failed, hung or slow disk", bad + 1);
+        wait_until("no other node can stop", || cluster[good].get("/stopz").contains(&cause));
+        assert!(cluster[good].get("/v1/status").contains(&format!("disk failed, hung or slow on n{}", bad + 1)));
+        wait_until("its remaining clients are served", || can_write_chains(&cluster[bad]));
+
+        restore_disk(&cluster[bad]);
+        cluster[bad].kill();
+        cluster[bad].restart();
+    }
+}

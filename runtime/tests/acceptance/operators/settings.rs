@@ -1,7 +1,7 @@
 //! Tests that settings which differ between members are reported.
 
 use super::start;
-use crate::support::wait_until;
+use crate::support::{Cluster, Reply, wait_until};
 
 #[test]
 fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
@@ -40,4 +40,30 @@ fn reload_reports_as_changed_only_what_it_applies() {
     let log = cluster[0].log();
     assert!(log.contains("changed: timeouts.idle_client, limits.max_batch\""), "{log}");
     assert!(log.contains("need a restart: limits.hints, limits.refill\""), "{log}");
+}
+
+#[test]
+fn chain_minimum_refuses_writes_to_one_disk_and_its_absence_is_reported() {
+    let mut cluster = start(2);
+    let restart = |cluster: &mut Cluster, node: usize, minimum: u8| {
+        cluster[node].kill();
+        cluster[node].spawn_with(&[&format!("cluster.chain_members_min={minimum}")]);
+    };
+    restart(&mut cluster, 0, 1);
+    cluster.wait_for_status("the status warns", |_, output| output.contains("chain_members_min is 1"));
+
+    (0..2).for_each(|node| restart(&mut cluster, node, 2));
+    cluster.wait_for_status("the warning is gone", |_, output| {
+        output.starts_with("OK") && !output.contains("chain_members_min")
+    });
+    cluster[0].wait_for_reply(&["SET", "cas:key", "two disks"], &Reply::ok());
+
+    // The first of two members is the only voter, so it can exclude the other.
+    cluster[1].kill();
+    cluster[0]
+        .wait_for_reply_containing(&["SET", "cas:{key}other", "one disk"], &["have 1 need 2", "nothing was done"]);
+    cluster[0].wait_for_reply(&["GET", "cas:key"], &Reply::bulk("two disks"));
+
+    cluster[1].spawn_with(&["cluster.chain_members_min=2"]);
+    cluster[0].wait_for_reply(&["SET", "cas:key", "two again"], &Reply::ok());
 }

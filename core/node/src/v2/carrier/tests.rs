@@ -47,6 +47,16 @@ fn disk_messages_have_golden_bytes() {
 }
 
 #[test]
+fn disk_health_survives_the_wire_and_the_released_types() {
+    use crate::io::message::DiskHealth::{Failed, Normal, Slow};
+    let time = crate::types::time::Duration::from_millis(700);
+    let report = |health| frame(Body::Disk(DiskMessage::Space { is_full: false, health }));
+    for health in [Normal(time), Slow(time), Failed] {
+        assert_ne!(report(Some(health)), report(None));
+    }
+}
+
+#[test]
 fn overlap_messages_have_golden_bytes() {
     let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
     let link = LinkId { boot: Boot(3), instance: 300 };
