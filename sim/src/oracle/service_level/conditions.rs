@@ -54,6 +54,8 @@ pub(super) struct Conditions {
     pub(super) machines: Vec<Machine>,
     /// The role that each node claims.
     pub(super) claims: Vec<Service>,
+    /// The time of the last change of `claims` by a running node.
+    pub(super) claims_since: u64,
     /// The time of the last change of `machines`.
     pub(super) since: u64,
     /// The time of the last change of any partition's replicas.
@@ -86,6 +88,7 @@ impl Conditions {
             bandwidth: [remote_bandwidth, net.bandwidth].into_iter().filter(|&it| it > 0).min().unwrap_or(u64::MAX),
             machines: Vec::new(),
             claims: Vec::new(),
+            claims_since: 0,
             since: 0,
             replicas_since: 0,
             were_slow: BTreeSet::new(),

@@ -4,7 +4,8 @@ use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 
 pub(super) fn check_readiness(at: u64, conditions: &Conditions, node: usize, is_faulty: bool) -> CheckResult {
-    let (stable_for, machine) = (at - conditions.since, conditions.machines[node]);
+    // Only members compare their disks.
+    let (stable_for, machine) = (at - conditions.since.max(conditions.claims_since), conditions.machines[node]);
     let mut peers = conditions.component(node);
     peers.retain(|&peer| peer != node);
 

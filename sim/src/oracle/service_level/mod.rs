@@ -128,7 +128,7 @@ impl Oracles {
         let Some(oracle) = self.service_level.as_mut().filter(|oracle| at < oracle.heal_at) else { return };
         match event {
             ServiceEvent::Measured { machines, claims } => oracle.on_measured(at, machines, claims),
-            ServiceEvent::RoleChanged { node, claim } => oracle.on_role_changed(node, claim),
+            ServiceEvent::RoleChanged { node, claim } => oracle.on_role_changed(at, node, claim),
             ServiceEvent::Hints(hints) => oracle.check_deadlines(at, hints, found),
             ServiceEvent::Arrived { call, node, need, bytes, cluster } => {
                 let op = self.answers.op_of_call(call).expect("a call that arrives was sent");
@@ -221,7 +221,8 @@ impl ServiceLevelOracle {
         self.positions.on_conditions_changed(at);
     }
 
-    fn on_role_changed(&mut self, node: usize, claim: Service) {
+    fn on_role_changed(&mut self, at: u64, node: usize, claim: Service) {
+        self.conditions.claims_since = at;
         // Nodes start before the first measurement, which includes their roles.
         if let Some(known) = self.conditions.claims.get_mut(node) {
             *known = claim;
