@@ -215,11 +215,13 @@ impl Cluster {
             let view = self.view();
             let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
             self.metrics.set_members(up, view.members.len() - up);
-            self.partitions.set(view.health(|member| self.is_reachable(member)));
+            let limits = self.write_limits.borrow();
+            self.partitions
+                .set(view.health(|member| self.is_reachable(member) && !limits.faulty_disks.contains(&member)));
             self.metrics.set_keyspace_health(keyspace_health(
                 view.state(),
                 |member| self.is_reachable(member),
-                &self.write_limits.borrow(),
+                &limits,
             ));
         }
         self.publish();
