@@ -7,7 +7,7 @@ use quorate_node::cluster::{Change, ClusterState};
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::config::Member;
+use quorate_node::types::config::{Config, Member};
 use quorate_node::types::id::{GroupId, NodeId, PartitionId};
 use quorate_node::types::time::Duration;
 
@@ -423,4 +423,11 @@ fn member_that_loses_disk_while_joining_is_readmitted() {
     cluster.dropped_kind = None;
     cluster.run_for(Duration::from_secs(10));
     assert_eq!((serving(&cluster, 1).len(), cluster.hosts[&3].node.rebuilding_partitions()), (3, 0));
+}
+
+#[test]
+fn single_chain_write_may_take_the_whole_write_limit() {
+    let mut cluster = TestCluster::with(3, Config { waiting_bytes_max: 100, ..Config::default() });
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(cluster.put(1, KEY, &"v".repeat(100)).outcome, Outcome::Stored);
 }

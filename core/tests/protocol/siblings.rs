@@ -250,3 +250,12 @@ fn context_from_other_keyspace_mode_supersedes_nothing() {
     cluster.execute(2, with_context(put(KEY, "b"), other.context.clone())).unwrap();
     assert_eq!(values(&cluster.get(3, KEY)), ["a", "b"]);
 }
+
+#[test]
+fn record_above_the_write_limit_is_replicated() {
+    let mut cluster = TestCluster::with(3, Config { waiting_bytes_max: 100, ..scripted_config() });
+    for number in 0..5 {
+        assert_eq!(cluster.put(1, KEY, &number.to_string().repeat(80)).outcome, Outcome::Stored);
+    }
+    assert_eq!(values(&cluster.get(2, KEY)).len(), 5);
+}

@@ -42,8 +42,6 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let Some(keyspace) = keyspace else { return };
     let before = std::mem::replace(&mut keyspace.prefix, "cas/".to_owned());
     keyspace.mode = Mode::Chain;
-    // A chain may use only half of a node's write budget, and must be able to accept any write.
-    plan.shape.patience.waiting_bytes_max = 256 << 20;
     let changes_clock_rate = |kind: FaultKind| matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze);
     if options.scenario != Scenario::SlowClock && !rng.one_in(4) {
         // Most runs would otherwise have a clock that rules out leases.
@@ -137,9 +135,11 @@ fn pack_one_partition(plan: &mut Plan, rng: &mut Stream) {
 /// Values differ in length and change meanwhile, so the pages of the next attempt end at other keys.
 fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
     pack_one_partition(plan, rng);
-    plan.shape.patience.hint_window_bytes = rng.pick(&[200, 400]);
+    // The largest pages exceed a record of a small WAL.
+    let (page_bytes, value_bytes) = rng.pick(&[(200, 100), (400, 100), (256 << 10, 6_000)]);
+    plan.shape.patience.hint_window_bytes = page_bytes;
     for op in plan.ops.iter_mut().filter(|op| is_chained(op) && op.lasts.is_none()) {
-        let value = format!("v{}{}", op.op, ".".repeat(rng.below(100) as usize));
+        let value = format!("v{}{}", op.op, ".".repeat(rng.below(value_bytes) as usize));
         (op.what, op.value) = (OpKind::Put, Some(Blob::text(&value)));
     }
     let (election, mut others) =
@@ -206,9 +206,16 @@ pub(super) fn overfill_client_table(options: &GenerateOptions, plan: &mut Plan, 
         plan.ops.push(Op { at, op, client, what, value, level, id: true, gone: None, retry: None, ..model.clone() });
     }
     plan.shape.phases.heal_at = from + u64::from(count) * interval;
-    // A joiner stores the whole table in one WAL record.
-    let disk = &mut plan.shape.disk;
-    (disk.segment_bytes, disk.batch_bytes_max) = (disk.segment_bytes.max(1 << 20), disk.batch_bytes_max.max(1 << 20));
+
+    // A member that has missed the last writes fetches the full table, which exceeds a record of a small WAL.
+    if plan.shape.cluster.nodes >= 3 && !plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind())) {
+        let mut others = Vec::from_iter((1..=plan.shape.cluster.machines()).map(NodeId));
+        let absent = others.swap_remove(rng.below(plan.shape.cluster.nodes.into()) as usize);
+        let at = plan.shape.phases.heal_at - 2 * interval;
+        let until = at + 6 * plan.shape.patience.election;
+        plan.faults.push(FaultRecord { at, fault: Fault::Partition { a: vec![absent], b: others, until } });
+        plan.shape.phases.heal_at = until;
+    }
 }
 
 /// Makes one disk lose rows twice, the second time after its node has restarted and been rebuilt.

@@ -1,7 +1,6 @@
 //! Generates the limit on a node's write bytes in flight: either never reached, or so low that clients are rejected.
 
 use crate::rng::Stream;
-use quorate_node::types::keyspace::Mode;
 use quorate_traces::{Op, Plan};
 
 /// The maximum size of the value that the final phase writes to each key.
@@ -10,9 +9,7 @@ const FINAL_VALUE_BYTES: u64 = 64;
 /// Uses its own random stream, so seeds without a tight limit are unaffected.
 pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
     let timeout = &mut plan.shape.patience;
-    // A record with siblings is larger than any single write and would have to fit too, so skip those plans.
-    let has_no_siblings = plan.shape.cluster.keyspaces.iter().all(|keyspace| keyspace.mode != Mode::Siblings);
-    if !rng.one_in(6) || !has_no_siblings {
+    if !rng.one_in(6) {
         return;
     }
     // An oversized value is rejected and takes no space, but its key is still written in the final phase.

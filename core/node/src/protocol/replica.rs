@@ -169,9 +169,9 @@ impl Replica {
             }
             ReplicaRequest::Store { key, record, .. } => {
                 let bytes = key.bytes().len() + record.value_bytes();
-                if from != cx.shared.me
-                    && cx.shared.store_bytes_waiting + bytes > peer_write_bytes_max(&cx.shared.config)
-                {
+                // A record with siblings can exceed the limit by itself, and is then stored alone.
+                let waiting = cx.shared.store_bytes_waiting;
+                if from != cx.shared.me && waiting > 0 && waiting + bytes > peer_write_bytes_max(&cx.shared.config) {
                     return;
                 }
                 // The writes before a hung disk would pile up until this node had no room for its own clients.

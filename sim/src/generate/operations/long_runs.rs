@@ -31,8 +31,7 @@ impl Script<'_> {
             self.plan.faults.clear();
         }
         let shape = &mut self.plan.shape;
-        // A page of a chain join must fit in one record of the small WAL.
-        shape.patience.hint_window_bytes = self.rng.pick(&[1, 150, 1_500]);
+        shape.patience.hint_window_bytes = self.rng.pick(&[1, 150, 1_500, 256 << 10]);
         shape.phases.heal_at = shape.phases.heal_at.max(starts[starts.len() - 1] + 2 * length);
         // A run either damages one disk, or may keep fewer than three replicas.
         let damaged = self.rng.one_in(2).then(|| self.bootstrap_member());

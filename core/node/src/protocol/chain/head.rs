@@ -61,7 +61,9 @@ impl Chain {
         let is_queue_full = link.is_paused() && queued() >= PAUSED_QUEUE_MAX;
         // Updates behind one that the disk has rejected would be withdrawn with it.
         let is_blocked = link.failing_since.is_some() && is_full(cx);
-        if self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max || is_queue_full || is_blocked {
+        let is_over_limit =
+            self.unapplied_bytes > 0 && self.unapplied_bytes + bytes > cx.shared.config.waiting_bytes_max;
+        if is_over_limit || is_queue_full || is_blocked {
             // The coordinator retries, and by then there may be space.
             return Self::send_keepalive(cx, partition, order.from);
         }

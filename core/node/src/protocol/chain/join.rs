@@ -13,6 +13,7 @@
 use super::checkpoint::checkpoint_steps;
 use super::full_disk::is_full;
 use super::link::{Joining, Link, LinkState, PendingCheckpoint};
+use super::page_write::PageWrite;
 use super::pending::WriteState;
 use super::resend::asks_first;
 use super::timing::{check_interval, transit};
@@ -329,11 +330,7 @@ impl Chain {
         if !steps.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {
             steps.extend(resume.clone().map(|last_key| joining.cursor_step(link.chain, last_key)));
         }
-        let Some(steps) = NonEmpty::of(steps) else { return self.on_rows_stored(cx, partition, resume, None) };
-        let instance = link.instance;
-        let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
-        self.in_flight
-            .insert(token, (ReplicaInstance { partition, instance }, StorePurpose::Rows { resume, has_checkpoint }));
+        self.write_page(cx, partition, PageWrite { steps, resume, has_checkpoint });
     }
 
     /// Handles completion of the base checkpoint's write. From then on this member accepts updates.

@@ -32,6 +32,7 @@
 //! | rejoin | an excluded replica's requests to be readmitted |
 //! | join | catch-up of a returning member |
 //! | fetch | the pages of rows that a member sends to a joiner |
+//! | page_write | a joiner's write of one page |
 //! | resume | a joiner's cursor, and the rows that it keeps |
 //! | full_disk | reads and deletions on members without space |
 //! | faulty_disk | members whose disk has failed, hangs or is slow |
@@ -60,6 +61,7 @@ mod join;
 mod link;
 mod members_min;
 mod overlap;
+mod page_write;
 mod pending;
 mod probes;
 mod propagation;
@@ -166,6 +168,8 @@ enum StorePurpose {
     Discard,
     /// Deleting early updates that do not belong to the chain.
     DeleteEarly,
+    /// Writing one WAL record of a fetched page that needs several.
+    PagePart(page_write::PageWrite),
 }
 
 impl StorePurpose {
@@ -176,6 +180,7 @@ impl StorePurpose {
             | Self::Update { .. }
             | Self::Checkpoint
             | Self::Rows { .. }
+            | Self::PagePart(_)
             | Self::DropRows
             | Self::DeleteEarly
             | Self::Discard => false,
@@ -379,6 +384,7 @@ impl Chain {
                 }
                 self.on_written(cx, partition, at, failed.is_none());
             }
+            StorePurpose::PagePart(page) => self.on_page_part_stored(cx, partition, page, failed),
             StorePurpose::Cursor => self.on_cursor_read(cx, partition, outcome),
             StorePurpose::DropRows => self.on_rows_dropped(cx, partition, outcome),
             StorePurpose::DeleteEarly => self.on_early_deleted(cx, partition, failed),

@@ -30,6 +30,7 @@ impl Chain {
             | StorePurpose::Update { .. }
             | StorePurpose::Checkpoint
             | StorePurpose::Rows { .. }
+            | StorePurpose::PagePart(_)
             | StorePurpose::DropRows
             | StorePurpose::DeleteEarly
             | StorePurpose::Discard => unreachable!("the caller has checked that the operation is a read"),

@@ -172,7 +172,9 @@ impl Chain {
         }
         let (config, bytes) = (&cx.shared.config, write.as_ref().map_or(0, ChainWrite::bytes));
         let is_full = self.requests.len() >= config.in_flight_max;
-        if is_full || bytes > 0 && self.request_bytes + bytes > config.waiting_bytes_max / 2 {
+        // Chains share half of the limit. A single write may take all of it, or it could never succeed.
+        let bytes_max = if self.request_bytes == 0 { config.waiting_bytes_max } else { config.waiting_bytes_max / 2 };
+        if is_full || bytes > 0 && self.request_bytes + bytes > bytes_max {
             return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
         }
         let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
