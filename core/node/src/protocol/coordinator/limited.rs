@@ -3,7 +3,7 @@
 use super::Coordinator;
 use super::admission::Admitted;
 use super::pending::RequestKind;
-use crate::cluster::{Replicas, Scaling};
+use crate::cluster::{Replicas, Scaling, Stage};
 use crate::io::message::{RegionalReply, ReplicaReply};
 use crate::state::context::Context;
 use crate::state::restart::Service;
@@ -34,11 +34,14 @@ pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
         Service::Region => is_regional_level(admitted.need, admitted.scaling, replicas()),
         Service::LocalReads => {
             let is_in_sync = replicas().old_replicas().any(|replica| replica.node == cx.shared.me && replica.counted);
+            // A move that drops this replica may have ended, and no write would then reach it.
+            let stays =
+                replicas().stage() == Stage::Settled || replicas().new_replicas().any(|it| it.node == cx.shared.me);
             let is_one = is_regional_level(admitted.need, admitted.scaling, replicas())
                 && admitted.need != Need::Regional(Regional::LocalQuorum);
             let RequestKind::Get { client_context: None, is_local_only, .. } = &mut admitted.goal else { return false };
             *is_local_only = true;
-            is_in_sync && is_one
+            is_in_sync && stays && is_one
         }
     };
     sometimes!(cx, !is_served, "coordinator: a level needs a majority to confirm this node's restart");
