@@ -203,6 +203,7 @@ impl Node {
             faulty_disks: FaultyDisks::default(),
             unstored_chains: BTreeMap::new(),
             chain_members_min: 1,
+            straggler_deadlines: BTreeMap::new(),
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);

@@ -10,7 +10,7 @@ use crate::io::message::{
     Body, ConfigLogMessage, ConfigurationMessage, DiskMessage, ForwardMessage, HintMessage, IdentityMessage,
     MembershipMessage, Message, ScanMessage, Sender,
 };
-use crate::io::storage_op::StoreOutcome;
+use crate::io::storage_op::{StoreError, StoreOutcome};
 use crate::io::timers::Timer;
 use crate::protocol::anti_entropy::Repair;
 use crate::protocol::backfill::IndexBackfill;
@@ -18,7 +18,7 @@ use crate::protocol::chain::Chain;
 use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
 use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
-use crate::protocol::data_loss::DataLoss;
+use crate::protocol::data_loss::{self, DataLoss};
 use crate::protocol::disk_health;
 use crate::protocol::disk_space;
 use crate::protocol::gc::Gc;
@@ -455,7 +455,15 @@ impl Protocols {
             Owner::Scan => self.scan_replica.on_stored(cx, &mut self.chain, token, outcome),
             Owner::Replica => self.replica.on_stored(cx, token, outcome),
             Owner::Coordinator => self.coordinator.on_dot_assigned(cx, token, outcome),
-            Owner::Hints => self.hints.on_stored(cx, token, outcome),
+            Owner::Hints => {
+                if matches!(outcome, StoreOutcome::Failed { error: StoreError::Corrupt })
+                    && let Some(partition) = self.hints.rebuild_read_by(token)
+                    && let Some(change) = data_loss::yield_to_move(cx, partition)
+                {
+                    self.on_propose(cx, change);
+                }
+                self.hints.on_stored(cx, token, outcome)
+            }
             Owner::Backfill => {
                 self.backfill.on_stored(cx, &outcome);
                 // The backfill runs after every start and whenever a partition arrives, long before the next repair.

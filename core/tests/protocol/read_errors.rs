@@ -145,3 +145,45 @@ fn head_whose_reads_keep_failing_is_replaced() {
     cluster.run_for(A_WHILE);
     assert_eq!(cluster.responses[&call].outcome, Outcome::Changed { before: Some("old".into()) });
 }
+
+/// Starts to move the first replica to the fourth node, while the replica at index `damaged` cannot read its data.
+/// Only that one has the key `{p64}single`.
+fn move_with_failing_source(damaged: usize, error: StoreError, sloppy: bool) -> (TestCluster, [u32; 4]) {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, sloppy);
+    let roles @ [a, b, c, target] = cluster.roles();
+    let version = cluster.put(a, "{p64}k", "v").version;
+    store_as_repair(&mut cluster, roles[damaged], "{p64}single", version, "v");
+    cluster.run_for(A_WHILE);
+
+    fail_reads(&mut cluster, &[roles[damaged]], Some((RowKind::Data, error)));
+    cluster.move_to([target, b, c]);
+    (cluster, roles)
+}
+
+#[test]
+fn move_ends_without_a_source_that_stays_after_a_wait() {
+    let (mut cluster, [.., target]) = move_with_failing_source(1, StoreError::Corrupt, false);
+    let millis = cluster.run_until(|cluster| cluster.is_settled(target));
+    assert!(Duration::from_millis(millis) > A_WHILE, "{millis}");
+    assert!(cluster.stored_record(target, "{p64}k").is_some());
+}
+
+#[test]
+fn corrupt_replica_yields_to_the_move_that_replaces_it() {
+    let (mut cluster, [.., target]) = move_with_failing_source(0, StoreError::Corrupt, false);
+    cluster.run_until(|cluster| cluster.is_settled(target));
+    assert!(cluster.stored_record(target, "{p64}k").is_some());
+}
+
+#[test]
+fn move_waits_for_the_replaced_replica_after_transient_errors_or_with_sloppy_quorums() {
+    for (error, sloppy) in [(StoreError::Io, false), (StoreError::Corrupt, true)] {
+        let (mut cluster, [replaced, .., target]) = move_with_failing_source(0, error, sloppy);
+        cluster.run_for(Duration::from_secs(30));
+        assert!(!cluster.is_settled(target), "{error}");
+
+        fail_reads(&mut cluster, &[replaced], None);
+        cluster.run_until(|cluster| cluster.is_settled(target));
+        assert!(cluster.stored_record(target, "{p64}single").is_some(), "{error}");
+    }
+}

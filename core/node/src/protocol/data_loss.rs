@@ -16,6 +16,9 @@
 //!
 //! If no other replica exists, access to the lost range fails forever: an error is better than a wrong result.
 //!
+//! The store reports a loss only when it is opened. A replica that meets corrupt rows while it runs stays in sync for its
+//! other rows, unless a move replaces it: see [`yield_to_move`].
+//!
 //! State: the number of the newest loss, and the write-off in flight. The affected partitions are in [`NodeState`],
 //! because other protocols need them. After a restart the state is rebuilt from the ranges that the store still reports
 //! as lost.
@@ -31,6 +34,7 @@ use crate::state::context::{Context, NodeState, is_durable};
 use crate::types::chain_update::{row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Owner, PartitionRef, StoreToken};
+use crate::types::keyspace::{Consistency, Keyspace, Need};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::version::Hlc;
@@ -155,6 +159,30 @@ impl DataLoss {
         assert!(self.has_losses() || shared.damaged_partitions.is_empty(), "damaged partitions imply a recorded loss");
         assert!(!self.has_losses() || shared.timers.is_set(LossTimer::Look), "a recorded loss has a timer set");
     }
+}
+
+/// Returns the change that lets a move end without the local replica, which it replaces and which has corrupt rows.
+///
+/// No operator has asked for this, so the default levels must lose neither a write nor their quorum.
+pub(crate) fn yield_to_move(cx: &Context<'_>, partition: PartitionRef) -> Option<Change> {
+    let NodeState { cluster, me, .. } = &*cx.shared;
+    let replicas = cluster.replicas(partition.group, partition.id);
+    let own = replicas.replica_on(*me).filter(|replica| replica.counted)?;
+    let node = cluster.skipped_source(partition.group, replicas, |node| node == *me)?;
+
+    let local_count = replicas.old_replicas().filter(|replica| cx.shared.is_in_region(replica.node)).count();
+    let has_spare = |keyspace: &Keyspace| {
+        [true, false].into_iter().all(|is_read| match keyspace.need(Consistency::Keyspace, is_read) {
+            Ok(Need::Homes(count)) => keyspace.n == replicas.size() && count < keyspace.n,
+            Ok(Need::Regional(_)) => local_count >= 3,
+            Err(_) => false,
+        })
+    };
+    let is_dispensable =
+        cluster.keyspaces_of(partition.group).all(has_spare) && should_abandon_copy(cx, partition, own.life);
+
+    let step = PartitionChange { group: partition.group, partition: partition.id, step: ClusterStep::Out { node } };
+    is_dispensable.then(|| Change::Partitions(Vec::from([step])))
 }
 
 /// Returns whether the other replicas can serve without this copy, and can rebuild it.

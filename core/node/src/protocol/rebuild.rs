@@ -17,7 +17,7 @@
 //! While a source in another region is down, the replica can count toward regional levels (`cluster/region_sync.rs`).
 //!
 //! The target of a move can do without the replica that it replaces, once that member has been down for `down_after`
-//! (`cluster/down_members.rs`).
+//! (`cluster/down_members.rs`). Once it has read that replica, it waits only briefly for the others (`state/stragglers.rs`).
 //!
 //! A remaining replica of a shrinking partition reconciles in the same way, from all the others, and stays in sync
 //! meanwhile.
@@ -35,6 +35,7 @@ use crate::io::message::{Body, HintMessage};
 use crate::io::timers::RebuildTimer;
 use crate::state::context::{Context, NodeState};
 use crate::state::merkle::round_robin_ranges;
+use crate::state::stragglers::STRAGGLER_TIMEOUTS;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionRef};
 use crate::types::time::{Duration, Instant};
@@ -97,6 +98,7 @@ impl Rebuild {
 
     pub(crate) fn on_reconfigured(&mut self, cx: &mut Context<'_>, partitions: &BTreeSet<PartitionRef>) {
         partitions.iter().for_each(|&partition_ref| self.track_partition(cx.shared, partition_ref));
+        cx.shared.straggler_deadlines.retain(|partition, _| self.pending.contains_key(partition));
         self.schedule_check(cx);
     }
 
@@ -158,6 +160,9 @@ impl Rebuild {
             }
             let completed_count =
                 all.iter().filter(|source| pending_replica.completed_sources.contains(source)).count();
+            if completed_count < needed && pending_replica.may_skip_stragglers(cx, partition_ref) {
+                needed = completed_count;
+            }
             if all.len() >= needed && completed_count >= needed && completed.len() == PARTITIONS_PER_CHANGE_MAX {
                 continue;
             }
@@ -226,7 +231,12 @@ impl Rebuild {
         if let Some(pending_replica) =
             self.pending.get_mut(&partition_ref).filter(|pending_replica| pending_replica.generation == generation)
         {
-            pending_replica.completed_sources.insert(source);
+            let NodeState { cluster, config, me, straggler_deadlines, .. } = &mut *cx.shared;
+            let replaced = cluster.replaced_in_region(cluster.replicas(partition_ref.group, partition_ref.id), *me);
+            if pending_replica.completed_sources.insert(source) && replaced == Some(source) {
+                straggler_deadlines
+                    .insert(partition_ref, cx.now.monotonic + config.request_timeout.times(STRAGGLER_TIMEOUTS));
+            }
             sometimes!(cx, "rebuild: a source replica has sent all its data");
         }
     }
@@ -240,6 +250,19 @@ impl Rebuild {
 }
 
 impl PendingReplica {
+    /// Returns whether the move to this replica can end without the sources that have not finished.
+    fn may_skip_stragglers(&self, cx: &Context<'_>, partition: PartitionRef) -> bool {
+        let NodeState { cluster, reachability, me, straggler_deadlines, .. } = &*cx.shared;
+        let replicas = cluster.replicas(partition.group, partition.id);
+        // A replica in another region does not stand for the local quorums of this one.
+        let replaced = cluster.replaced_in_region(replicas, *me);
+
+        straggler_deadlines.get(&partition).is_some_and(|deadline| cx.instant() >= *deadline)
+            && replaced.is_some_and(|node| self.completed_sources.contains(&node))
+            && 2 * self.completed_sources.len() >= usize::from(replicas.size())
+            && replicas.old_replicas().all(|replica| replica.counted && reachability.is_reachable(replica.node))
+    }
+
     /// Returns whether this replica has read enough to be in sync for its region, and is not marked so yet.
     fn has_read_region(&self, NodeState { cluster, me, .. }: &NodeState, partition: PartitionRef) -> bool {
         let replicas = cluster.replicas(partition.group, partition.id);

@@ -19,6 +19,7 @@ use crate::state::read_lease::{LeaseRenewals, ReadLease};
 use crate::state::rebuilds::Rebuilds;
 use crate::state::restart::Restart;
 use crate::state::round_trips::RoundTrips;
+use crate::state::stragglers::StragglerDeadlines;
 use crate::state::timestamps::TimestampAllocator;
 use crate::state::window::{Link, StreamWindows};
 use crate::state::write_times::WriteTimes;
@@ -95,6 +96,7 @@ pub(crate) struct NodeState {
     pub(crate) unstored_chains: BTreeMap<PartitionRef, PartitionConfig>,
     /// See [`crate::Node::set_chain_members_min`].
     pub(crate) chain_members_min: u8,
+    pub(crate) straggler_deadlines: StragglerDeadlines,
 }
 
 impl NodeState {

@@ -16,6 +16,7 @@ pub(crate) mod read_lease;
 pub(crate) mod rebuilds;
 pub(crate) mod restart;
 pub(crate) mod round_trips;
+pub(crate) mod stragglers;
 pub(crate) mod timestamps;
 pub(crate) mod window;
 pub(crate) mod write_times;

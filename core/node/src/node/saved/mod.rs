@@ -129,6 +129,7 @@ saved_node! {
         faulty_disks: state::faulty_disks::FaultyDisks,
         unstored_chains: BTreeMap<PartitionRef, crate::cluster::PartitionConfig>,
         chain_members_min: u8,
+        straggler_deadlines: state::stragglers::StragglerDeadlines,
     }
 }
 

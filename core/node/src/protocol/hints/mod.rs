@@ -218,6 +218,17 @@ impl Hints {
         self.schedule_check(cx);
     }
 
+    /// Returns the partition that a storage operation reads for a new replica, if it does.
+    pub(crate) fn rebuild_read_by(&self, token: StoreToken) -> Option<PartitionRef> {
+        let (StorePurpose::Scan { replica } | StorePurpose::Read { replica, .. }) = self.in_flight.get(&token)? else {
+            return None;
+        };
+        let mut transfers = self.handoffs.get(replica)?.transfers.iter();
+        let target = transfers.find(|transfer| transfer.pending_store == Some(token))?.target;
+        let (_, is_complete) = self.rebuilds.get(&target)?;
+        (!is_complete).then_some(PartitionRef::new(target.group, target.partition))
+    }
+
     /// Completes a pending rebuild request, now that the target has everything held for it.
     fn complete_rebuild(&mut self, cx: &mut Context<'_>, target: HintTarget) {
         if let Some((generation, is_complete)) = self.rebuilds.get_mut(&target).filter(|(_, is_complete)| !is_complete)
