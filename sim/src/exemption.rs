@@ -91,6 +91,8 @@ exemptions! {
     SessionBehind "session-behind" Impossible counted,
     /// A request need not succeed if the disks and links that it needs are too slow for its timeout.
     SlowHardware "slow-hardware" Impossible counted,
+    /// A replica that was given up while it was cut off answers reads of less than a majority, until it learns of that.
+    UnawareReplica "unaware-replica" Impossible counted,
     /// A run that must stay live damages only a minority of each replica set.
     DamagedMajority "damaged-majority" Impossible fixed,
     /// Single requests, elections and failure detection have deadlines only if the delays of the hardware are bounded.
@@ -131,6 +133,8 @@ exemptions! {
     UnconfirmedVoter "unconfirmed-voter" Weakness counted,
     /// A chain whose last member loses its disk is not restored from its former members. The run ends there.
     LastChainMember "last-chain-member" Weakness counted,
+    /// Unreadable rows are repaired only once an operator restarts their node. Its hints, its anti-entropy and some moves wait until then.
+    DamageNeedsRestart "damage-needs-restart" Weakness counted,
 
     /// Single requests have no deadline in runs with lossy links, read errors, slow reads, triggers or an operator.
     UnmeasuredFaults "unmeasured-faults" ModelGap fixed,

@@ -84,7 +84,7 @@ fn disabling_tracing_effects_changes_nothing_else() {
         _ => false,
     };
     let mut omitted = 0;
-    for seed in 0..scaled(2, 20) {
+    for seed in 0..scaled(6, 20) {
         let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let (mut node, mut effects) = (trace.start.clone(), Effects::without_tracing());

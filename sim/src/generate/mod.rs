@@ -18,6 +18,7 @@ mod chains;
 mod clock_ahead;
 mod compound_faults;
 mod contention;
+mod damaged_moves;
 mod divergent_logs;
 mod faults;
 mod gc;
@@ -286,7 +287,8 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     if (has_operator || is_long(seed)) && scenario == Scenario::Default && options.is_unrestricted() {
         return generate_with_operator(seed, options);
     }
-    let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() });
+    let needs_raft = options.scenario == Scenario::Default;
+    let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() }, needs_raft);
     Plan { scenario: options.scenario.name().to_owned(), ..plan }
 }
 
@@ -324,13 +326,17 @@ fn choose_mixed_scenario(seed: u64, options: &GenerateOptions) -> Scenario {
     shares.nth(rng.below(100) as usize).filter(|_| options.is_unrestricted()).unwrap_or(Scenario::Default)
 }
 
-fn generate_scenario(seed: u64, options: &GenerateOptions) -> Plan {
+fn generate_scenario(seed: u64, options: &GenerateOptions, needs_raft: bool) -> Plan {
     let mut rng = Stream::new(seed, Purpose::Shape, 0);
     let mut generated = topology::generate(seed, options, &mut rng);
-    service::generate(options, &mut generated, &mut Stream::new(seed, Purpose::Service, 0));
+    service::generate(options, needs_raft, &mut generated, &mut Stream::new(seed, Purpose::Service, 0));
     pacing::shorten(options, &mut generated);
     let features = Features::choose(seed, options);
+    let step = generated.step;
     let mut plan = fill_shape(seed, options, features, generated);
+    if needs_raft {
+        service::ensure_raft(options, &mut plan.shape, step, &mut Stream::new(seed, Purpose::Service, 3));
+    }
     features.add_steps(options, &mut plan);
     chains::overfill_client_table(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 1));
     slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
@@ -384,6 +390,7 @@ fn fill_shape(
     large_counters::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 0));
     clock_ahead::generate(options, &mut plan, &mut Stream::new(seed, Purpose::LargeCounters, 1));
     single_mechanism::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SingleMechanism, 0));
+    damaged_moves::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Service, 2));
     service::add_operator(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
     pacing::thin_out(options, &mut plan);
     plan

@@ -11,7 +11,7 @@ use quorate_node::types::keyspace::Mode;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, LastReads, Plan, ServicePlan, Shape};
 
 /// Uses its own random stream, so seeds without a service are unaffected.
-pub(super) fn generate(options: &GenerateOptions, generated: &mut GeneratedShape, rng: &mut Stream) {
+pub(super) fn generate(options: &GenerateOptions, needs_raft: bool, generated: &mut GeneratedShape, rng: &mut Stream) {
     let is_enabled = match options.scenario {
         Scenario::ReplaceHome | Scenario::Elections => true,
         Scenario::Default | Scenario::Siblings => rng.one_in(4) && !generated.may_lie,
@@ -59,7 +59,7 @@ pub(super) fn generate(options: &GenerateOptions, generated: &mut GeneratedShape
         copies: true,
         ..ServicePlan::default()
     });
-    if options.scenario == Scenario::Elections || rng.one_in(2) {
+    if options.scenario == Scenario::Elections || rng.one_in(2) || needs_raft {
         enable_raft(&mut generated.shape, generated.step, rng);
         let election = generated.shape.patience.election;
         let service = generated.shape.service.as_mut().expect("the service was just set");
@@ -78,6 +78,22 @@ pub(super) fn generate(options: &GenerateOptions, generated: &mut GeneratedShape
             phases.heal_at = phases.heal_at.max(generated.work_from + rng.between(10, 60) * election);
         }
     }
+}
+
+/// Gives a plan that is otherwise complete a Raft log and a failure detector, which a server always has.
+pub(super) fn ensure_raft(options: &GenerateOptions, shape: &mut Shape, step: u64, rng: &mut Stream) {
+    if shape.patience.election > 0 {
+        return;
+    }
+
+    // A run that measures failure detection has chosen its probe interval.
+    let probe = shape.patience.probe;
+    enable_raft(shape, step, rng);
+    pacing::lengthen_elections(options, shape);
+    if probe > 0 {
+        shape.patience.probe = probe;
+    }
+    shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.patience.election);
 }
 
 /// Adds an operator that repairs damaged disks, so that the run must end with all its replicas.

@@ -5,7 +5,8 @@
 //! its WAL and how many operations each sealed batch contains, and considers them durable once the disk has completed
 //! that batch's sync. Reporting them earlier is a violation, even if no crash ever exposes it.
 //!
-//! After a restart, everything that was durable must be recovered, unless damage was injected into that disk.
+//! After a restart, everything that was durable must be recovered, except on a disk that has just been replaced or
+//! rolled back, and for the keys that were unreadable or whose write has failed on unreadable rows.
 
 use super::observation::KeyWrite;
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
@@ -24,6 +25,8 @@ pub(crate) struct DurabilityOracle {
     /// The versions that fallback replicas held when their disks were lost.
     lost_hints: BTreeMap<(usize, usize), Summary>,
     logs: Vec<WalState>,
+    /// The nodes and keys for which damage leaves open what the next recovery finds.
+    uncertain: BTreeSet<(usize, usize)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,6 +63,7 @@ impl DurabilityOracle {
             disks: Table::filled(nothing, nodes * keys),
             hints: BTreeMap::new(),
             lost_hints: BTreeMap::new(),
+            uncertain: BTreeSet::new(),
             logs: vec![WalState::default(); nodes],
         }
     }
@@ -236,8 +240,15 @@ impl DurabilityOracle {
         fail_check(Property::DurableAck, message)
     }
 
-    /// Checks that the versions `found` after recovery include everything that was durable. `damaged` is true if damage
-    /// was injected into the disk.
+    pub(crate) fn on_uncertain(&mut self, node: usize, key: usize) {
+        self.uncertain.insert((node, key));
+    }
+
+    pub(crate) fn take_uncertain(&mut self, node: usize, key: usize) -> bool {
+        self.uncertain.remove(&(node, key))
+    }
+
+    /// Checks that the versions `found` after recovery include everything that was durable, unless the key is `damaged`.
     pub(crate) fn check_recovered(&mut self, node: usize, key: usize, found: &Summary, damaged: bool) -> CheckResult {
         let held = &mut self.disks[key * self.nodes + node];
         let before = std::mem::replace(&mut held.now, found.clone());

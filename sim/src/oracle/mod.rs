@@ -17,6 +17,7 @@
 //! | ttl.rs | a value expires at its deadline, and not before |
 //! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
 //! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
+//! | former_replicas.rs | the one exception to that: replicas that were dropped while they were cut off |
 //! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
 //! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
 //! | service_level/ | with the default settings, requests succeed and repairs finish in time once conditions are stable |
@@ -57,6 +58,7 @@ mod dots;
 mod durable;
 pub(crate) mod election;
 mod epochs;
+mod former_replicas;
 mod garbage;
 mod hints;
 mod linearizable;
@@ -161,6 +163,7 @@ pub(crate) struct Oracles {
     durable: DurabilityOracle,
     monotonic: MonotonicReadOracle,
     regions: RegionOracle,
+    former_replicas: former_replicas::FormerReplicas,
     available: AvailabilityOracle,
     service_level: Option<ServiceLevelOracle>,
     load: LoadOracle,
@@ -219,6 +222,8 @@ struct OpState {
     /// The minimum that a read must return, and (`region_floor`) the minimum that its region requires.
     floor: Summary,
     region_floor: Summary,
+    /// Whether former replicas that cannot know of their removal are enough to answer it.
+    may_read_former_replicas: bool,
     outcome: Option<Ending>,
     /// The number of the key's replicas that were lost while the response was in flight. The response may count those
     /// replicas.
@@ -281,6 +286,7 @@ impl Oracles {
             pace: FlowControlOracle::new(timeout.hint_window_bytes),
             traffic: TrafficOracle::new(nodes, keys, cluster, timeout),
             detection: DetectionOracle::new(plan, steps),
+            former_replicas: Default::default(),
             copies: NewReplicaOracle::new(timeout.election > 0),
             votes: VoteDelayOracle::new(timeout.election),
             election: ElectionOracle::new(plan, steps),
@@ -383,6 +389,7 @@ impl Oracles {
                 self.acked_writes.on_source_skipped(key, ever, source, is_single);
                 self.copies.on_source_skipped(key, target as usize, source as usize);
                 self.monotonic.on_source_skipped(key);
+                self.former_replicas.on_given_up(key, source, cluster.partition_epoch(partition.group, partition.id));
                 self.scans.on_replica_lost(key);
                 // An open read of all replicas began with a floor that includes such writes.
                 let reads_all = |op: &OpState| op.needed >= keys[key].replication_factor();
@@ -403,6 +410,11 @@ impl Oracles {
             let epoch = cluster.partition_epoch(info.partition.group, info.partition.id);
             violations.record(key, None, self.purges.check_floor(key, epoch, floor));
             self.chain_log.on_gc_floor(key, floor);
+            self.former_replicas.on_applied(
+                key,
+                node as u32,
+                cluster.replicas(info.partition.group, info.partition.id),
+            );
             if epoch > ClusterState::BOOTSTRAP_EPOCH {
                 self.rollbacks.on_reconfigured(key);
             }
@@ -418,6 +430,11 @@ impl Oracles {
         }
         for (key, info) in keys.iter().enumerate().filter(|(_, info)| !info.is_chained()) {
             let replicas = cluster.replicas(info.partition.group, info.partition.id);
+            for &(_, generation, source) in self.steps.stragglers.iter().filter(|(at, ..)| *at == info.partition) {
+                if let Some(target) = replicas.old_replicas().find(|slot| slot.life == generation) {
+                    self.copies.on_source_skipped(key, target.node.0 as usize - 1, source.0 as usize - 1);
+                }
+            }
             let is_intact = |node| !self.wal_loss.is_damaged(node);
             violations.record(key, None, self.copies.check_reconciled(key, replicas, &self.durable, is_intact));
             violations.record(
@@ -450,7 +467,9 @@ impl Oracles {
         self.quorums.on_node_started(node);
         self.clocks.on_node_started(node);
         self.chain_log.on_trust_changed(node, false);
-        if self.wal_loss.is_damaged(node) {
+        self.wal_loss.on_started(node, recovered);
+        if self.wal_loss.has_started_on_older_disk(node) {
+            self.order.forget_acknowledged(node);
             self.values.on_new_incarnation(node);
             self.clocks.on_new_incarnation(node);
         }

@@ -191,7 +191,9 @@ pub(crate) enum Observation<'a> {
     RecordHeld { node: usize, key: usize, epoch: Epoch, record: &'a Record },
 
     /// Damage is about to be injected into a node's disk.
-    DiskDamaged { node: usize },
+    DiskDamaged { node: usize, is_wal_intact: bool },
+    /// A logged write of a key has failed on unreadable rows. A replay may apply it, unless a flush comes first.
+    WriteFailed { node: usize, key: usize },
     /// A node's record of a key has become unreadable.
     RecordDamaged { node: usize, key: usize },
     /// A node became a full member on a stale copy of its disk, although all but `vouchers` peers remember a later

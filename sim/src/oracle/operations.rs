@@ -63,6 +63,7 @@ impl Oracles {
             via,
             floor,
             region_floor,
+            may_read_former_replicas: self.may_read_only_former_replicas(keys, key, needed),
             ..op_state
         };
         if self.must_be_linearizable(keys, record.key) {
@@ -114,8 +115,9 @@ impl Oracles {
                     );
                     let hash = record.value.as_ref().map(|value| value_hash(value));
                     violations.record(key, op, self.values.check_read(key, version, hash));
-                    let is_bound = is_strict && !self.may_read_only_former_replicas(keys, key, needed);
-                    let returned = if is_bound { MonotonicReadOracle::check_read(&floor, &seen) } else { Ok(()) };
+                    let returned = if is_strict { MonotonicReadOracle::check_read(&floor, &seen) } else { Ok(()) };
+                    let returned =
+                        returned.excused_by(Exemption::UnawareReplica, self.ops[op as usize].may_read_former_replicas);
                     violations.record(key, op, self.attach_writer(key, &floor, returned));
                 }
                 if is_strict && is_regional {
@@ -231,9 +233,7 @@ impl Oracles {
                 }
             }
         };
-        // A restarted node that no peer has confirmed reads only its own replica, also during a move.
-        let is_own_read = what == Some(OpKind::Get) && !info.is_register && needed == 1 && repliers.len() == 1;
-        if has_quorum(&config.old) && (is_own_read || has_quorum(&config.new)) {
+        if has_quorum(&config.old) && has_quorum(&config.new) {
             return Ok(());
         }
         fail_check(
@@ -380,14 +380,14 @@ impl Oracles {
         }
     }
 
-    /// Returns whether a read of `quorum` replicas can be answered by former ones alone. A move needs only a majority of
-    /// the old set, so the others may not know of it.
+    /// Returns whether a read of `quorum` replicas can be answered by former ones that cannot know of their removal.
     fn may_read_only_former_replicas(&self, keys: &Keys, key: usize, quorum: u8) -> bool {
         let Some((moved, (old, new))) = self.moved.get(&key).and_then(|moved| Some((moved, moved.sets.last()?))) else {
             return false;
         };
         let former = moved.replicas.iter().filter(|replica| !old.contains(replica) && !new.contains(replica));
-        quorum <= keys[key].replication_factor() / 2 && former.count() >= usize::from(quorum)
+        let unaware = former.filter(|replica| self.former_replicas.is_unaware(key, **replica));
+        quorum <= keys[key].replication_factor() / 2 && unaware.count() >= usize::from(quorum)
     }
 
     /// Records that as many replicas as `op` required hold `seen`.

@@ -62,6 +62,11 @@ impl RaftSafetyOracle {
         )
     }
 
+    /// Forgets what a voter has acknowledged, because its disk was replaced or rolled back.
+    pub(super) fn forget_acknowledged(&mut self, node: usize) {
+        self.acknowledged.remove(&node);
+    }
+
     pub(super) fn check_leader(&mut self, node: usize, generation: u32, term: Term) -> CheckResult {
         match self.leaders.insert(term, (node, generation)) {
             Some(other) if other != (node, generation) => {

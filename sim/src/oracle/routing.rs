@@ -120,6 +120,7 @@ impl Oracles {
             | Observation::MergeCompleted { .. }
             | Observation::StrayRecord { .. } => self.dispatch_storage(seen, violations),
             Observation::DiskDamaged { .. }
+            | Observation::WriteFailed { .. }
             | Observation::RecordDamaged { .. }
             | Observation::DiskReplaced { .. }
             | Observation::Started { .. }
@@ -344,18 +345,25 @@ impl Oracles {
     /// Handles disk faults, restarts and node identity.
     fn dispatch_recovery(&mut self, keys: &Keys, seen: Observation<'_>, violations: &mut ViolationSink) {
         match seen {
-            Observation::DiskDamaged { node } => {
+            Observation::DiskDamaged { node, is_wal_intact } => {
                 let Self { acked_writes: ledger, moved, durable, .. } = self;
                 let replicas = keys.iter().enumerate().map(|(key, info)| match moved.get(&key) {
                     Some(moved) => &moved.replicas[..],
                     None => &info.replicas[..],
                 });
                 ledger.damaged(node, replicas, durable);
-                self.wal_loss.on_disk_damaged(node);
+                match is_wal_intact {
+                    true => self.wal_loss.on_rows_damaged(node),
+                    false => self.wal_loss.on_disk_damaged(node),
+                }
                 self.copies.on_disk_damaged(node);
                 self.forget_single_copies(keys, node);
             }
-            Observation::RecordDamaged { node, key } => self.values.damaged(node, key),
+            Observation::RecordDamaged { node, key } => {
+                self.values.damaged(node, key);
+                self.durable.on_uncertain(node, key);
+            }
+            Observation::WriteFailed { node, key } => self.durable.on_uncertain(node, key),
             Observation::DiskReplaced { node, is_empty } => {
                 self.wal_loss.on_disk_replaced(node, is_empty);
                 self.values.on_disk_replaced(node);
@@ -377,8 +385,12 @@ impl Oracles {
             }
             Observation::Recovered { node, key, held } => {
                 let held = &self.purges.restore_summary(key, held);
-                let is_damaged = self.wal_loss.is_damaged(node);
-                violations.record(key, None, self.durable.check_recovered(node, key, held, is_damaged));
+                let is_uncertain = self.durable.take_uncertain(node, key);
+                if is_uncertain {
+                    self.values.on_record_dropped(node, key);
+                }
+                let may_be_older = is_uncertain || self.wal_loss.has_started_on_older_disk(node);
+                violations.record(key, None, self.durable.check_recovered(node, key, held, may_be_older));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
             Observation::UndetectedDiskLoss { node } => {
@@ -406,7 +418,7 @@ impl Oracles {
                 violations.record(None, None, self.wal_loss.check_fenced(node, reason))
             }
             Observation::SentAs { node, generation, incarnation, boot } => {
-                let is_damaged = self.wal_loss.is_damaged(node);
+                let is_damaged = self.wal_loss.is_wal_damaged(node);
                 violations.record(None, None, self.dots.announced(node, generation, (incarnation, boot), is_damaged));
             }
             _ => unreachable!("{WRONG_TOPIC}"),
@@ -437,9 +449,7 @@ impl Oracles {
             Observation::RaftMessageSent { node, at, read, beat, raft_message } => {
                 violations.record(None, None, self.election.on_raft_message(at, raft_message));
                 violations.record(None, None, self.votes.check_message(node, read, beat, raft_message));
-                if !self.wal_loss.is_damaged(node) {
-                    violations.record(None, None, self.order.check_message(node, raft_message));
-                }
+                violations.record(None, None, self.order.check_message(node, raft_message));
             }
             Observation::RaftStateNotDurable { node, what } => {
                 violations.record(None, None, raft_safety::report_not_durable(node, &what))

@@ -20,7 +20,7 @@ pub(crate) struct WalLossOracle {
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct DiskState {
-    /// Whether damage was injected into the node's disk. If so, it may recover less than it had, and may be fenced.
+    /// Whether damage was injected into the node's WAL. If so, it may recover less than it had, and may be fenced.
     is_damaged: bool,
     /// Whether the WAL has reported a loss on the current disk. If so, every later start must report it too.
     has_reported_loss: bool,
@@ -28,6 +28,11 @@ struct DiskState {
     was_replaced: bool,
     /// Whether the current disk is damaged, as opposed to only one that was wiped since.
     is_current_disk_damaged: bool,
+    /// Whether rows of the tree have become unreadable. That excuses nothing in the WAL or in the node's own rows.
+    has_damaged_rows: bool,
+    /// Whether the disk may have gone back since the last start, and (`has_started_on_older_disk`) just before it.
+    may_be_older: bool,
+    has_started_on_older_disk: bool,
 }
 
 impl WalLossOracle {
@@ -40,9 +45,31 @@ impl WalLossOracle {
     pub(crate) fn on_disk_damaged(&mut self, node: usize) {
         let state = &mut self.nodes[node];
         (state.is_damaged, state.is_current_disk_damaged, state.has_reported_loss) = (true, true, false);
+        state.may_be_older = true;
     }
 
+    pub(crate) fn on_rows_damaged(&mut self, node: usize) {
+        self.nodes[node].has_damaged_rows = true;
+    }
+
+    pub(crate) fn on_started(&mut self, node: usize, has_recovered: bool) {
+        let state = &mut self.nodes[node];
+        // A process without an identity stores nothing, so the next one finds the same disk.
+        state.has_started_on_older_disk = state.may_be_older || !has_recovered && state.is_damaged;
+        state.may_be_older = state.has_started_on_older_disk && !has_recovered;
+    }
+
+    /// Returns whether the node's current process may have found less on its disk than the last one had stored.
+    pub(crate) fn has_started_on_older_disk(&self, node: usize) -> bool {
+        self.nodes[node].has_started_on_older_disk
+    }
+
+    /// Returns whether any of the node's data may have been lost.
     pub(crate) fn is_damaged(&self, node: usize) -> bool {
+        self.is_wal_damaged(node) || self.nodes[node].has_damaged_rows
+    }
+
+    pub(crate) fn is_wal_damaged(&self, node: usize) -> bool {
         self.nodes[node].is_damaged
     }
 
@@ -50,6 +77,7 @@ impl WalLossOracle {
     pub(crate) fn on_disk_replaced(&mut self, node: usize, is_empty: bool) {
         let state = &mut self.nodes[node];
         (state.has_reported_loss, state.was_replaced, state.is_current_disk_damaged) = (false, true, !is_empty);
+        state.may_be_older = true;
     }
 
     /// Returns whether the node's disk has ever been replaced.
@@ -105,7 +133,7 @@ impl WalLossOracle {
     }
 
     pub(crate) fn check_open_failure(&self, node: usize, error: &str) -> CheckResult {
-        if self.is_damaged(node) {
+        if self.is_wal_damaged(node) {
             return Ok(());
         }
         let message = format!("{} cannot open its store although its disk was not damaged: {error}", node_id_at(node));
@@ -119,7 +147,7 @@ impl WalLossOracle {
             }
             // A node is removed only when the run requests it.
             FenceReason::Removed => true,
-            _ => self.is_damaged(node) || node >= self.bootstrap_nodes,
+            _ => self.is_wal_damaged(node) || node >= self.bootstrap_nodes,
         };
         if is_excused {
             return Ok(());

@@ -137,7 +137,6 @@ impl Faults {
                 if !hosts.is_bootstrapped() && cx.is_exempt(Exemption::Bootstrap) {
                     return;
                 }
-                mark_disk_damaged(cx, hosts, index(n));
                 rot_tree(cx, hosts, index(n), first as usize, more as usize);
             }
             Fault::SlowDisk { n, by, until } => {
@@ -309,7 +308,7 @@ fn arm_disk_fault(hosts: &mut Hosts, node: usize, fault: super::machine::disk::F
 
 /// Records that the disk of `node` may have lost data from now on.
 pub(super) fn mark_disk_damaged(cx: &mut Context, hosts: &mut Hosts, node: usize) {
-    cx.observe(Observation::DiskDamaged { node });
+    cx.observe(Observation::DiskDamaged { node, is_wal_intact: false });
     hosts.all[node].is_disk_damaged = true;
 }
 
@@ -379,6 +378,9 @@ fn is_commit_marker(sector: &[u8]) -> bool {
 
 /// Makes a range of keys in a node's tree unreadable.
 fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more: usize) {
+    cx.observe(Observation::DiskDamaged { node, is_wal_intact: true });
+    hosts.all[node].is_disk_damaged = true;
+
     let mut keys: Vec<(Row, usize)> = (0..cx.keys.len()).map(|key| (cx.keys[key].row(), key)).collect();
     keys.sort_unstable();
     let tree = hosts.all[node].tree();

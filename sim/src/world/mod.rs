@@ -26,6 +26,7 @@
 //! | faults.rs, links.rs | the effect of each planned fault on machines and links |
 //! | clients/ | the clients: their requests and their handling of responses |
 //! | triggers.rs | the operations and faults that start at a transition of a node |
+//! | damage.rs | what unreadable rows may delay, until their node is restarted |
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
@@ -38,6 +39,7 @@ mod activities;
 mod bootstrap;
 mod clients;
 mod context;
+mod damage;
 mod delivery;
 mod event;
 mod faults;

@@ -8,16 +8,15 @@ use super::context::Context;
 use super::faults::wipe;
 use super::machine::hosts::Hosts;
 use quorate_node::cluster::ClusterState;
-use quorate_traces::DiskFate;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The downtime for either repair, in microseconds.
+/// The downtime for a new disk, in microseconds.
 const REPAIR_DOWNTIME: u64 = 1_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Operator {
-    /// Nodes that were restarted because of damaged rows. If one restart does not help, more will not.
+    /// Nodes that were restarted because of damaged rows. Later damage stays until the faults have healed.
     restarted: BTreeSet<usize>,
 }
 
@@ -38,7 +37,7 @@ impl Operator {
                 }
                 Some(Repair::Restart) => {
                     self.restarted.insert(node);
-                    hosts.crash(cx, node, DiskFate::KeepUnsynced, REPAIR_DOWNTIME);
+                    hosts.restart_damaged(cx, node);
                 }
                 None => {}
             }

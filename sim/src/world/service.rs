@@ -210,20 +210,22 @@ impl ConfigService {
                 }
                 let replicas: Vec<ReplicaSlot> = self.cluster.replicas(group, partition).old_replicas().collect();
                 let range = RowRange::data(group, partition);
-                // Replicas are rebuilt only after a move ends, and a move to a damaged target never ends.
+                // Replicas are rebuilt only after a move ends, and a move to a damaged target waits for its restart.
                 let has_damaged_target = self
                     .cluster
                     .replicas(group, partition)
                     .move_targets()
                     .any(|replica| hosts.is_partition_incomplete(index(replica), range));
                 (has_damaged_target || !replicas.iter().any(|replica| awaits_rebuild(replica, &replicas, range)))
-                    && !self.has_loss_to_rebuild(PartitionRef::new(group, partition), &replicas, hosts)
+                    && !self.has_loss_to_rebuild(PartitionRef::new(group, partition), hosts)
             })
     }
 
     /// Returns whether a replica has detected data loss in a partition, and all other replicas are available to rebuild
     /// it.
-    fn has_loss_to_rebuild(&self, at: PartitionRef, replicas: &[ReplicaSlot], hosts: &Hosts) -> bool {
+    fn has_loss_to_rebuild(&self, at: PartitionRef, hosts: &Hosts) -> bool {
+        let config = self.cluster.replicas(at.group, at.id);
+        let replicas: Vec<ReplicaSlot> = config.replicas().collect();
         let range = RowRange::data(at.group, at.id);
         let has_detected_loss = |replica: &&ReplicaSlot| {
             let running = hosts.all[index(**replica)].running();
@@ -237,8 +239,8 @@ impl ConfigService {
         };
         let Some(damaged) = replicas.iter().find(has_detected_loss) else { return false };
         let mut others = replicas.iter().filter(|replica| replica.node != damaged.node);
-        let is_moving = self.cluster.replicas(at.group, at.id).stage() != Stage::Settled;
-        hosts.uses_elections() && !is_moving && replicas.len() > 1 && others.all(is_usable)
+        let has_source = config.old_replicas().any(|replica| replica.node != damaged.node);
+        hosts.uses_elections() && has_source && others.all(is_usable)
     }
 
     /// Returns whether changes are committed by the cluster itself rather than by this service.
@@ -497,9 +499,8 @@ impl ConfigService {
                     .filter(|node| replicas.replica_on(*node).is_none() && is_usable(node))
                     .collect();
                 // The leader may already be moving the partition, and an invalid proposal would block all later ones.
-                let is_moving = replicas.stage() != Stage::Settled;
-                if free.is_empty() || is_moving || self.cannot_complete_move(PartitionRef::new(group, partition), hosts)
-                {
+                let is_busy = replicas.stage() != Stage::Settled || old.iter().any(|replica| !replica.counted);
+                if free.is_empty() || is_busy || self.cannot_complete_move(PartitionRef::new(group, partition), hosts) {
                     continue;
                 }
                 // Derive the outgoing and incoming replicas from the partition number; any choice would do.
@@ -531,11 +532,18 @@ impl ConfigService {
         both || self.cannot_complete_move(PartitionRef::new(group, partition), hosts)
     }
 
-    /// Returns whether no move of a partition can complete, because a replica is permanently unavailable, out of sync
+    /// Returns whether no move of a partition can complete, because replicas are permanently unavailable, out of sync
     /// or damaged.
     fn cannot_complete_move(&self, PartitionRef { group, id: partition }: PartitionRef, hosts: &Hosts) -> bool {
         let lacks = |replica| hosts.is_partition_incomplete(index(replica), RowRange::data(group, partition));
-        self.cluster.replicas(group, partition).replicas().any(|replica| !replica.counted || lacks(replica))
+        let replicas = self.cluster.replicas(group, partition).replicas();
+        match replicas.filter(|replica| !replica.counted || lacks(*replica)).collect::<Vec<_>>()[..] {
+            [] => false,
+            [only] if self.is_committed_by_cluster() => {
+                !hosts.must_move_despite(&self.cluster, PartitionRef::new(group, partition), only)
+            }
+            _ => true,
+        }
     }
 
     /// Starts one read of every moving key, so that all replicas of both sets get every version that any of them holds.

@@ -92,7 +92,7 @@ impl ChainStateOracle {
 
     fn check_client_table(&self, check: &Check<'_>, chain: ChainId, base: &JoinBase) {
         let (sent, held) = (base.clients.len(), self.clients_at_fetch.get(&chain).copied().unwrap_or(0));
-        check.require(ChainBookkeeping, None, sent >= held || check.view.is_disk_damaged, || {
+        check.require(ChainBookkeeping, None, sent >= held, || {
             format!("sends a joiner the results of {sent} of its {held} clients")
         });
     }

@@ -168,7 +168,7 @@ impl HandshakeOracle {
         let is_current = check.cluster.is_member(peer)
             && check.cluster.admitted_incarnation(peer).is_none_or(|it| it.incarnation == incarnation);
         let Some(advertised) = self.positions.get(&(peer, incarnation)) else { return };
-        if is_current && !check.has_forced_recovery && !check.view.is_disk_damaged {
+        if is_current && !check.has_forced_recovery {
             check.require(Handshake, None, remembered >= *advertised, || {
                 format!("remembers {remembered:?} of {peer}, which has advertised {advertised:?}")
             });

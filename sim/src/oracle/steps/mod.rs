@@ -87,6 +87,7 @@ use std::cell::RefCell;
 pub(super) struct StepOracles {
     pub(super) records: records::RecordOracle,
     pub(super) restores: restore::RestoreOracle,
+    pub(super) stragglers: rebuild::Stragglers,
     fallbacks: fallbacks::FallbackOracle,
     repair: repair::RepairOracle,
     raft: raft::RaftOracle,
@@ -194,6 +195,7 @@ impl Oracles {
         let StepOracles {
             records,
             restores,
+            stragglers,
             fallbacks,
             repair,
             raft,
@@ -223,6 +225,9 @@ impl Oracles {
                 process.lease_grants.on_started(check);
                 repair.on_started(check);
                 restores.on_started(check);
+                if wal_loss.has_started_on_older_disk(view.index) {
+                    raft.forget_disk(id);
+                }
                 raft.read_disk(check);
                 leases.on_started(check);
                 recovery.on_step(check);
@@ -253,7 +258,7 @@ impl Oracles {
                     process.raft_timing.on_step(check);
                     leases.on_step(check);
                     restores.on_step(check);
-                    process.rebuild.on_step(check, restores);
+                    process.rebuild.on_step(check, restores, stragglers);
                 }
                 reconfiguration.on_step(check, raft, leases);
                 streams.on_step(check);

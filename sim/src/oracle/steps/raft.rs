@@ -109,9 +109,14 @@ impl RaftOracle {
         }
         self.advance_commit(check);
         self.on_applied(check, disk.applied);
-        if let Some(before) = self.disks.insert(check.id, disk.clone()).filter(|_| !check.view.is_disk_damaged) {
+        if let Some(before) = self.disks.insert(check.id, disk.clone()) {
             self.check_disk_change(check, &before, &disk);
         }
+    }
+
+    /// Forgets the Raft state of a disk that was replaced or rolled back.
+    pub(super) fn forget_disk(&mut self, node: NodeId) {
+        self.disks.remove(&node);
     }
 
     pub(super) fn on_step(&mut self, check: &Check<'_>) {

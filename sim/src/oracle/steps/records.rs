@@ -203,7 +203,7 @@ impl RecordOracle {
 
 /// Checks that the expiry index has an entry for a value with a TTL. Its row name is the time, then the key.
 fn check_expiry_index(check: &Check<'_>, row: &Row, key: usize, record: &Record) {
-    let is_indexed = row.range.kind == RowKind::Data && !check.view.is_disk_damaged;
+    let is_indexed = row.range.kind == RowKind::Data && !check.view.has_lost_rows;
     if let Some(expires_at) = record.earliest_expiry().filter(|_| is_indexed) {
         let name = [&expires_at.as_ticks().to_be_bytes()[..], &row.key].concat();
         let entry = RowRange { kind: RowKind::Expiry, ..row.range }.row(name.into());

@@ -105,7 +105,7 @@ impl StreamOracle {
             let name = &check.keys[*key].key;
             let is_in_range = Some(name) > pull.after.as_ref()
                 && (batch.is_last || rows.last().is_some_and(|(last, _)| name <= last));
-            if is_in_range && live_record(check, *key).is_some() && !check.view.is_disk_damaged {
+            if is_in_range && live_record(check, *key).is_some() {
                 let is_sent = rows.iter().any(|(sent, record)| sent == name && record.summary().covers(held));
                 check.require(StreamContents, *key, is_sent, || format!("streams a batch without version {held}"));
             }

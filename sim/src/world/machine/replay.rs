@@ -93,3 +93,18 @@ fn compare(cx: &mut Context, node: usize, before: &MapTree, tree: &SimTree, fail
     }
     cx.observe(Observation::Replayed { node, before, after, lost: &lost, damaged: &damaged, failed });
 }
+
+/// Reports the keys that a replay would change if it applied a step that has failed on unreadable rows.
+pub(super) fn report_failed_step(cx: &mut Context, node: usize, step: &Step) {
+    for key in 0..cx.keys.len() {
+        let data_row = cx.keys[key].row();
+        let is_written = match step {
+            Step::Merge { row, .. } | Step::Delete { row } | Step::Purge { row, .. } => *row == data_row,
+            Step::DeleteRange { range, .. } => *range == data_row.range,
+            _ => false,
+        };
+        if is_written {
+            cx.observe(Observation::WriteFailed { node, key });
+        }
+    }
+}

@@ -6,7 +6,7 @@
 use super::deletions::{report_range_deletions, waiting_deletions};
 use super::host::{EmptyDisk, Host, PendingCrash, Process, Start};
 use super::hosts::Hosts;
-use super::replay::{check_exact_replay, check_replay_with_read_faults};
+use super::replay::{check_exact_replay, check_replay_with_read_faults, report_failed_step};
 use super::stale_batches::check_stale_batches;
 use super::tree::{ReadFault, SimTree, TreeChanges};
 use crate::exemption::Exemption;
@@ -170,6 +170,7 @@ impl Hosts {
         }
         for ((at, steps), (_, outcome)) in (first.0..).zip(operations).zip(&completed) {
             if *outcome == (StoreOutcome::Failed { error: StoreError::Corrupt }) {
+                steps.iter().for_each(|step| report_failed_step(cx, node, step));
                 host.failed_steps.extend(steps.iter().map(|step| (LogPosition(at), step.clone())));
             }
         }

@@ -22,8 +22,9 @@
 //! only one replica holds, so if replicas still differ, the run continues as usual. Other runs have no final reads:
 //! every replica that held an acknowledged write must then still hold it or, with anti-entropy, every replica must.
 //!
-//! A node with injected disk damage may stay fenced, or refuse some of its keys. Those keys are then read from all
-//! other replicas, and the node is left out of the comparison.
+//! A node with unreadable rows is restarted before step 1, once the moves have ended and the intact replicas are equal, and
+//! must then be rebuilt. If that is impossible, or a node stays fenced, its keys are read from all other replicas, and it
+//! is left out of the comparison.
 
 mod closing;
 mod idle;
@@ -133,6 +134,13 @@ impl Phase {
                 let deadline = deadline.max(extended.unwrap_or(0));
                 let awaited_expiry = chain_log::awaited_expiry(cx);
                 let is_settled = is_ready(cx, clients, hosts) && service.is_done(hosts);
+                // Without a Raft log, no replica can be given up and rebuilt.
+                let damaged =
+                    (0..hosts.len()).find(|node| hosts.has_unreported_damage(*node) && hosts.uses_elections());
+                if let Some(node) = damaged.filter(|_| is_settled && is_repaired(cx, hosts, service)) {
+                    hosts.restart_damaged(cx, node);
+                }
+                let is_settled = is_settled && damaged.is_none();
                 if is_settled && awaited_expiry.is_none() {
                     check_hinted_handoff(cx, hosts);
                     *self = Self::Repairing { deadline };

@@ -40,6 +40,9 @@ pub(super) fn describe_pending(clients: &Clients, hosts: &Hosts, service: &Confi
         match host.running() {
             None => parts.push(format!("{} is down", node_id_at(node))),
             Some(running) => match running.node.standing() {
+                IdentityStatus::Member if hosts.has_unreported_damage(node) => {
+                    parts.push(format!("{} has unreadable rows", node_id_at(node)))
+                }
                 IdentityStatus::Member if running.is_idle() => {}
                 IdentityStatus::Member => parts.push(format!("{} is busy", node_id_at(node))),
                 standing => parts.push(format!("{} is {standing:?}", node_id_at(node))),

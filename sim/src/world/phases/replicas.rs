@@ -27,11 +27,10 @@ pub(super) fn is_repaired(cx: &Context, hosts: &Hosts, service: &ConfigService) 
     if !requires_anti_entropy(cx) {
         return true;
     }
-    let has_final_reads = cx.plan.shape.phases.last_reads != LastReads::Nobody;
     let has_converged = |key: usize| {
-        service.is_moving(&cx.keys[key].key)
-            || has_final_reads && has_damaged_replica(cx, hosts, service, key)
-            || cx.oracles.replicas_agree(key, &final_records(cx, hosts, service, key))
+        let mut held = final_records(cx, hosts, service, key);
+        held.retain(|(replica, _)| !hosts.is_partition_incomplete(*replica, cx.keys[key].row().range));
+        service.is_moving(&cx.keys[key].key) || cx.oracles.replicas_agree(key, &held)
     };
     (0..cx.keys.len()).all(has_converged)
 }
