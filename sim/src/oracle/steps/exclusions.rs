@@ -75,7 +75,8 @@ impl ExclusionOracle {
 
     fn check_proposal(&self, check: &Check<'_>, change: &PartitionChange) {
         let Step::Out { node } = change.step else { return };
-        if node == check.id || !check.cluster.is_chain(change.group) {
+        // A member with a faulty disk has reported that itself.
+        if node == check.id || !check.cluster.is_chain(change.group) || check.knows_faulty_disk(node) {
             return;
         }
         let half_timeout = check.view.config.election_timeout.as_micros().div_ceil(2);

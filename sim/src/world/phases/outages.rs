@@ -9,7 +9,7 @@
 use super::replicas::{SMALL_RECORD_BYTES, has_room_for_sibling};
 use crate::exemption::Exemption;
 use crate::history::Ending;
-use crate::oracle::{Guarantee, Observation, node_id_at};
+use crate::oracle::{ELECTION_BOUND_TIMEOUTS, Guarantee, Observation, node_id_at};
 use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
@@ -59,7 +59,8 @@ impl Outage {
 
     fn begin(cx: &mut Context, hosts: &mut Hosts, plans: &[OutagePlan], mut healthy: Vec<usize>) -> Option<Self> {
         let (&(mut plan), later) = plans.split_first()?;
-        let (subject, deadline) = (index(plan.n), cx.now.saturating_add(cx.plan.shape.phases.live_within?));
+        let (subject, election) = (index(plan.n), ELECTION_BOUND_TIMEOUTS * cx.plan.shape.patience.election);
+        let deadline = (cx.now + election).saturating_add(cx.plan.shape.phases.live_within?);
         if !healthy.contains(&subject) || healthy.len() == 1 {
             return None;
         }
