@@ -238,7 +238,7 @@ mod tests {
         available.on_step(&[], 2..3);
         available.on_step(&over_quota, 3..4);
         assert_eq!([1, 2, 3].map(|op| available.is_over_hint_quota(op)), [false, false, true]);
-        let refused = Outcome::Unavailable(Unavailable::Silent { have: 1, need: 2 });
+        let refused = Outcome::Unavailable(quorate_node::io::effect::Unavailable::Silent { have: 1, need: 2 });
         assert!(
             AvailabilityOracle::check_response(0, &refused).is_err()
                 && AvailabilityOracle::check_response(0, &Outcome::Unknown).is_err()
