@@ -2,11 +2,12 @@
 //!
 //! Partitions first take the group's shape, one replica per step. A replica changes its region by growing and then
 //! shrinking, so that the old region reconciles and its local quorums keep intersecting. After that, draining members
-//! are emptied, and a replica moves if that lowers the sum of load² / weight without worsening the spread over failure
-//! domains. The sum cannot fall forever, so rebalancing ends.
+//! are emptied. A replica moves if that improves the spread over failure domains, whatever the load, or if it lowers the
+//! sum of load² / weight without worsening the spread. Neither can improve forever, so rebalancing ends.
 
 use super::layout::GroupShape;
 use super::move_slots::MoveSlots;
+use super::spread::{Conflicts, domain_conflicts, shared_pairs};
 use super::{ClusterState, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::PartitionRef;
@@ -146,7 +147,9 @@ impl<'a> Planner<'a> {
         }
         // Fast path: almost always the group is balanced, and the partitions need no second pass.
         let Some(least) = self.acceptors().map(Candidate::next_cost).min() else { return };
-        if !self.candidates.values().any(|one| one.load > 0 && one.is_draining || one.last_cost() > least) {
+        let best = self.best_spread();
+        let is_uneven = self.candidates.values().any(|one| one.load > 0 && one.is_draining || one.last_cost() > least);
+        if !is_uneven && !partitions.clone().any(|at| is_crowded(&self.holders(at), best)) {
             return;
         }
         // Prefer moves to the least loaded members, so that a replica does not have to move twice.
@@ -159,7 +162,7 @@ impl<'a> Planner<'a> {
                 if !self.has_slots(partition, slots) {
                     continue;
                 }
-                let nodes = self.improved(partition, only_to_least_loaded);
+                let nodes = self.spread_out(partition, best).or_else(|| self.improved(partition, only_to_least_loaded));
                 steps.extend(nodes.and_then(|nodes| self.start_move(partition, nodes, slots)));
             }
             // A better move may only be waiting for a slot.
@@ -296,6 +299,50 @@ impl<'a> Planner<'a> {
         is_safe.then(|| nodes.filter(|node| *node != dropped.member.id).collect())
     }
 
+    /// Returns the spread of the best replica set among the members that are up. It rules out most partitions without a
+    /// pass over all members.
+    fn best_spread(&self) -> Conflicts {
+        let mut chosen: Vec<&Candidate<'_>> = Vec::new();
+        for _ in 0..self.shape.n {
+            let members = || chosen.iter().map(|one| one.member);
+            let is_eligible = |one: &&Candidate<'_>| {
+                let is_new = members().all(|member| member.id != one.member.id);
+                one.is_up && !one.is_draining && is_new && self.fill(&chosen, one.member).is_lt()
+            };
+            let eligible = self.candidates.values().filter(is_eligible);
+            let next = eligible.min_by_key(|one| domain_conflicts(one.member, members()));
+            chosen.extend(next);
+        }
+        shared_pairs(chosen.iter().map(|one| one.member))
+    }
+
+    /// Returns the partition's replica set with one member replaced, if that improves its spread.
+    fn spread_out(&self, partition: PartitionId, best: Conflicts) -> Option<Vec<NodeId>> {
+        let holders = self.holders(partition);
+        // A replica that has to move anyway goes first, and may restore the spread by itself.
+        if !is_crowded(&holders, best) || holders.iter().any(|one| one.is_draining) || !self.can_move(partition) {
+            return None;
+        }
+
+        let members = || holders.iter().map(|holder| holder.member);
+        let replacement = |source: &Member| {
+            let conflicts = |member| domain_conflicts(member, members().filter(|other| other.id != source.id));
+            let is_eligible = |one: &&Candidate<'_>| {
+                let keeps_shape = self.shape.regions.is_empty() || one.member.region == source.region;
+                keeps_shape && members().all(|member| member.id != one.member.id)
+            };
+            let offers = self.acceptors().filter(is_eligible);
+            let (fewest, _, target) =
+                offers.map(|one| (conflicts(one.member), one.next_cost(), one.member.id)).min()?;
+            (fewest < domain_conflicts(source, members())).then_some((source.id, target))
+        };
+
+        let mut sources = holders.clone();
+        sources.sort_by_key(|one| Reverse((domain_conflicts(one.member, members()), one.last_cost())));
+        let (source, target) = sources.into_iter().find_map(|one| replacement(one.member))?;
+        Some(members().map(|member| if member.id == source { target } else { member.id }).collect())
+    }
+
     /// Returns the partition's replica set with one member replaced, if that improves the balance.
     fn improved(&self, partition: PartitionId, only_to_least_loaded: bool) -> Option<Vec<NodeId>> {
         let (can_move, holders) = (self.can_move(partition), self.holders(partition));
@@ -333,16 +380,6 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns how many of `others` share the member's region, zone and rack.
-fn domain_conflicts<'a>(member: &Member, others: impl Iterator<Item = &'a Member>) -> [usize; 3] {
-    let mut shared = [0; 3];
-    for other in others.filter(|other| other.region == member.region) {
-        let is_in_zone = other.zone == member.zone;
-        let is_in_rack = is_in_zone && other.rack == member.rack;
-        [true, is_in_zone, is_in_rack]
-            .into_iter()
-            .zip(&mut shared)
-            .for_each(|(is_shared, level)| *level += usize::from(is_shared));
-    }
-    shared
+fn is_crowded(holders: &[&Candidate<'_>], best: Conflicts) -> bool {
+    shared_pairs(holders.iter().map(|holder| holder.member)) > best
 }

@@ -3,11 +3,12 @@
 //! The spread limits the number of voters that one failure can take down. The initial set is derived from the bootstrap
 //! configuration. Later sets are committed like any other change and add or remove one voter at a time, so that
 //! majorities of the old and the new set intersect. The leader swaps voters when that spreads them more evenly over the
-//! regions, and replaces a voter that stays silent.
+//! regions, zones and racks, and replaces a voter that stays silent.
 //!
 //! A voter is a specific incarnation of a node. A node that rejoins without its disk has forgotten its vote, and must
 //! be added again.
 
+use super::spread::{domain_conflicts, shared_pairs};
 use super::{ChangeError, ClusterRow, ClusterState};
 use crate::types::config::Member;
 use crate::types::id::{Epoch, NodeId};
@@ -60,14 +61,20 @@ fn voter_count(members: usize, voters_max: usize) -> usize {
 
 /// Returns the member that shares a region, zone or rack with the fewest of those already chosen.
 fn next_voter<'a>(members: impl Iterator<Item = &'a Member>, chosen: &[&Member]) -> Option<&'a Member> {
-    let conflicts = |member: &Member| {
-        let same = |matches: &dyn Fn(&Member) -> bool| chosen.iter().filter(|other| matches(other)).count();
-        let in_region = |other: &Member| other.region == member.region;
-        let in_zone = |other: &Member| in_region(other) && other.zone == member.zone;
-        let in_rack = |other: &Member| in_zone(other) && other.rack == member.rack;
-        (same(&in_region), same(&in_zone), same(&in_rack), member.id)
+    let spare = members.filter(|member| chosen.iter().all(|other| other.id != member.id));
+    spare.min_by_key(|member| (domain_conflicts(member, chosen.iter().copied()), member.id))
+}
+
+/// Returns the member that improves the spread most if it takes the place of one of those chosen.
+fn better_voter<'a>(members: impl Iterator<Item = &'a Member> + Clone, chosen: &[&'a Member]) -> Option<&'a Member> {
+    let swap = |at: usize| {
+        let mut rest = chosen.to_vec();
+        rest.remove(at);
+        let successor = next_voter(members.clone(), &rest)?;
+        Some((shared_pairs(rest.iter().copied().chain([successor])), successor))
     };
-    members.filter(|member| chosen.iter().all(|other| other.id != member.id)).min_by_key(|member| conflicts(member))
+    let (pairs, successor) = (0..chosen.len()).filter_map(swap).min_by_key(|(pairs, member)| (*pairs, member.id))?;
+    (pairs < shared_pairs(chosen.iter().copied())).then_some(successor)
 }
 
 impl ClusterState {
@@ -91,7 +98,8 @@ impl ClusterState {
         let is_obsolete = |voter: &Voter| self.as_voter(voter.node) != Some(*voter);
         // Do not remove a live voter if the remaining live ones would not be a majority.
         let is_live = |voter: &Voter| !is_obsolete(voter) && (voter.node == leader || is_up(voter.node));
-        let live_after_removal = voters.iter().filter(|voter| is_live(voter)).count().saturating_sub(1);
+        let live_count = voters.iter().filter(|voter| is_live(voter)).count();
+        let live_after_removal = live_count.saturating_sub(1);
         let is_removable =
             |voter: &Voter| voter.node != leader && (!is_live(voter) || 2 * live_after_removal > voters.len() - 1);
         let mut all = voters.to_vec();
@@ -100,28 +108,40 @@ impl ClusterState {
             all.remove(at);
             return Some(all);
         }
+
         // Add before removing, or too few voters might be left in between.
-        let staying_count = voters.iter().filter(|voter| !self.is_leaving(voter.node)).count();
-        let chosen: Vec<&Member> =
-            self.members().filter(|member| voters.iter().any(|voter| voter.node == member.id)).collect();
-        let candidates = staying().filter(|member| is_up(member.id));
-        // The extra voter makes the next step remove one from the region that has the most.
-        let most = voters.iter().map(|voter| self.voters_in_region_of(voter.node)).max().unwrap_or(0);
-        let may_swap = voters.len() == target_count && voters.len() < Voters::LIMIT && voters.iter().all(is_live);
-        let is_wanted = |member: &&Member| {
-            staying_count < target_count || may_swap && self.voters_in_region_of(member.id) + 2 <= most
+        let (chosen, mut spare): (Vec<&Member>, Vec<&Member>) =
+            staying().partition(|member| voters.iter().any(|voter| voter.node == member.id));
+        spare.retain(|member| is_up(member.id));
+        // A swap is optional, so the larger set must have a majority even if the new voter never answers.
+        let may_swap =
+            voters.len() == target_count && voters.len() < Voters::LIMIT && 2 * live_count > voters.len() + 1;
+        let addition = if chosen.len() < target_count {
+            next_voter(spare.into_iter(), &chosen)
+        } else if may_swap && !spare.is_empty() {
+            better_voter(spare.iter().copied(), &chosen)
+        } else {
+            None
         };
-        let addition = next_voter(candidates, &chosen).filter(is_wanted);
-        let Some(addition) = addition.and_then(|member| self.as_voter(member.id)) else {
-            let leaving = voters.iter().position(|voter| self.is_leaving(voter.node) && is_removable(voter));
-            // A leaving leader is an extra voter: compare only the staying ones with the target size.
-            let removable = (0..voters.len()).filter(|&at| staying_count > target_count && is_removable(&voters[at]));
-            let surplus = || removable.max_by_key(|&at| self.voters_in_region_of(voters[at].node));
-            all.remove(leaving.or_else(surplus)?);
+        if let Some(addition) = addition.and_then(|member| self.as_voter(member.id)) {
+            all.push(addition);
+            all.sort_unstable();
             return Some(all);
+        }
+
+        let leaving = voters.iter().position(|voter| self.is_leaving(voter.node) && is_removable(voter));
+        let conflicts = |voter: &Voter| {
+            let member = chosen.iter().find(|member| member.id == voter.node)?;
+            (voter.node != leader).then(|| domain_conflicts(member, chosen.iter().copied()))
         };
-        all.push(addition);
-        all.sort_unstable();
+        // Any voter of an even set can go once a majority has caught up. Removing another sooner could undo a swap.
+        let is_due = |at: &usize| {
+            !voters.len().is_multiple_of(2) || voters.iter().all(|other| conflicts(other) <= conflicts(&voters[*at]))
+        };
+        // A leaving leader is an extra voter: compare only the staying ones with the target size.
+        let removable = (0..voters.len()).filter(|&at| chosen.len() > target_count && is_removable(&voters[at]));
+        let surplus = || removable.max_by_key(|&at| conflicts(&voters[at])).filter(is_due);
+        all.remove(leaving.or_else(surplus)?);
         Some(all)
     }
 
@@ -134,9 +154,14 @@ impl ClusterState {
         is_dead: impl Fn(NodeId) -> bool,
         is_up: impl Fn(NodeId) -> bool,
     ) -> Option<Vec<Voter>> {
+        let mut dead = self.voters().iter().filter(|voter| is_dead(voter.node));
+        dead.find_map(|voter| self.without_replaceable_voter(voter.node, &is_up))
+    }
+
+    fn without_replaceable_voter(&self, dead: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<Vec<Voter>> {
         let mut all = self.voters().to_vec();
         let count = all.len();
-        let dead = all.remove(all.iter().position(|voter| is_dead(voter.node))?).node;
+        all.retain(|voter| voter.node != dead);
         let remaining: Vec<&Member> =
             self.members().filter(|member| all.iter().any(|voter| voter.node == member.id)).collect();
         let is_candidate = |member: &&Member| member.id != dead && !self.is_leaving(member.id) && is_up(member.id);
@@ -265,10 +290,11 @@ mod tests {
     }
 
     #[test]
-    fn voters_spread_over_new_regions_while_all_are_up() {
+    fn voters_spread_over_new_regions_unless_the_majority_is_narrow() {
         let mut state = single_rack(5);
         admit_in_regions(&mut state, 6, &["us", "us", "ap", "ap"]);
-        assert_eq!(state.next_voters(5, NodeId(5), |node| node != NodeId(2)), None);
+        assert_eq!(state.next_voters(5, NodeId(5), |node| node > NodeId(2)), None);
+        assert!(state.next_voters(5, NodeId(5), |node| node != NodeId(2)).is_some());
         while let Some(all) = state.next_voters(5, NodeId(5), |_| true) {
             assert!(all.len() >= 5, "a swap adds first");
             assert_eq!(apply(&mut state, &Change::Voters(all)), None);
@@ -290,6 +316,7 @@ mod tests {
         assert_eq!(without(&[2]), Some(vec![1, 3, 4, 5]));
         assert_eq!(without(&[5]), None, "region c has no other member");
         assert_eq!(without(&[1, 2, 6]), None, "region a is down");
+        assert_eq!(without(&[1, 3, 6]), Some(vec![1, 2, 4, 5]), "only region b has a spare member");
     }
 
     #[test]
