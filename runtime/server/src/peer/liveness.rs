@@ -2,7 +2,8 @@
 //!
 //! The host calls [`ConnectionLiveness::tick`] once per second, when it sends a heartbeat. This counts the intervals in which no
 //! byte arrived, and after [`SILENT_AFTER`] of them the peer is silent. TCP alone cannot detect this, because the
-//! kernel keeps acknowledging data for a stopped process. Any received byte ends the silence.
+//! kernel keeps acknowledging data for a stopped process. Any received byte ends the silence. After [`DROP_AFTER`]
+//! intervals the connection is closed, because only a new one finds a peer whose name has moved to another address.
 //!
 //! Time is counted in this node's own ticks, so a node that was itself paused for an hour does not declare all its
 //! peers dead.
@@ -12,6 +13,8 @@ use quorate_node::wire::Heartbeat;
 
 /// Number of one-second heartbeat intervals without a received byte after which a peer is silent.
 pub const SILENT_AFTER: u8 = 3;
+/// Number of such intervals after which the connection is closed. A shorter pause loses no queued message.
+pub(super) const DROP_AFTER: u8 = 15;
 
 /// A peer's state, as seen from its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,6 +105,10 @@ impl ConnectionLiveness {
 
     pub(super) fn is_silent(&self) -> bool {
         self.silent_ticks >= SILENT_AFTER
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.silent_ticks >= DROP_AFTER
     }
 
     pub(super) fn round_trip(&self) -> Option<Duration> {

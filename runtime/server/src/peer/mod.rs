@@ -25,7 +25,7 @@
 //! *silent* once nothing has arrived from it for [`SILENT_AFTER`] heartbeats. The kernel closes half-open connections
 //! within about [`HALF_OPEN_AFTER`], through keepalive probes (when idle) and the TCP user timeout (with unacknowledged
 //! data). A newer connection from a peer replaces the older one, because a partitioned peer may reconnect before this
-//! node has noticed the loss.
+//! node has noticed the loss. A connection that stays silent is closed, and each dial resolves the name again.
 //!
 //! The transport does not decide who is a member or which messages are valid. The node does that, by incarnation and
 //! boot.

@@ -19,6 +19,7 @@ use quorate_node::wire::Hello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
+use super::liveness::DROP_AFTER;
 use super::{PeerHost, Peers, call, listen};
 use crate::security::Security;
 use crate::stream::Stream;
@@ -176,6 +177,27 @@ fn peer_is_dialed_at_its_new_address() {
         })
         .await;
         assert!(two.received.borrow().is_empty());
+    });
+}
+
+#[test]
+fn silent_connection_is_closed_and_dialed_again() {
+    run(async {
+        let (one, two) = (start(1).await, start(2).await);
+        one.set_members(&[&one, &two]);
+        two.set_members(&[&one, &two]);
+        until("the first heartbeats are exchanged", || !one.clock_readings.borrow().is_empty()).await;
+        let pass = |seconds| (0..seconds).for_each(|_| drop(one.peers.borrow_mut().send_heartbeats()));
+        let connections = || one.peers.borrow().counters().connected;
+
+        pass(DROP_AFTER - 1);
+        assert!(!one.is_connected(&two));
+        two.send(NodeId(1), 1);
+        until("the short silence has ended", || one.is_connected(&two)).await;
+        assert_eq!(connections(), 1);
+
+        pass(DROP_AFTER + 1);
+        until("there is a new connection", || connections() == 2 && one.is_connected(&two)).await;
     });
 }
 

@@ -14,7 +14,7 @@ use quorate_node::wire::{Decoder, FrameError, Limits};
 
 use super::{Connection, Link, PeerHost, Peers, authentication};
 use crate::peer::handshake::Established;
-use crate::peer::liveness::ConnectionLiveness;
+use crate::peer::liveness::{ConnectionLiveness, DROP_AFTER};
 use crate::peer::trust::PeerCredentials;
 use crate::stream::Stream;
 
@@ -32,6 +32,8 @@ enum CloseCause {
     Replaced,
     #[error("its authentication is no longer valid")]
     Distrusted,
+    #[error("nothing has arrived for {DROP_AFTER} s")]
+    Silent,
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("received invalid data: {0}")]
@@ -168,6 +170,9 @@ impl Peers {
         let Some(connection) = connection else { return Err(CloseCause::Replaced) };
         if connection.failed_reviews > authentication::GRACE_REVIEWS {
             return Err(CloseCause::Distrusted);
+        }
+        if connection.liveness.has_expired() {
+            return Err(CloseCause::Silent);
         }
         if connection.reader.as_ref().is_none_or(|reader| !reader.will_wake(cx.waker())) {
             connection.reader = Some(cx.waker().clone());

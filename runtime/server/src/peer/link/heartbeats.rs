@@ -28,6 +28,10 @@ impl Peers {
                 link.disconnected_ticks = link.disconnected_ticks.saturating_add(1);
                 link.disconnected_ticks == SILENT_AFTER
             };
+            // The task that serves the connection closes it.
+            if let Some(connection) = link.connection.as_ref().filter(|it| it.liveness.has_expired()) {
+                connection.wake();
+            }
             if has_fallen_silent {
                 silent.push((peer, link.state()));
             }
