@@ -61,11 +61,8 @@ impl JoinRequest {
     pub fn member(&self, id: NodeId) -> Member {
         let or_default =
             |field: &str, default: &str| if field.is_empty() { default.to_owned() } else { field.to_owned() };
-        let member = Member::new(
-            id,
-            or_default(&self.zone, "default"),
-            or_default(&self.rack, &format!("rack of {}", self.name)),
-        );
+        let member =
+            Member::new(id, or_default(&self.zone, "default"), or_default(&self.rack, &default_rack(&self.name)));
         Member { region: or_default(&self.region, Member::REGION), ..member }
     }
 }
@@ -83,6 +80,11 @@ impl fmt::Display for JoinRequest {
         let encoded = domains.map(|domain| utf8_percent_encode(domain, ESCAPED).to_string());
         write!(f, "{address} {} {ENCODED}", encoded.each_ref().map(|domain| or_placeholder(domain)).join(" "))
     }
+}
+
+/// Returns the rack of a member that names none: one of its own.
+pub(crate) fn default_rack(name: &str) -> String {
+    format!("rack of {name}")
 }
 
 #[cfg(test)]

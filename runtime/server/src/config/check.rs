@@ -5,7 +5,7 @@ use super::addresses::{self, split_address};
 use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems, paths};
 use super::security::{self, read_secret};
-use crate::join_request::JoinRequest;
+use crate::join_request::{JoinRequest, default_rack};
 use crate::resp::{Endpoint, SessionLimits};
 use crate::secret::Secret;
 use crate::security::{Sources, check_files};
@@ -268,8 +268,7 @@ impl Config {
         let cluster_id = ClusterId(xxhash_rust::xxh3::xxh3_64(cluster.name.as_bytes()));
         let domain = |member: &MemberEntry| {
             let or_fallback = |text: &str, fallback: String| if text.is_empty() { fallback } else { text.to_owned() };
-            // A member without a rack is treated as being alone in its own rack.
-            let rack = or_fallback(&member.rack, format!("rack of {}", member.name));
+            let rack = or_fallback(&member.rack, default_rack(&member.name));
             let region = or_fallback(&member.region, Member::REGION.to_owned());
             Member { region, ..Member::new(NodeId(member.id), or_fallback(&member.zone, "default".to_owned()), rack) }
         };

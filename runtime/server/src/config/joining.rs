@@ -5,8 +5,9 @@
 use super::addresses::{is_unspecified, split_address};
 use super::compat::FileSections;
 use super::keys::{ClusterSection, ListenSection, NodeSection, Sections, TlsSection};
-use super::load::{Config, Problems};
+use super::load::{Config, MemberEntry, Problems};
 use super::new::{NewCluster, PASSWORD_FILE, PORT_STEP, PORTS, SECRET_FILE, TOKEN_FILE, bracketed, listening_host};
+use crate::join_request::default_rack;
 
 /// The configuration of a node that joins a cluster, and the files that it refers to.
 #[derive(Clone, Debug)]
@@ -95,7 +96,11 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
     let ClusterSection { partitions, rf, bootstrap, dns_name, initial_members, .. } = ClusterSection::default();
     let seeds = seeds.join(",");
     let mut sections = Sections {
-        node: NodeSection { id: name.to_owned(), data_dir: format!("{name}.data"), ..NodeSection::default() },
+        node: NodeSection {
+            id: name.to_owned(),
+            data_dir: format!("{name}.data"),
+            ..failure_domains(member, name, host)
+        },
         listen: ListenSection { client, cluster_client, peer, admin, grpc, ..ListenSection::default() },
         cluster: ClusterSection { seeds, partitions, rf, bootstrap, dns_name, initial_members, ..cluster.clone() },
         record: Sections::default().record,
@@ -103,6 +108,33 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
     };
     *sections.tls_mut() = member.sections.tls().clone();
     sections
+}
+
+/// Returns a section with the failure domains of the known members on `host`. A new host is a rack of its own.
+fn failure_domains(member: &Config, name: &str, host: &str) -> NodeSection {
+    let mut neighbours = member.all_members();
+    neighbours.retain(|other| split_address(&other.peer).is_some_and(|(other, _)| other == host));
+    if neighbours.iter().any(|other| other.name == name) {
+        neighbours.retain(|other| other.name == name);
+    }
+
+    let own = &member.sections.node;
+    let has_joined = member.members.is_empty() && !member.seeds().is_empty();
+    let domains_of = |other: &MemberEntry| {
+        let [region, zone, rack] =
+            if has_joined { [&own.region, &own.zone, &own.rack] } else { [&other.region, &other.zone, &other.rack] };
+        [region.clone(), zone.clone(), if rack.is_empty() { default_rack(&other.name) } else { rack.clone() }]
+    };
+    let mut known: Vec<[String; 3]> = neighbours.iter().map(domains_of).collect();
+    known.dedup();
+
+    let [region, zone, rack] = match &known[..] {
+        [] => [String::new(), String::new(), host.to_owned()],
+        [shared] => shared.clone(),
+        // The cluster does not treat this host as one domain. Sharing the rack of one member would only skew the load.
+        _ => Default::default(),
+    };
+    NodeSection { region, zone, rack, ..NodeSection::default() }
 }
 
 /// Points the keys that name shared files at copies next to the new configuration file, and returns these.

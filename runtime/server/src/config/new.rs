@@ -147,6 +147,16 @@ impl NewCluster {
         self.members.len().min(REPLICATION_FACTOR)
     }
 
+    /// Returns the lines that make the members of a host one failure domain. A member is its own rack by default, which
+    /// suits one that is alone on its host, and a cluster on one loopback address, whose members stand for machines.
+    fn rack_entry(&self, host: &str) -> String {
+        let count = self.members.iter().filter(|member| member.host == host).count();
+        if count == 1 || count == self.members.len() && is_loopback(host) {
+            return String::new();
+        }
+        format!("# The members of this host fail together.\nrack = {host:?}\n")
+    }
+
     /// Returns the name and host of each member.
     pub fn members(&self) -> impl Iterator<Item = (&str, &str)> {
         self.members.iter().map(|member| (member.name.as_str(), member.host.as_str()))
@@ -203,6 +213,7 @@ impl NewCluster {
             text = text.replace(placeholder, &value);
         }
         for (number, Member { name, host, ports: [client, peer, admin] }) in (1..).zip(&self.members) {
+            let rack = self.rack_entry(host);
             let host = bracketed(host);
             write!(
                 text,
@@ -212,7 +223,7 @@ impl NewCluster {
                  name = {name:?}\n\
                  peer = \"{host}:{peer}\"\n\
                  client = \"{host}:{client}\"\n\
-                 admin = \"{host}:{admin}\"\n"
+                 admin = \"{host}:{admin}\"\n{rack}"
             )
             .expect("writing to a String cannot fail");
         }
@@ -318,6 +329,8 @@ pub(super) fn bracketed(host: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::JoiningNode;
+    use quorate_node::cluster::{ClusterState, critical_domains};
 
     fn cluster(members: &[(&str, &str)]) -> Result<NewCluster, Problems> {
         let owned: Vec<_> = members.iter().map(|(name, host)| ((*name).to_owned(), (*host).to_owned())).collect();
@@ -340,6 +353,32 @@ mod tests {
         assert!(settings.iter().all(|settings| settings.warnings.is_empty()), "{:?}", settings[0].warnings);
         assert!(!cluster.needs_secrets() && !cluster.file(0).contains("password"));
         assert_eq!(cluster.failures_tolerated(), 1);
+    }
+
+    fn load(file: &str) -> Config {
+        Config::load(Some(("q.toml", file)), [], &[]).unwrap()
+    }
+
+    #[test]
+    fn replicas_and_voters_spread_over_hosts() {
+        let members: Vec<_> = (0..9).map(|at| (format!("n{at}"), format!("127.0.0.{}", 1 + at / 3))).collect();
+        let file = NewCluster::new("prod", &members).unwrap().file(0);
+        let state = ClusterState::bootstrapped(load(&file).check().unwrap().founding);
+        let hosts = state.members().zip(&members).map(|(member, (_, host))| (member.id, host.as_str())).collect();
+        assert_eq!(critical_domains(&state, |_| true, &hosts), []);
+    }
+
+    #[test]
+    fn joining_node_gets_the_rack_of_its_host() {
+        let rack = |members: &[(&str, &str)], host| {
+            let member = load(&cluster(members).unwrap().file(0));
+            load(&JoiningNode::new(&member, "new", host, &[]).unwrap().file).sections.node.rack
+        };
+        let members = [("a", "127.0.0.1"), ("b", "127.0.0.1"), ("c", "::1")];
+        assert_eq!(rack(&members, "127.0.0.1"), "127.0.0.1");
+        assert_eq!(rack(&members, "::1"), "rack of c");
+        assert_eq!(rack(&members, "127.0.0.9"), "127.0.0.9");
+        assert_eq!(rack(&members[..2], "127.0.0.1"), "");
     }
 
     #[test]
