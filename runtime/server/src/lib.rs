@@ -61,8 +61,9 @@ pub mod internal {
     /// The document of `/v1/status`.
     pub mod status {
         pub use crate::admin::document::{
-            GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, LogEntry, MemberStatus, NewcomerStatus,
-            NodeDetails, PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats, StatusDocument,
+            DomainStatus, GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, LogEntry, MemberStatus,
+            NewcomerStatus, NodeDetails, PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats,
+            StatusDocument,
         };
         pub use quorate_node::cluster::availability::Availability;
     }

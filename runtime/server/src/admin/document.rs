@@ -30,6 +30,9 @@ pub struct StatusDocument {
     pub seen_by: String,
     pub partitions: PartitionCounts,
     pub keyspaces: Vec<KeyspaceStatus>,
+    /// Empty from a node that is not serving.
+    #[serde(default)]
+    pub critical_domains: Vec<DomainStatus>,
     pub pending_keyspace: Option<PendingKeyspace>,
     /// `None` in release 0.1.0.
     pub cluster_version: Option<ClusterVersion>,
@@ -67,6 +70,19 @@ pub struct KeyspaceStatus {
     /// `None` for a pending keyspace, from a node that is not serving, and in release 0.2.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
+}
+
+/// A failure domain whose loss would stop requests, or changes of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DomainStatus {
+    /// The label of a `DomainKind`.
+    pub kind: String,
+    pub name: String,
+    pub members: Vec<String>,
+    /// The prefixes of the keyspaces in which requests would fail.
+    pub keyspaces: Vec<String>,
+    pub loses_voter_majority: bool,
 }
 
 /// A keyspace whose prefix is reserved, but which is not in effect yet.

@@ -33,6 +33,7 @@ mod auth;
 pub(crate) mod compat;
 mod connections;
 pub(crate) mod document;
+mod domains;
 mod history;
 mod keys;
 mod listing;

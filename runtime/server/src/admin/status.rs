@@ -10,9 +10,9 @@ use super::document::{
     PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats, StatusDocument,
 };
 use super::history::log_line;
-use super::{Status, process_stats};
+use super::{Status, domains, process_stats};
 use crate::join_request::JoinRequest;
-use crate::observe::health::{Health, ReplicationStatus};
+use crate::observe::health::{Health, ReplicationStatus, Verdict};
 use crate::observe::load::{LatencySummary, LoadSample, merge_samples};
 use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
@@ -46,12 +46,16 @@ fn document(status: &Status) -> StatusDocument {
         waits_for: state.unconfirmed_members().into_iter().map(|member| cluster.name_of(member)).collect(),
     });
     let mut keyspaces: Vec<KeyspaceStatus> = state.keyspaces().iter().map(keyspace).collect();
+    let members = members(status, &cluster, &health);
+    let mut critical_domains = Vec::new();
     // A node that is not serving knows little about the others.
     if matches!(status.metrics.node_state(), NodeState::Ready | NodeState::Draining) {
         let rated = status.metrics.keyspace_health();
         for keyspace in &mut keyspaces {
             keyspace.availability = rated.iter().find(|it| it.prefix == keyspace.prefix).map(|it| it.availability);
         }
+        critical_domains = domains::critical(&cluster, &members);
+        summary.extend(domains::summary_clause(&critical_domains).filter(|_| verdict != Verdict::Fail));
     }
     StatusDocument {
         schema: StatusDocument::SCHEMA.to_owned(),
@@ -70,10 +74,11 @@ fn document(status: &Status) -> StatusDocument {
             weakest: partitions.weakest,
         },
         keyspaces,
+        critical_domains,
         pending_keyspace,
         cluster_version: Some(state.version()),
         is_rebalancing_paused: state.is_rebalancing_paused(),
-        members: members(status, &cluster, &health),
+        members,
         newcomers: health.newcomers.iter().map(newcomer).collect(),
         log: log_tail().lines().iter().map(log_line).collect(),
     }

@@ -1,9 +1,10 @@
-//! The lines of `quorate cluster status` about keyspaces, weights and versions.
+//! The lines of `quorate cluster status` about keyspaces, failure domains, weights and versions.
 
 use std::collections::BTreeMap;
 
-use quorate_server::internal::status::{KeyspaceStatus, MemberStatus, PendingKeyspace, StatusDocument};
+use quorate_server::internal::status::{DomainStatus, KeyspaceStatus, MemberStatus, PendingKeyspace, StatusDocument};
 
+use super::replica_status::abbreviate_list;
 use super::survey::read_version;
 
 /// Describes the layout in a merged status report.
@@ -15,6 +16,7 @@ pub(super) fn lines(status: &StatusDocument) -> Vec<String> {
         let failures = availability.and_then(|availability| availability.describe_failures(status.partitions.all));
         lines.extend(failures.map(|failures| format!("failing    \"{prefix}\": {failures}")));
     }
+    lines.extend(status.critical_domains.iter().map(critical_domain));
     if let Some(PendingKeyspace { keyspace: pending, waits_for }) = &status.pending_keyspace {
         let prefix = &pending.prefix;
         // A shell interprets escapes only in `$'...'`.
@@ -38,6 +40,14 @@ fn keyspace(KeyspaceStatus { prefix, mode, n, r, w, is_sloppy, regions, level, .
     let levels = level.clone().unwrap_or_else(|| format!("r={r} w={w}"));
     let sloppy = if *is_sloppy { " sloppy" } else { "" };
     format!("\"{prefix}\" {mode} n={n}{regions} {levels}{sloppy}")
+}
+
+fn critical_domain(DomainStatus { kind, name, members, keyspaces, loses_voter_majority }: &DomainStatus) -> String {
+    let prefixes: Vec<String> = keyspaces.iter().map(|prefix| format!("\"{prefix}\"")).collect();
+    let requests = (!prefixes.is_empty()).then(|| format!("requests in {}", prefixes.join(", ")));
+    let changes = loses_voter_majority.then(|| "changes of the cluster".to_owned());
+    let stopped: Vec<String> = requests.into_iter().chain(changes).collect();
+    format!("critical   {kind} {name} ({}): its loss would stop {}", abbreviate_list(members), stopped.join(" and "))
 }
 
 /// Lists the members by the release that they run.
