@@ -1,4 +1,4 @@
-//! The failure domains of a run's machines: assigned in turn, or taken from a real cluster.
+//! The failure domains of a run's machines: assigned in turn, or listed in the plan.
 
 use quorate_node::types::config::Member;
 use quorate_node::types::id::NodeId;
@@ -38,7 +38,7 @@ impl Layout {
         Self { regions, racks, plan: Arc::default() }
     }
 
-    /// Returns whether the machines are those of a real cluster.
+    /// Returns whether the plan lists the machines.
     pub(crate) fn is_listed(&self) -> bool {
         self.plan.is_some()
     }
@@ -67,6 +67,27 @@ impl Layout {
             Some(_) => (0..node).find(|&other| domain(other) == domain(node)).unwrap_or(node),
             None => node % self.racks.max(1),
         }
+    }
+
+    /// Returns a number for each of a machine's region, zone and rack, which the machines of that domain share.
+    pub(crate) fn domains(&self, node: usize) -> [u32; 3] {
+        let node = node as u32;
+        let zone_of = |node| (self.region(node), self.listed(node).map(|it| &it.zone));
+        let zone = (0..node).find(|&other| zone_of(other) == zone_of(node)).unwrap_or(node);
+        [self.region(node), zone, self.rack(node) * self.regions() + self.region(node)]
+    }
+
+    /// Returns a machine of `set` in whose place one of `others` would share its domains with fewer of the rest.
+    pub(crate) fn crowded(&self, set: &[usize], others: &[usize], keeps_regions: bool) -> Option<usize> {
+        let taken: Vec<[u32; 3]> = set.iter().map(|&node| self.domains(node)).collect();
+        let company = |own: [u32; 3], without: usize| {
+            [0, 1, 2].map(|level| (0..set.len()).filter(|&at| at != without && taken[at][level] == own[level]).count())
+        };
+        others.iter().filter(|other| !set.contains(other)).find_map(|&other| {
+            let spare = self.domains(other);
+            let mut allowed = (0..set.len()).filter(|&at| !keeps_regions || taken[at][0] == spare[0]);
+            allowed.find(|&at| company(spare, at) < company(taken[at], at)).map(|at| set[at])
+        })
     }
 
     /// Returns the extra latency between the regions of two machines, which is at most `penalty_max`.

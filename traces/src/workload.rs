@@ -1,6 +1,6 @@
 //! Workload steps: the client requests of cluster version 2, their finalization, slow reads, GC and triggers.
 
-use crate::environment::{ExperimentPlan, LayoutPlan};
+use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan};
 use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
 use crate::plan::{Latency, Plan};
@@ -56,7 +56,7 @@ pub enum WorkloadStep {
     /// The machines are connected like real ones, and must be as available as the manual says.
     #[doc(hidden)]
     Realistic(RealisticPlan),
-    /// The machines have the failure domains of a real cluster.
+    /// The machines have these failure domains.
     #[doc(hidden)]
     Layout(LayoutPlan),
     /// The run is measured. Its linearizable keys are checked once at the end, because they have many operations.
@@ -296,7 +296,8 @@ impl std::fmt::Display for WorkloadStep {
                 )
             }
             Self::Layout(LayoutPlan { members, .. }) => {
-                let names: Vec<String> = members.iter().map(|member| member.name.escape_debug().to_string()).collect();
+                let describe = |it: &MemberPlan| format!("{} ({}, {})", it.name, it.zone, it.rack);
+                let names: Vec<String> = members.iter().map(|it| describe(it).escape_debug().to_string()).collect();
                 write!(f, "n1 to n{} stand for {}", names.len(), names.join(", "))
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),

@@ -290,8 +290,12 @@ guarantees! {
     HintDeadline "hint-deadline" HintsArrive ["HT01"],
     /// Lost and dead replicas are restored in such a time, and those of a leaving member move.
     RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "HT04", "FD04", "FD05"],
-    /// Voters spread over the regions, and a dead one is replaced.
-    VoterPlacement "voter-placement" Liveness ["H05", "H06"],
+    /// Voters return to the best spread over regions, zones and racks, and each dead one with a successor is replaced.
+    VoterPlacement "voter-placement" Liveness ["H05", "H06", "SP02", "SP03"],
+    /// Replicas return to the best spread over regions, zones and racks.
+    ReplicaSpread "replica-spread" Liveness ["SP01"],
+    /// The status names exactly the failure domains whose loss would stop requests or the Raft log.
+    CriticalDomains "critical-domains" Available ["SP04"],
     /// The members that a chain has in one region become adjacent. Its head sends no new update meanwhile.
     ChainPlacement "chain-placement" Liveness ["HC10", "HC12"],
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.

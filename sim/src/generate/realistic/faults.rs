@@ -168,7 +168,9 @@ fn seconds(theme: Theme, settings: RealisticPlan, has_incidents: bool) -> u64 {
 fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) -> Vec<Fault> {
     let Subjects { ref all, one, region, ref down, target, ref neighbours } = *subjects;
     match theme {
-        Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::Restore => Vec::new(),
+        Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::Restore | Theme::DomainDown => {
+            Vec::new()
+        }
         Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
         Theme::DeadNode if rng.one_in(4) => vec![Fault::Pause { n: one, until }],
         Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor | Theme::Pair => {
@@ -229,7 +231,7 @@ fn later_faults(theme: Theme, subjects: &Subjects, rng: &mut Stream) -> Vec<Faul
 
 fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
     let count = match theme {
-        Theme::Quiet | Theme::Growth | Theme::Backlog | Theme::Pair | Theme::Restore => 0,
+        Theme::Quiet | Theme::Growth | Theme::Backlog | Theme::Pair | Theme::Restore | Theme::DomainDown => 0,
         Theme::FullDisks | Theme::Transfer | Theme::CutNeighbours | Theme::CutDelegate => 0,
         Theme::Flapping | Theme::SlowMember | Theme::LargeCluster | Theme::Reordering => 0,
         Theme::LoneSurvivor => return vec![Incident::Restart],

@@ -6,6 +6,7 @@
 //! level oracle to require answers. A run lasts up to a minute, so it has few partitions and few requests (workload.rs).
 
 pub(crate) mod deployment;
+mod domains;
 mod faults;
 mod restore;
 mod workload;
@@ -47,6 +48,8 @@ enum Theme {
     /// A region is cut off while many partitions are written.
     Backlog,
     RegionDown,
+    /// A zone, a host or a region fails as a whole, and returns.
+    DomainDown,
     DeadNode,
     CutLink,
     LoneSurvivor,
@@ -76,12 +79,13 @@ enum Theme {
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
-const THEMES: [(Theme, usize, &[u32]); 19] = [
+const THEMES: [(Theme, usize, &[u32]); 20] = [
     (Theme::Quiet, 7, &[1, 2, 2, 3, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
     (Theme::Backlog, 2, &[2]),
     (Theme::RegionDown, 2, &[2, 3]),
+    (Theme::DomainDown, 7, &[1, 1, 1, 2, 3, 3]),
     (Theme::DeadNode, 4, &[1, 2, 2, 3]),
     (Theme::CutLink, 4, &[1, 2, 3, 3]),
     (Theme::LoneSurvivor, 2, &[1, 1, 2]),
@@ -115,6 +119,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     let region_bandwidth = rng.pick(bandwidths);
     let down_after = match theme {
         Theme::Restore => restore::DOWN_AFTER,
+        Theme::DomainDown if !rng.one_in(3) => restore::DOWN_AFTER,
         Theme::DeadNode if rng.one_in(2) => 10 * SECOND,
         _ => 0,
     };
@@ -136,8 +141,12 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     let rng = &mut Stream::new(seed, Purpose::Realistic, 2);
     let focus = match theme {
         Theme::Restore => restore::generate(&mut plan, rng),
+        Theme::DomainDown => domains::generate(&mut plan, rng),
         _ => faults::generate(theme, settings, &mut plan, rng),
     };
+    if theme != Theme::DomainDown && rng.one_in(2) {
+        domains::add_layout(&mut plan, rng);
+    }
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
     workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
     plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
@@ -151,6 +160,8 @@ fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stre
         (Theme::Backlog | Theme::Reordering, _) => 4,
         (Theme::LargeCluster, _) => 26,
         (Theme::Pair, _) => 2,
+        (Theme::DomainDown, 1) => rng.pick(&[4, 5, 6, 7, 7]),
+        (Theme::DomainDown, _) => rng.pick(&[7, 8]),
         // Every link is then one between two members of each chain.
         (Theme::CutLink, 1 | 3) if rng.one_in(2) => 3,
         (Theme::CutDelegate, _) | (Theme::Restore, 1) => 5,

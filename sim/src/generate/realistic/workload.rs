@@ -135,6 +135,7 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
         }
         Theme::Growth | Theme::RegionCut | Theme::RegionDown | Theme::DeadNode | Theme::CutLink => Vec::new(),
         Theme::LoneSurvivor | Theme::SlowDisks | Theme::BadDisk | Theme::LargeCluster => Vec::new(),
+        Theme::DomainDown => Vec::new(),
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) struct Machine {
 pub(super) struct Conditions {
     pub(super) timeouts: Timeouts,
     pub(super) chain_members_min: u8,
-    layout: Layout,
+    pub(super) layout: Layout,
     /// The longest round trip within a region, and the longest one anywhere.
     pub(super) local_round_trip: u64,
     pub(super) round_trip: u64,

@@ -10,6 +10,7 @@
 //! | conditions.rs | the true state of machines and links, and each node's role under it |
 //! | requests.rs | which requests must succeed, and which must fail |
 //! | progress.rs | deadlines for hints, rebuilds and voter changes |
+//! | domain_claims.rs | the failure domains that the status names as critical |
 //! | positions.rs | the log positions that a region must remember after a power failure |
 //! | disks.rs | the readiness of nodes with bad disks |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
@@ -21,6 +22,7 @@ mod chain_links;
 mod conditions;
 mod costs;
 mod disks;
+mod domain_claims;
 mod positions;
 mod progress;
 mod refutations;
@@ -38,6 +40,7 @@ use crate::layout::Layout;
 use chain_links::ChainLinks;
 use conditions::{Conditions, LOG_SETTLE_TIME, SECOND, index, members};
 use costs::Costs;
+use domain_claims::DomainClaims;
 use positions::{NodePosition, SavedPositions};
 use progress::Progress;
 use quorate_node::Service;
@@ -111,6 +114,7 @@ pub(super) struct ServiceLevelOracle {
     link_busy_until: u64,
     progress: Progress,
     costs: Costs,
+    domain_claims: DomainClaims,
     positions: SavedPositions,
     transfers: Transfers,
     chain_links: ChainLinks,
@@ -193,6 +197,7 @@ impl ServiceLevelOracle {
             link_busy_until: 0,
             progress,
             costs: Costs::default(),
+            domain_claims: DomainClaims::default(),
             positions: SavedPositions::default(),
             transfers: Transfers::default(),
             chain_links: ChainLinks::default(),
@@ -353,6 +358,7 @@ impl ServiceLevelOracle {
         }
         if let Some(latest) = &self.latest {
             found.record(None, None, self.progress.check(at, &self.conditions, latest, hints));
+            found.record(None, None, self.domain_claims.check(&self.conditions, latest));
             found.record(None, None, self.transfers.check_waiting_replicas(at, &self.conditions, hints));
         }
     }

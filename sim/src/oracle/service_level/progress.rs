@@ -32,7 +32,8 @@ enum Work {
     DeadReplica { node: usize, partition: PartitionRef },
     LeavingReplica { node: usize, partition: PartitionRef },
     DeadVoter { node: usize },
-    CrowdedVoters { region: usize },
+    CrowdedVoters,
+    CrowdedReplica { node: usize, partition: PartitionRef },
     ScatteredChain { partition: PartitionRef },
 }
 
@@ -79,6 +80,7 @@ impl Progress {
             for partition in cluster.each_partition() {
                 work.extend(self.dead_replica(conditions, cluster, &nodes, partition));
                 work.extend(leaving_replica(conditions, cluster, &nodes, partition));
+                work.extend(crowded_replica(conditions, cluster, &nodes, partition));
             }
         }
         // The target of hints drops records of another epoch, which are sent again after a timeout.
@@ -117,9 +119,9 @@ impl Progress {
             }
             Work::Rebuild { .. } => rebuild + self.readmission_delay(conditions),
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
-            Work::LeavingReplica { .. } => rebuild,
+            Work::LeavingReplica { .. } | Work::CrowdedReplica { .. } => rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
-            Work::CrowdedVoters { .. } | Work::ScatteredChain { .. } => LOG_SETTLE_TIME,
+            Work::CrowdedVoters | Work::ScatteredChain { .. } => LOG_SETTLE_TIME,
         }
     }
 
@@ -222,24 +224,37 @@ fn scattered_chain(conditions: &Conditions, cluster: &ClusterState, nodes: &[usi
     chains.find(is_scattered).map(|partition| Work::ScatteredChain { partition })
 }
 
-/// Returns the changes of the voters that are due, while `nodes` can commit them.
-fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) -> Option<Work> {
-    let voters: Vec<usize> = cluster.voters().iter().map(|voter| index(voter.node)).collect();
-    let mut spare_regions = nodes.iter().filter(|node| !voters.contains(node)).map(|&node| conditions.region(node));
-    let voters_in = |region: usize| voters.iter().filter(|&&voter| conditions.region(voter) == region).count();
-    let absent: Vec<usize> = voters.iter().copied().filter(|voter| !nodes.contains(voter)).collect();
-    match absent[..] {
-        [] => {
-            let region = voters.iter().map(|&voter| conditions.region(voter)).max_by_key(|&it| voters_in(it))?;
-            spare_regions
-                .any(|spare| voters_in(spare) + 2 <= voters_in(region))
-                .then_some(Work::CrowdedVoters { region })
-        }
-        [node] if !conditions.is_up(node) => {
-            spare_regions.any(|spare| spare == conditions.region(node)).then_some(Work::DeadVoter { node })
-        }
-        _ => None,
+/// Returns a replica that one of `nodes` could take to a less crowded domain, if all are in sync and among `nodes`.
+fn crowded_replica(
+    conditions: &Conditions,
+    cluster: &ClusterState,
+    nodes: &[usize],
+    partition: PartitionRef,
+) -> Option<Work> {
+    let replicas = cluster.replicas(partition.group, partition.id);
+    if !replicas.replicas().all(|slot| slot.counted && nodes.contains(&index(slot.node))) {
+        return None;
     }
+
+    let holders: Vec<usize> = replicas.old_replicas().map(|slot| index(slot.node)).collect();
+    let can_take = |node: &usize| !conditions.is_full(*node) && !cluster.is_leaving(node_id_at(*node));
+    let targets: Vec<usize> = nodes.iter().copied().filter(can_take).collect();
+    let keeps_regions = cluster.keyspaces_of(partition.group).any(|keyspace| !keyspace.regions.is_empty());
+    conditions.layout.crowded(&holders, &targets, keeps_regions).map(|node| Work::CrowdedReplica { node, partition })
+}
+
+/// Returns the changes of the voters that are due, while `nodes` can commit them.
+fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) -> Vec<Work> {
+    let voters: Vec<usize> = cluster.voters().iter().map(|voter| index(voter.node)).collect();
+    let is_spare = |node: &usize| !voters.contains(node) && !cluster.is_leaving(node_id_at(*node));
+    let spares: Vec<usize> = nodes.iter().copied().filter(is_spare).collect();
+
+    let has_successor = |voter: usize| spares.iter().any(|&spare| conditions.region(spare) == conditions.region(voter));
+    let dead = voters.iter().filter(|&&voter| !conditions.is_up(voter) && has_successor(voter));
+    // A swap first adds a voter, and must not depend on it.
+    let can_swap = 2 * voters.iter().filter(|voter| nodes.contains(voter)).count() > voters.len() + 1;
+    let is_crowded = can_swap && conditions.layout.crowded(&voters, &spares, false).is_some();
+    dead.map(|&node| Work::DeadVoter { node }).chain(is_crowded.then_some(Work::CrowdedVoters)).collect()
 }
 
 fn report(work: Work, waited: u64) -> CheckResult {
@@ -264,9 +279,11 @@ fn report(work: Work, waited: u64) -> CheckResult {
         Work::DeadVoter { node } => {
             (Guarantee::VoterPlacement, format!("the dead {} is still a voter", node_id_at(node)))
         }
-        Work::CrowdedVoters { region } => {
-            (Guarantee::VoterPlacement, format!("region {region} still has two voters more than another"))
-        }
+        Work::CrowdedVoters => (Guarantee::VoterPlacement, "the voters still do not have the best spread".to_owned()),
+        Work::CrowdedReplica { node, partition } => (
+            Guarantee::ReplicaSpread,
+            format!("{} has not moved off {} to a less crowded domain", name(partition), node_id_at(node)),
+        ),
     };
     fail_check(guarantee, format!("{problem}, although nothing has stood in the way for {waited} µs"))
 }

@@ -96,9 +96,30 @@ pub(super) fn health_problem(hosts: &Hosts, fleet: &Fleet, cluster: &ClusterStat
     if let Some(config) = configs(cluster).find(|config| !is_settled(config)) {
         return Some(format!("a partition has not settled: {config:?}"));
     }
+    if let Some(problem) = crowded_domain(hosts, cluster) {
+        return Some(problem);
+    }
     let is_finished =
         cluster.version() == fleet.newest_build && cluster.reservation().is_none() && cluster.is_balanced();
     (!is_finished).then(|| "an upgrade, a new keyspace or rebalancing is unfinished".to_owned())
+}
+
+/// Finds a replica or a voter that another member could take to a less crowded failure domain.
+fn crowded_domain(hosts: &Hosts, cluster: &ClusterState) -> Option<String> {
+    let layout = &hosts.network.layout;
+    let mut members: Vec<usize> = cluster.members().map(|member| index(member.id)).collect();
+    let voters: Vec<usize> = cluster.voters().iter().map(|voter| index(voter.node)).collect();
+    if layout.crowded(&voters, &members, false).is_some() {
+        return Some(format!("the voters do not have the best spread: {:?}", cluster.voters()));
+    }
+
+    members.retain(|&node| cluster.weight(hosts.all[node].id) > 0);
+    let is_crowded = |config: &PartitionConfig| {
+        let holders: Vec<usize> = config.old.iter().map(|slot| index(slot.node)).collect();
+        let keeps_regions = cluster.keyspaces_of(config.group).any(|keyspace| !keyspace.regions.is_empty());
+        layout.crowded(&holders, &members, keeps_regions).is_some()
+    };
+    configs(cluster).find(is_crowded).map(|config| format!("a partition does not have the best spread: {config:?}"))
 }
 
 /// Checks one committed change, and moves the keys of a keyspace that it has added.
