@@ -49,13 +49,13 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) -> Vec<NodeId> {
         minority.unwrap_or_else(|| split(2, one))
     };
 
-    // The voters of a region may have no successor, which must not hold up that of another voter.
-    let has_second_voter = cluster.regions > 2;
-    let (inside, rest) = choose(if has_second_voter { 0 } else { rng.pick(&[1, 1, 2]) }, rng);
+    // Of the voters n1 to n5, the third is alone in its region. It has no successor, which must not hold up a later one.
+    let has_second_voter = cluster.regions > 2 && cluster.nodes > 5 && !rng.one_in(3);
+    let (inside, rest) = if has_second_voter { split(0, NodeId(3)) } else { choose(rng.pick(&[0, 1, 2]), rng) };
     let until = START + if has_second_voter { 50 } else { 36 } * SECOND;
     plan.faults.extend(outage((&inside, &rest), (START, until), rng));
     if has_second_voter {
-        plan.faults.push(FaultRecord { at: START, fault: crash(rng.pick(&rest), until - START, rng) });
+        plan.faults.push(FaultRecord { at: START, fault: crash(rng.pick(&all[3..5]), until - START, rng) });
     } else if let Some(service) = &mut plan.shape.service
         && cluster.regions == 1
         && rest.len() > 3
