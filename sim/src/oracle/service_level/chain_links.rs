@@ -55,8 +55,10 @@ impl ChainLinks {
                 self.reordering.entry((node, id)).or_insert(at);
             }
         }
+        // The target of a move has no data yet either, but no chain has excluded it.
         let is_excluded = |chain: &PartitionRef| {
-            cluster.is_chain(chain.group) && cluster.replicas(chain.group, chain.id).needs_rebuild(node_id_at(node))
+            let mut replicas = cluster.replicas(chain.group, chain.id).old_replicas();
+            cluster.is_chain(chain.group) && replicas.any(|slot| index(slot.node) == node && !slot.counted)
         };
         let excluded_from: Vec<PartitionRef> = cluster.each_partition().filter(is_excluded).collect();
         let member = self.members.entry(node).or_default();
