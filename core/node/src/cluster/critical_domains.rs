@@ -47,6 +47,7 @@ struct Survivors<'a> {
     nodes: Vec<NodeId>,
     regions: BTreeSet<&'a str>,
     has_voter_majority: bool,
+    chain_members_min: u8,
 }
 
 impl DomainKind {
@@ -66,13 +67,14 @@ pub fn critical_domains(
     cluster: &ClusterState,
     is_serving: impl Fn(NodeId) -> bool,
     hosts: &BTreeMap<NodeId, &str>,
+    chain_members_min: u8,
 ) -> Vec<CriticalDomain> {
     let mut domains = all_domains(cluster, hosts);
     if domains.is_empty() {
         return domains;
     }
 
-    let now = Survivors::new(cluster, is_serving);
+    let now = Survivors::new(cluster, chain_members_min, is_serving);
     let mut held: BTreeMap<NodeId, Vec<PartitionRef>> = BTreeMap::new();
     for partition in cluster.groups().flat_map(|(group, _)| cluster.partitions_in(group)) {
         for replica in cluster.replicas(partition.group, partition.id).old_replicas() {
@@ -81,7 +83,7 @@ pub fn critical_domains(
     }
 
     for domain in &mut domains {
-        let after = Survivors::new(cluster, |node| now.has(node) && !domain.members.contains(&node));
+        let after = Survivors::new(cluster, chain_members_min, |node| now.has(node) && !domain.members.contains(&node));
         domain.loses_voter_majority = now.has_voter_majority && !after.has_voter_majority;
         for (at, keyspace) in cluster.keyspaces().iter().enumerate() {
             let group = cluster.group_of_keyspace(at);
@@ -130,11 +132,17 @@ fn all_domains(cluster: &ClusterState, hosts: &BTreeMap<NodeId, &str>) -> Vec<Cr
 }
 
 impl<'a> Survivors<'a> {
-    fn new(cluster: &'a ClusterState, remains: impl Fn(NodeId) -> bool) -> Self {
+    fn new(cluster: &'a ClusterState, chain_members_min: u8, remains: impl Fn(NodeId) -> bool) -> Self {
         let members = cluster.members().filter(|member| remains(member.id));
         let (nodes, regions) = members.map(|member| (member.id, member.region.as_str())).unzip();
         let voting = cluster.voters().iter().filter(|it| remains(it.node) && cluster.as_voter(it.node) == Some(**it));
-        Self { cluster, nodes, regions, has_voter_majority: 2 * voting.count() > cluster.voters().len() }
+        Self {
+            cluster,
+            nodes,
+            regions,
+            chain_members_min,
+            has_voter_majority: 2 * voting.count() > cluster.voters().len(),
+        }
     }
 
     fn has(&self, node: NodeId) -> bool {
@@ -148,17 +156,18 @@ impl<'a> Survivors<'a> {
         let replicas = cluster.replicas(partition.group, partition.id);
         let up = || replicas.old_replicas().filter(|replica| self.has(replica.node));
         let serving = up().filter(|replica| replica.counted).count();
+        let in_sync = replicas.old_replicas().filter(|replica| replica.counted).count();
         if cluster.is_chain(partition.group) {
+            let needed = if is_read { 1 } else { self.chain_members_min.clamp(1, replicas.size()) };
             // Only the Raft leader can take a failed member out of the chain.
-            let is_complete = serving == replicas.old_replicas().filter(|replica| replica.counted).count();
-            return serving > 0 && (is_complete || self.has_voter_majority);
+            return serving >= needed.into() && (serving == in_sync || self.has_voter_majority);
         }
 
         match keyspace.need(Consistency::Keyspace, is_read).expect("a keyspace supports its default level") {
             Need::Homes(count) => {
                 let scaling = cluster.scaling_of(at, Consistency::Keyspace, (is_read, !is_read));
                 let fallbacks = if keyspace.sloppy { self.nodes.len() - up().count() } else { 0 };
-                serving + fallbacks >= usize::from(scaling.needed(count, replicas.size()))
+                in_sync.min(serving + fallbacks) >= usize::from(scaling.needed(count, replicas.size()))
             }
             Need::Regional(level) => self.serves_regions(partition, level),
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_node::cluster::availability::WriteLimits;
 use quorate_node::cluster::{CriticalDomain, critical_domains};
 use quorate_node::types::id::NodeId;
 
@@ -12,7 +13,7 @@ use crate::view::ClusterView;
 const NAMED_MAX: usize = 3;
 
 /// Returns the critical domains. Members share a host if their peer addresses do.
-pub(super) fn critical(cluster: &ClusterView, members: &[MemberStatus]) -> Vec<DomainStatus> {
+pub(super) fn critical(cluster: &ClusterView, members: &[MemberStatus], limits: &WriteLimits) -> Vec<DomainStatus> {
     let hosts = members.iter().filter_map(|it| Some((NodeId(it.id), it.peer.rsplit_once(':')?.0))).collect();
     let up: BTreeSet<NodeId> = members.iter().filter(|it| it.is_up()).map(|it| NodeId(it.id)).collect();
     let status = |domain: CriticalDomain| DomainStatus {
@@ -22,7 +23,8 @@ pub(super) fn critical(cluster: &ClusterView, members: &[MemberStatus]) -> Vec<D
         keyspaces: domain.keyspaces.iter().map(|prefix| prefix.escape_ascii().to_string()).collect(),
         loses_voter_majority: domain.loses_voter_majority,
     };
-    critical_domains(cluster.state(), |node| up.contains(&node), &hosts).into_iter().map(status).collect()
+    let is_serving = |node| up.contains(&node) && !limits.faulty_disks.contains(&node);
+    critical_domains(cluster.state(), is_serving, &hosts, limits.chain_members_min).into_iter().map(status).collect()
 }
 
 /// Returns the clause to append to the summary, if the loss of any domain would stop requests.

@@ -54,7 +54,7 @@ fn document(status: &Status) -> StatusDocument {
         for keyspace in &mut keyspaces {
             keyspace.availability = rated.iter().find(|it| it.prefix == keyspace.prefix).map(|it| it.availability);
         }
-        critical_domains = domains::critical(&cluster, &members);
+        critical_domains = domains::critical(&cluster, &members, &status.metrics.bad_disks().limits);
         summary.extend(domains::summary_clause(&critical_domains).filter(|_| verdict != Verdict::Fail));
     }
     StatusDocument {

@@ -365,7 +365,7 @@ mod tests {
         let file = NewCluster::new("prod", &members).unwrap().file(0);
         let state = ClusterState::bootstrapped(load(&file).check().unwrap().founding);
         let hosts = state.members().zip(&members).map(|(member, (_, host))| (member.id, host.as_str())).collect();
-        assert_eq!(critical_domains(&state, |_| true, &hosts), []);
+        assert_eq!(critical_domains(&state, |_| true, &hosts, 2), []);
     }
 
     #[test]

@@ -100,6 +100,15 @@ impl ChainLinks {
         }
     }
 
+    /// Returns the guarantee that a message has put to the test in [`Self::check`].
+    pub(super) fn tested_by(&self, from: usize, message: &ChainMessage) -> Option<Guarantee> {
+        match message {
+            ChainMessage::Knock { .. } if self.members.get(&from)?.exclusions >= 4 => Some(Guarantee::RejoinBackoff),
+            ChainMessage::Order { request_id, .. } => self.tries.get(request_id)?.map(|_| Guarantee::EarlyRelay),
+            _ => None,
+        }
+    }
+
     /// Checks that a head sends no new update during a reordering. An earlier one may still be waiting for its disk, or
     /// for the successor to have the epoch.
     fn check_pause(&mut self, at: u64, conditions: &Conditions, head: (usize, ChainId), sequence: u64) -> CheckResult {

@@ -35,15 +35,17 @@ impl DomainClaims {
         }
 
         let mut truth = BTreeSet::new();
-        let before = served(cluster, &serving);
+        let before = served(conditions, cluster, &serving);
         for domain in domains.into_values().filter(|it| it.len() > 1 && it.len() < cluster.members_len()) {
             let rest = &serving - &domain;
-            let stopped: BTreeSet<Bytes> = (&before - &served(cluster, &rest)).into_iter().map(|it| it.0).collect();
+            let stopped: BTreeSet<Bytes> =
+                (&before - &served(conditions, cluster, &rest)).into_iter().map(|it| it.0).collect();
             let stops_log = can_commit(cluster, &serving) && !can_commit(cluster, &rest);
             truth.extend((stops_log || !stopped.is_empty()).then_some((domain, stopped, stops_log)));
         }
 
-        let named = critical_domains(cluster, |node| serving.contains(&node), &BTreeMap::new());
+        let named =
+            critical_domains(cluster, |node| serving.contains(&node), &BTreeMap::new(), conditions.chain_members_min);
         let named: BTreeSet<_> =
             named.into_iter().map(|it| (it.members, it.keyspaces, it.loses_voter_majority)).collect();
         if named == truth {
@@ -59,7 +61,11 @@ fn can_commit(cluster: &ClusterState, nodes: &BTreeSet<NodeId>) -> bool {
 }
 
 /// Returns each prefix, partition and default quorum that `nodes` can serve.
-fn served(cluster: &ClusterState, nodes: &BTreeSet<NodeId>) -> BTreeSet<(Bytes, PartitionRef, u8)> {
+fn served(
+    conditions: &Conditions,
+    cluster: &ClusterState,
+    nodes: &BTreeSet<NodeId>,
+) -> BTreeSet<(Bytes, PartitionRef, u8)> {
     let mut all = BTreeSet::new();
     for partition in cluster.each_partition() {
         let replicas = cluster.replicas(partition.group, partition.id);
@@ -68,11 +74,20 @@ fn served(cluster: &ClusterState, nodes: &BTreeSet<NodeId>) -> BTreeSet<(Bytes, 
         let others = nodes.iter().filter(|node| replicas.old_replicas().all(|it| it.node != **node)).count();
         for keyspace in cluster.keyspaces_of(partition.group) {
             let is_met = |quorum: &u8| match keyspace.mode {
-                Mode::Chain => present > 0 && (in_sync.is_subset(nodes) || can_commit(cluster, nodes)),
+                Mode::Chain => {
+                    present >= usize::from(*quorum) && (in_sync.is_subset(nodes) || can_commit(cluster, nodes))
+                }
                 Mode::Register => 2 * present > usize::from(keyspace.n),
-                Mode::Lww | Mode::Siblings => present + usize::from(keyspace.sloppy) * others >= usize::from(*quorum),
+                Mode::Lww | Mode::Siblings => {
+                    in_sync.len().min(present + usize::from(keyspace.sloppy) * others) >= usize::from(*quorum)
+                }
             };
-            let met = [keyspace.r, keyspace.w].into_iter().filter(is_met);
+            let quorums = if keyspace.mode == Mode::Chain {
+                [1, conditions.chain_members_min.clamp(1, keyspace.n)]
+            } else {
+                [keyspace.r, keyspace.w]
+            };
+            let met = quorums.into_iter().filter(is_met);
             all.extend(met.map(|quorum| (keyspace.prefix.clone(), partition, quorum)));
         }
     }

@@ -51,7 +51,7 @@ use quorate_node::types::config::server_defaults;
 use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::keyspace::{Need, Versions};
 use quorate_traces::internal::{MessageDelays, PlanSteps};
-use quorate_traces::{CrashPoint, Fault, OpKind, Plan, Scheduler, Shape};
+use quorate_traces::{CrashPoint, Fault, Level, OpKind, Plan, Scheduler, Shape};
 use refutations::Refutations;
 use requests::{Assessment, ClockHistory, Duty, EXEMPTIONS, Request};
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ pub(crate) enum ServiceEvent<'a> {
     /// A periodic report of whether each node calls its disk faulty.
     FaultyDisks(Vec<bool>),
     /// A call arrives at a node with this configuration.
-    Arrived { call: usize, node: usize, need: Need, bytes: u64, cluster: &'a ClusterState },
+    Arrived { call: usize, node: usize, need: Need, level: Level, bytes: u64, cluster: &'a ClusterState },
     /// A node with this configuration answers a call.
     Answered { call: usize, outcome: &'a Outcome, cluster: &'a ClusterState },
     /// A node has applied changes.
@@ -134,12 +134,12 @@ impl Oracles {
             ServiceEvent::Measured { machines, claims } => oracle.on_measured(at, machines, claims),
             ServiceEvent::RoleChanged { node, claim } => oracle.on_role_changed(at, node, claim),
             ServiceEvent::Hints(hints) => oracle.check_deadlines(at, hints, found),
-            ServiceEvent::Arrived { call, node, need, bytes, cluster } => {
+            ServiceEvent::Arrived { call, node, need, level, bytes, cluster } => {
                 let op = self.answers.op_of_call(call).expect("a call that arrives was sent");
                 let state = &self.ops[op as usize];
                 let (key, is_read) = (state.key as usize, state.what == Some(OpKind::Get));
                 let is_delete = state.what == Some(OpKind::Delete);
-                let request = Request { op, key, via: node, need, is_read, is_delete, at, transfer_time: 0 };
+                let request = Request { op, key, via: node, need, level, is_read, is_delete, at, transfer_time: 0 };
                 oracle.on_arrived(keys, (call, request), bytes, cluster);
             }
             ServiceEvent::Answered { call, outcome, cluster } => {
@@ -331,19 +331,33 @@ impl ServiceLevelOracle {
             Body::Chain(ChainMessage::Append { of, update })
                 if self.is_fault_free && !has_large_values && at >= FIRST_LAYOUT_TIME =>
             {
+                found.checked.insert(Guarantee::OneCopy);
                 found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
             }
-            Body::Membership(message) => found.record(None, None, self.refutations.check(sent.from, message)),
+            Body::Membership(message) => {
+                if refutations::is_full(message) {
+                    found.checked.insert(Guarantee::RefutationFirst);
+                }
+                found.record(None, None, self.refutations.check(sent.from, message));
+            }
             _ => {}
         }
         if let Body::Chain(message) = sent.body {
             found.record(None, None, self.chain_links.check(at, conditions, self.latest.as_ref(), sent, message));
+            self.chain_links
+                .tested_by(sent.from, message)
+                .into_iter()
+                .for_each(|guarantee| found.checked.insert(guarantee));
         }
         let region = conditions.region(sent.to);
         if sent.bytes >= LARGE_BYTES_MIN && self.is_fault_free && region != conditions.region(sent.from) {
+            found.checked.insert(Guarantee::OneCopy);
             found.record(None, None, self.costs.check_copy(region));
         }
         if !has_large_values {
+            if region != conditions.region(sent.from) {
+                found.checked.insert(Guarantee::TransferPace);
+            }
             found.record(None, None, self.transfers.check(at, conditions, sent, self.progress.bytes));
         }
     }
@@ -358,6 +372,8 @@ impl ServiceLevelOracle {
         }
         if let Some(latest) = &self.latest {
             found.record(None, None, self.progress.check(at, &self.conditions, latest, hints));
+            self.progress.awaited().for_each(|guarantee| found.checked.insert(guarantee));
+            found.checked.insert(Guarantee::CriticalDomains);
             found.record(None, None, self.domain_claims.check(&self.conditions, latest));
             found.record(None, None, self.transfers.check_waiting_replicas(at, &self.conditions, hints));
         }

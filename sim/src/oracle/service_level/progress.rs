@@ -93,6 +93,11 @@ impl Progress {
         overdue.map_or(Ok(()), |(work, since)| report(*work, at - since))
     }
 
+    /// Returns the guarantees that have a deadline running.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = Guarantee> {
+        self.outstanding.keys().map(|work| work.guarantee())
+    }
+
     /// Restarts the deadline of a node's hints for one target, because those that it holds next may all be new.
     pub(super) fn on_new_hint(&mut self, holder: usize, target: usize) {
         self.outstanding.remove(&Work::Hints { holder, target });
@@ -257,33 +262,37 @@ fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) 
     dead.map(|&node| Work::DeadVoter { node }).chain(is_crowded.then_some(Work::CrowdedVoters)).collect()
 }
 
+impl Work {
+    fn guarantee(self) -> Guarantee {
+        match self {
+            Self::Hints { .. } => Guarantee::HintDeadline,
+            Self::Rebuild { .. } | Self::DeadReplica { .. } | Self::LeavingReplica { .. } => Guarantee::RebuildDeadline,
+            Self::ScatteredChain { .. } => Guarantee::ChainPlacement,
+            Self::DeadVoter { .. } | Self::CrowdedVoters => Guarantee::VoterPlacement,
+            Self::CrowdedReplica { .. } => Guarantee::ReplicaSpread,
+        }
+    }
+}
+
 fn report(work: Work, waited: u64) -> CheckResult {
     let name = |PartitionRef { group, id }: PartitionRef| format!("{group} {id}");
-    let (guarantee, problem) = match work {
+    let problem = match work {
         Work::Hints { holder, target } => {
-            (Guarantee::HintDeadline, format!("{} still holds hints for {}", node_id_at(holder), node_id_at(target)))
+            format!("{} still holds hints for {}", node_id_at(holder), node_id_at(target))
         }
-        Work::Rebuild { node, partition } => {
-            (Guarantee::RebuildDeadline, format!("{} has not rebuilt {}", node_id_at(node), name(partition)))
-        }
+        Work::Rebuild { node, partition } => format!("{} has not rebuilt {}", node_id_at(node), name(partition)),
         Work::DeadReplica { node, partition } => {
-            (Guarantee::RebuildDeadline, format!("{} has not moved off the dead {}", name(partition), node_id_at(node)))
+            format!("{} has not moved off the dead {}", name(partition), node_id_at(node))
         }
-        Work::LeavingReplica { node, partition } => (
-            Guarantee::RebuildDeadline,
-            format!("{} has not moved off the leaving {}", name(partition), node_id_at(node)),
-        ),
-        Work::ScatteredChain { partition } => {
-            (Guarantee::ChainPlacement, format!("the chain of {} still enters a region twice", name(partition)))
+        Work::LeavingReplica { node, partition } => {
+            format!("{} has not moved off the leaving {}", name(partition), node_id_at(node))
         }
-        Work::DeadVoter { node } => {
-            (Guarantee::VoterPlacement, format!("the dead {} is still a voter", node_id_at(node)))
+        Work::ScatteredChain { partition } => format!("the chain of {} still enters a region twice", name(partition)),
+        Work::DeadVoter { node } => format!("the dead {} is still a voter", node_id_at(node)),
+        Work::CrowdedVoters => "the voters still do not have the best spread".to_owned(),
+        Work::CrowdedReplica { node, partition } => {
+            format!("{} has not moved off {} to a less crowded domain", name(partition), node_id_at(node))
         }
-        Work::CrowdedVoters => (Guarantee::VoterPlacement, "the voters still do not have the best spread".to_owned()),
-        Work::CrowdedReplica { node, partition } => (
-            Guarantee::ReplicaSpread,
-            format!("{} has not moved off {} to a less crowded domain", name(partition), node_id_at(node)),
-        ),
     };
-    fail_check(guarantee, format!("{problem}, although nothing has stood in the way for {waited} µs"))
+    fail_check(work.guarantee(), format!("{problem}, although nothing has stood in the way for {waited} µs"))
 }

@@ -37,3 +37,8 @@ impl Refutations {
         Ok(())
     }
 }
+
+/// Returns whether a message has no room for another rumour.
+pub(super) fn is_full(message: &MembershipMessage) -> bool {
+    matches!(message, MembershipMessage::Ping { rumours, .. } | MembershipMessage::Ack { rumours, .. } if rumours.len() >= RUMOURS_MAX)
+}

@@ -6,6 +6,7 @@ use crate::keys::KeyInfo;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas};
 use quorate_node::types::keyspace::{Need, Regional, Versions};
+use quorate_traces::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -29,6 +30,7 @@ pub(super) struct Request {
     pub(super) key: usize,
     pub(super) via: usize,
     pub(super) need: Need,
+    pub(super) level: Level,
     pub(super) is_read: bool,
     pub(super) is_delete: bool,
     pub(super) at: u64,
@@ -234,7 +236,9 @@ impl Assessment<'_> {
     /// Returns whether the role and the clock of a node let it coordinate or answer the request.
     fn takes_part(&self, node: usize) -> bool {
         let Request { via, need, is_read, .. } = *self.request;
-        let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne)) && !self.info.is_register;
+        let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne))
+            && !self.info.is_register
+            && !matches!(self.request.level, Level::Quorum | Level::All);
         let is_allowed = match self.role(node).min(self.role(via)) {
             Service::Full => true,
             Service::Region => (is_one || need.is_local()) && self.is_local(node),

@@ -314,7 +314,8 @@ impl Clients {
             hosts.report_conditions(cx);
             let bytes = self.ops[op as usize].value.as_ref().map_or(0, |value| value.0.len() as u64);
             let need = self.required_replicas(cx, op);
-            let event = ServiceEvent::Arrived { call: call as usize, node: node as usize, need, bytes, cluster };
+            let level = self.ops[op as usize].level;
+            let event = ServiceEvent::Arrived { call: call as usize, node: node as usize, need, level, bytes, cluster };
             cx.observe(Observation::Service { at: cx.now, event });
         }
         Some(Input::Client { call: self.id_of(call), request: request.into() })

@@ -46,7 +46,7 @@ fn grown(members: &[Member]) -> ClusterState {
 
 fn critical(state: &ClusterState, down: &[u32], hosts: &[&str]) -> Vec<String> {
     let hosts: BTreeMap<_, _> = (1..).map(NodeId).zip(hosts.iter().copied()).collect();
-    let domains = critical_domains(state, |node| !down.contains(&node.0), &hosts);
+    let domains = critical_domains(state, |node| !down.contains(&node.0), &hosts, 1);
     domains.iter().filter(|it| !it.keyspaces.is_empty()).map(|it| format!("{} {}", it.kind.label(), it.name)).collect()
 }
 
