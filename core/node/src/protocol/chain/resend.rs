@@ -45,10 +45,10 @@ impl Chain {
             // A successor that has every update sends nothing while a later member is slow. One more copy probes it.
             cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: entry.update.clone() }));
         }
-        if has_version_3(cx) {
-            // The link to a member that is no neighbour can be cut without holding up any update.
-            unconfirmed.into_iter().for_each(|member| self.record_silence(cx, member));
-        }
+        // The link to a member that is no neighbour can be cut without holding up any update. A member that has lost its
+        // disk is reachable, and would hold up reads until the next write.
+        unconfirmed.retain(|member| has_version_3(cx) || !cx.shared.accepted_peers.contains_key(member));
+        unconfirmed.into_iter().for_each(|member| self.record_silence(cx, member));
     }
 
     /// Answers the predecessor's probe with this member's progress.

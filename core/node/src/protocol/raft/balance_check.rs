@@ -3,7 +3,7 @@
 //! Aborting a move discards all that was copied, so from cluster version 2 on a target gets time to restart. The state
 //! is volatile: a new leader starts the grace period again.
 
-use crate::cluster::{Change, ClusterVersion};
+use crate::cluster::{Change, ClusterVersion, Step};
 use crate::state::context::Context;
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
@@ -22,6 +22,8 @@ pub(super) enum BalanceCheck {
     Done(Epoch, Instant),
     /// Like `Done`, with the time since which each awaited member has been down.
     AwaitingTargets(Epoch, Instant, BTreeMap<NodeId, Instant>),
+    /// No check runs until this time, whatever changes.
+    Paused(Instant, BTreeMap<NodeId, Instant>),
 }
 
 impl BalanceCheck {
@@ -29,8 +31,25 @@ impl BalanceCheck {
     pub(super) fn is_due(&self, epoch: Epoch, now: Instant) -> bool {
         match *self {
             Self::Due => true,
+            Self::Paused(until, _) => now >= until,
             Self::Done(at, until) | Self::AwaitingTargets(at, until, _) => at != epoch || now >= until,
         }
+    }
+
+    /// Delays the next check if a member proposes to abort a move. The leader cannot see the cut link behind that, and would
+    /// start the same move again at once.
+    pub(super) fn on_proposal(&mut self, cx: &Context<'_>, change: &Change) {
+        let is_abort = matches!(change, Change::Partitions(steps) if steps.iter().any(|it| it.step == Step::Abort));
+        if !is_abort || cx.shared.cluster.version() < ClusterVersion(3) {
+            return;
+        }
+
+        let awaited = match self {
+            Self::Paused(..) => return,
+            Self::Due | Self::Done(..) => BTreeMap::new(),
+            Self::AwaitingTargets(.., awaited) => core::mem::take(awaited),
+        };
+        *self = Self::Paused(cx.instant() + cx.shared.config.request_timeout, awaited);
     }
 
     /// Runs the next check. Returns its result, and the change to propose.
@@ -56,7 +75,7 @@ impl BalanceCheck {
     fn down_since(&self, node: NodeId) -> Option<Instant> {
         match self {
             Self::Due | Self::Done(..) => None,
-            Self::AwaitingTargets(.., awaited) => awaited.get(&node).copied(),
+            Self::AwaitingTargets(.., awaited) | Self::Paused(_, awaited) => awaited.get(&node).copied(),
         }
     }
 }

@@ -371,4 +371,12 @@ impl Raft {
             self.append(cx, epoch, change);
         }
     }
+
+    /// Appends a change that the leader has not planned itself.
+    pub(super) fn append_proposal(&mut self, cx: &mut Context<'_>, known: Epoch, change: Change) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.last_balance_check.on_proposal(cx, &change);
+        }
+        self.append(cx, known, change);
+    }
 }

@@ -159,7 +159,7 @@ impl Raft {
         let known = cx.shared.cluster.epoch();
         match self.known_leader() {
             _ if matches!(change, Change::Alone(_)) => self.force_recovery(cx, change),
-            _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
+            _ if matches!(self.role, Role::Leader(_)) => self.append_proposal(cx, known, change),
             // The leader sends entries only to voters. Others get them in reply to a proposal that is not forwarded.
             Some(leader) => Self::forward_proposal(cx, leader, (known, change), self.is_voter(cx.shared, cx.shared.me)),
             // A voter may know the leader.
@@ -178,7 +178,7 @@ impl Raft {
         match self.known_leader() {
             // Only the node's own operator may force recovery.
             _ if matches!(change, Change::Alone(_)) => {}
-            _ if matches!(self.role, Role::Leader(_)) => self.append(cx, known, change),
+            _ if matches!(self.role, Role::Leader(_)) => self.append_proposal(cx, known, change),
             Some(leader) if !is_forwarded => Self::forward_proposal(cx, leader, (known, change), true),
             Some(_) | None => sometimes!(cx, "raft: a non-leader drops a proposal"),
         }
