@@ -136,7 +136,7 @@ exemptions! {
     /// Unreadable rows are repaired only once an operator restarts their node. Its hints, its anti-entropy and some moves wait until then.
     DamageNeedsRestart "damage-needs-restart" Weakness counted,
 
-    /// Single requests have no deadline in runs with lossy links, read errors, slow reads, triggers or an operator.
+    /// Single requests have no deadline in runs with lossy links, full send queues, read errors, slow reads, triggers or an operator.
     UnmeasuredFaults "unmeasured-faults" ModelGap fixed,
     /// Damage to a tree is a range of rows, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,

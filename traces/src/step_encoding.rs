@@ -54,6 +54,10 @@ pub struct PlanSteps {
     pub experiment: Option<ExperimentPlan>,
     /// See [`WorkloadStep::Strict`].
     pub strict: Vec<String>,
+    /// See [`WorkloadStep::ClosingSockets`].
+    pub has_closing_sockets: bool,
+    /// See [`WorkloadStep::SendQueue`].
+    pub send_queue_bytes: Option<u64>,
     /// See [`WorkloadStep::ChainMembersMin`].
     pub chain_members_min: Option<u8>,
     /// See [`WorkloadStep::Outage`].
@@ -96,6 +100,8 @@ impl PlanSteps {
             WorkloadStep::Realistic(plan) => self.realistic = self.realistic.or(Some(plan)),
             WorkloadStep::Layout(plan) => drop(self.layout.get_or_insert(plan)),
             WorkloadStep::Experiment(plan) => drop(self.experiment.get_or_insert(plan)),
+            WorkloadStep::ClosingSockets {} => self.has_closing_sockets = true,
+            WorkloadStep::SendQueue { bytes } => self.send_queue_bytes = self.send_queue_bytes.or(Some(bytes)),
             WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
             WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),
             WorkloadStep::NewestReads { every } => self.newest_reads_every = self.newest_reads_every.or(Some(every)),

@@ -65,6 +65,16 @@ pub enum WorkloadStep {
     /// The simulator does without the exemption of this name.
     #[doc(hidden)]
     Strict(String),
+    /// A reset, and the end of a process, close connections, which the peers notice at once. Without this step both are
+    /// silent, like a lost machine.
+    #[doc(hidden)]
+    ClosingSockets {},
+    /// Until the faults heal, a realistic connection drops a message that finds this many bytes in its send queue.
+    #[doc(hidden)]
+    SendQueue {
+        /// The limit.
+        bytes: u64,
+    },
     /// The nodes have this `cluster.chain_members_min`. Without this step it is 1.
     #[doc(hidden)]
     ChainMembersMin(u8),
@@ -231,7 +241,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 16] = [
+    pub(crate) const FIELDS: [&str; 18] = [
         "finalize",
         "scan",
         "transaction",
@@ -246,6 +256,8 @@ impl WorkloadStep {
         "layout",
         "experiment",
         "strict",
+        "closing-sockets",
+        "send-queue",
         "chain-members-min",
         "outage",
     ];
@@ -263,6 +275,8 @@ impl WorkloadStep {
             | Self::Layout(_)
             | Self::Experiment(_)
             | Self::Strict(_)
+            | Self::ClosingSockets {}
+            | Self::SendQueue { .. }
             | Self::ChainMembersMin(_)
             | Self::WrongIds { .. }
             | Self::NewestReads { .. }
@@ -304,6 +318,8 @@ impl std::fmt::Display for WorkloadStep {
             Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
             Self::Outage(outage) => write!(f, "at the end, {outage}"),
             Self::Strict(name) => write!(f, "the exemption {} is turned off", name.escape_debug()),
+            Self::ClosingSockets {} => f.write_str("peers notice a crash or a reset at once"),
+            Self::SendQueue { bytes } => write!(f, "a send queue overflows at {bytes} bytes"),
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::NewestReads { every } => write!(f, "one read in {every} sees only the newest sibling"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),

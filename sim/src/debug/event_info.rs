@@ -165,6 +165,9 @@ impl EventInfo {
             Event::Notify { node } => {
                 set("tell", node_of(*node), format!("the configuration service notifies n{} of a change", node + 1));
             }
+            Event::Closed { node, peer, .. } => {
+                set("look", node_of(*node), format!("n{} finds its connection to n{} closed", node + 1, peer + 1))
+            }
             Event::CheckReachability { .. } => {
                 set("look", None, "each transport checks which peers are reachable".to_owned())
             }

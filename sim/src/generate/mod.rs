@@ -38,6 +38,7 @@ mod sessions;
 mod siblings;
 mod single_mechanism;
 mod slow_reads;
+mod sockets;
 mod split;
 mod topology;
 mod triggers;
@@ -393,6 +394,7 @@ fn fill_shape(
     damaged_moves::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Service, 2));
     service::add_operator(options, &generated, &mut plan, &mut Stream::new(seed, Purpose::Service, 1));
     pacing::thin_out(options, &mut plan);
+    sockets::generate(options, &mut plan);
     plan
 }
 

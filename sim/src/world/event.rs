@@ -68,6 +68,8 @@ pub(crate) enum Event {
     Heal,
     /// The simulator checks whether the run is complete.
     CheckDone,
+    /// A process finds its connection to `peer` closed.
+    Closed { node: u32, generation: u32, peer: u32 },
 }
 
 /// A step of a request for one page of a scan.
@@ -164,6 +166,7 @@ impl Event {
             Self::ServiceStep => encode(23, 0, 0),
             Self::Notify { node } => encode(24, u64::from(*node), 0),
             Self::CheckReachability { count } => encode(25, 0, u64::from(*count)),
+            Self::Closed { node, peer, .. } => encode(40, u64::from(*node), u64::from(*peer)),
             Self::Finalize(_) => encode(26, 0, 0),
             Self::Triggered { node, ops, .. } => encode(31, u64::from(*node), u64::from(*ops)),
             Self::TriggerEnds { node, micros, .. } => encode(32, u64::from(*node), u64::from(*micros)),
@@ -190,6 +193,7 @@ impl Event {
             | Self::Idle { .. }
             | Self::Prepared { .. }
             | Self::Read { .. }
+            | Self::Closed { .. }
             | Self::Restart { .. }
             | Self::Resume { .. }
             | Self::FaultBegins { .. }
@@ -223,6 +227,7 @@ impl Event {
             | Self::Idle { node, generation }
             | Self::Prepared { node, generation }
             | Self::Read { node, generation, .. }
+            | Self::Closed { node, generation, .. }
             | Self::Flushed { node, generation, .. } => Some((*node as usize, Some(*generation))),
             Self::CallArrives { call } | Self::ClientGone { call } => Some((call.node as usize, None)),
             Self::Notify { node } | Self::Scan { step: ScanStep::Arrive { node }, .. } => Some((*node as usize, None)),

@@ -97,7 +97,7 @@ impl Faults {
             | Fault::Throttle { .. }
             | Fault::LargeLost { .. }
             | Fault::SlowLink { .. } => links::set_impairment(hosts, &fault, true),
-            Fault::Reset { a, b } => hosts.network.reset_connection(index(a) as u32, index(b) as u32),
+            Fault::Reset { a, b } => hosts.reset_connection(cx, index(a), index(b)),
             Fault::SlowNode { n, by, .. } => hosts.all[index(n)].slow_inputs.0 += by,
             Fault::ReadFails { n, down } => {
                 hosts.crash(cx, index(n), DiskFate::KeepUnsynced, down);

@@ -5,6 +5,8 @@
 //! it directly. It does so when a process is first heard from, like a connection handshake, and then periodically.
 //! Periodic checks run only if the plan has faults or inexact clocks, so they cost nothing in other runs.
 //! A realistic run has the server's intervals, and each reading carries the true round trip.
+//!
+//! A closed connection is reported as soon as its end arrives, and a new one with the next message or check.
 
 use super::context::Context;
 use super::event::Event;
@@ -41,12 +43,51 @@ pub(crate) fn needs_heartbeats(plan: &Plan, steps: &PlanSteps) -> bool {
 impl Hosts {
     /// Handles a message from `peer`. On first contact with its process, reports its wall clock.
     pub(super) fn on_peer_contact(&mut self, cx: &mut Context, node: usize, peer: usize) {
+        if self.network.has_closing_sockets && self.are_connected(node, peer) {
+            self.reconnect(cx, node, peer);
+        }
+
         let process = Some(self.all[peer].generation);
         let is_new = self.peer_link(node, peer).is_some_and(|link| link.process != process);
         if is_new && self.are_connected(node, peer) {
             let link = self.peer_link(node, peer).expect("the entry was looked up above");
             (link.process, link.last_wall_clock_report) = (process, None);
             self.report_wall_clock(cx, node, peer, 0);
+        }
+    }
+
+    /// Resets the connection between two nodes.
+    pub(super) fn reset_connection(&mut self, cx: &mut Context, a: usize, b: usize) {
+        self.network.reset_connection(a as u32, b as u32);
+        self.close_connection(cx, a, b);
+        self.close_connection(cx, b, a);
+    }
+
+    /// Closes the connection from one machine to another, if the other can notice that.
+    pub(super) fn close_connection(&self, cx: &mut Context, from: usize, to: usize) {
+        let (peer, node) = (from as u32, to as u32);
+        let is_noticed = from != to && self.all[to].running().is_some() && !self.network.is_partitioned(peer, node);
+        if self.network.has_closing_sockets && is_noticed {
+            let closed = Event::Closed { node, generation: self.all[to].generation, peer };
+            cx.schedule_at(self.network.close_arrival(cx.now, peer, node), to, closed);
+        }
+    }
+
+    pub(super) fn on_closed(&mut self, cx: &mut Context, node: usize, peer: usize) {
+        let Some(link) = self.peer_link(node, peer) else { return };
+        link.is_closed = true;
+        self.feed_input(cx, node, Input::PeerLost { peer: NodeId(peer as u32 + 1) });
+        // The next check could come after the final requests, which must find every member connected.
+        if cx.now >= cx.plan.shape.phases.heal_at && self.are_connected(node, peer) {
+            self.reconnect(cx, node, peer);
+        }
+    }
+
+    /// Reports a new connection, if the last one was closed.
+    fn reconnect(&mut self, cx: &mut Context, node: usize, peer: usize) {
+        if let Some(link) = self.peer_link(node, peer).filter(|link| link.is_closed) {
+            (link.is_closed, link.missed_checks) = (false, 0);
+            self.feed_input(cx, node, Input::PeerBack { peer: NodeId(peer as u32 + 1) });
         }
     }
 
@@ -66,7 +107,7 @@ impl Hosts {
             link.missed_checks = if is_reachable { 0 } else { before.saturating_add(1) };
             let id = NodeId(peer as u32 + 1);
             if is_reachable {
-                if before >= unreachable_after {
+                if std::mem::take(&mut link.is_closed) || before >= unreachable_after {
                     self.feed_input(cx, node, Input::PeerBack { peer: id });
                 }
                 self.report_wall_clock(cx, node, peer, count);

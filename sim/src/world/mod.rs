@@ -280,6 +280,7 @@ impl World {
                     hosts.feed_input(cx, node as usize, input);
                 }
             }
+            Event::Closed { node, peer, .. } => hosts.on_closed(cx, node as usize, peer as usize),
             Event::CheckReachability { count } => hosts.check_reachability(cx, count),
             Event::Triggered { .. } | Event::TriggerEnds { .. } if phase.is_healed() => {}
             Event::Triggered { node, partition, ops, fault } => {

@@ -171,6 +171,7 @@ fn long_faults(theme: Theme, subjects: &Subjects, until: u64, rng: &mut Stream) 
         Theme::Quiet | Theme::Growth | Theme::Transfer | Theme::Flapping | Theme::Restore | Theme::DomainDown => {
             Vec::new()
         }
+        Theme::Overflow => Vec::new(),
         Theme::RegionCut | Theme::Backlog => vec![Fault::RegionCut { region, until }],
         Theme::DeadNode if rng.one_in(4) => vec![Fault::Pause { n: one, until }],
         Theme::RegionDown | Theme::DeadNode | Theme::LoneSurvivor | Theme::Pair => {
@@ -237,7 +238,7 @@ fn choose_incidents(theme: Theme, rng: &mut Stream) -> Vec<Incident> {
         Theme::LoneSurvivor => return vec![Incident::Restart],
         Theme::RegionCut => rng.pick(&[0, 1, 1, 1, 2, 2, 3]),
         Theme::RegionDown | Theme::DeadNode => rng.pick(&[0, 0, 1, 2]),
-        Theme::CutLink | Theme::SlowDisks | Theme::BadDisk => rng.pick(&[0, 0, 1]),
+        Theme::CutLink | Theme::SlowDisks | Theme::BadDisk | Theme::Overflow => rng.pick(&[0, 0, 1]),
     };
     let mut incidents = INCIDENTS.to_vec();
     rng.shuffle(&mut incidents);

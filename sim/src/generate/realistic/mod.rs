@@ -60,6 +60,8 @@ enum Theme {
     FullDisks,
     /// A distant replica is rebuilt from data that fills many windows, or takes seconds on its link.
     Transfer,
+    /// Bursts of writes overflow the send queues of a thin link.
+    Overflow,
     /// The link between two neighbours is cut, while chains span the regions.
     CutNeighbours,
     /// A member restarts before sibling writes are forwarded. The coordinator cannot reach it, or no other member can.
@@ -79,7 +81,7 @@ enum Theme {
 }
 
 /// Each theme, with its share of the runs and the numbers of regions that it can have.
-const THEMES: [(Theme, usize, &[u32]); 20] = [
+const THEMES: [(Theme, usize, &[u32]); 21] = [
     (Theme::Quiet, 7, &[1, 2, 2, 3, 3, 3]),
     (Theme::Growth, 1, &[3]),
     (Theme::RegionCut, 10, &[2, 2, 3]),
@@ -93,6 +95,7 @@ const THEMES: [(Theme, usize, &[u32]); 20] = [
     (Theme::BadDisk, 7, &[1, 1, 1, 2, 3]),
     (Theme::FullDisks, 4, &[1, 1, 1, 2]),
     (Theme::Transfer, 2, &[3]),
+    (Theme::Overflow, 2, &[2, 3]),
     (Theme::CutNeighbours, 1, &[2, 3]),
     (Theme::CutDelegate, 3, &[1]),
     (Theme::Flapping, 1, &[1]),
@@ -112,7 +115,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     };
     let cluster = cluster(theme, rng.pick(regions), options, rng);
     let bandwidths: &[u64] = match theme {
-        Theme::SlowMember => &[THIN_BANDWIDTH],
+        Theme::SlowMember | Theme::Overflow => &[THIN_BANDWIDTH],
         Theme::Transfer => &[THIN_BANDWIDTH, 12_500_000],
         _ => &[THIN_BANDWIDTH, 1_250_000, 12_500_000],
     };
@@ -138,6 +141,9 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         plan.shape.cluster.keyspaces.truncate(1);
         plan.shape.cluster.partitions = 32;
     }
+    if theme == Theme::Overflow {
+        plan.directives.push(WorkloadStep::SendQueue { bytes: rng.pick(&[4 << 10, 16 << 10]) }.into());
+    }
     let rng = &mut Stream::new(seed, Purpose::Realistic, 2);
     let focus = match theme {
         Theme::Restore => restore::generate(&mut plan, rng),
@@ -149,6 +155,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     }
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
     workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
+    super::sockets::generate(options, &mut plan);
     plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
     super::outages::add_steps(options, &mut plan);
     plan

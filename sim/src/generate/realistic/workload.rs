@@ -105,6 +105,11 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             let prefixes: &[&str] = if has_chain(&shape.cluster) { &["lww/{t}", "cas/{t}"] } else { &["lww/t"] };
             prefixes.iter().flat_map(|prefix| series(prefix, via, (START / 2, 50 * MS), 140, &value)).collect()
         }
+        Theme::Overflow => {
+            let value = Blob(vec![b'v'; 4_000].into());
+            let burst = |it: &KeyspacePlan| series(&format!("{}o", it.prefix), via, (START, 2 * MS), 16, &value);
+            shape.cluster.keyspaces.iter().flat_map(burst).collect()
+        }
         Theme::CutNeighbours => focus
             .iter()
             .flat_map(|&via| series(&format!("cas/{via}-"), via, (START + 200 * MS, 20 * MS), 6, &small))

@@ -45,6 +45,8 @@ pub(crate) struct Machine {
 pub(super) struct Conditions {
     pub(super) timeouts: Timeouts,
     pub(super) chain_members_min: u8,
+    /// Whether the cluster version lets members compare their disks.
+    pub(super) compares_disks: bool,
     pub(super) layout: Layout,
     /// The longest round trip within a region, and the longest one anywhere.
     pub(super) local_round_trip: u64,
@@ -89,6 +91,7 @@ impl Conditions {
             machines: Vec::new(),
             claims: Vec::new(),
             claims_since: 0,
+            compares_disks: false,
             since: 0,
             replicas_since: 0,
             were_slow: BTreeSet::new(),
@@ -128,7 +131,11 @@ impl Conditions {
     /// Returns whether `observer` must know that the disk of `node` is bad, once the conditions are stable.
     pub(super) fn avoids(&self, observer: usize, node: usize) -> bool {
         let are_members = [observer, node].iter().all(|&it| self.claims[it] == Service::Full);
-        self.is_bad(node) && self.is_fast(observer) && self.are_linked(observer, node) && are_members
+        self.is_bad(node)
+            && self.is_fast(observer)
+            && self.are_linked(observer, node)
+            && are_members
+            && self.compares_disks
     }
 
     pub(super) fn is_full(&self, node: usize) -> bool {

@@ -38,7 +38,7 @@ use crate::exemption::Exemption;
 use crate::keys::Keys;
 use crate::layout::Layout;
 use chain_links::ChainLinks;
-use conditions::{Conditions, LOG_SETTLE_TIME, SECOND, index, members};
+use conditions::{Conditions, LOG_SETTLE_TIME, REGIONAL_VERSION, SECOND, index, members};
 use costs::Costs;
 use domain_claims::DomainClaims;
 use positions::{NodePosition, SavedPositions};
@@ -175,6 +175,7 @@ impl ServiceLevelOracle {
             && (steps.slow_reads, steps.read_errors_per_million, steps.triggers.len()) == (None, None, 0)
             && (steps.layout.is_none() || has_documented_timing(shape))
             && steps.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
+            && steps.send_queue_bytes.is_none()
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;
         let mut progress = Progress::default();
@@ -384,6 +385,7 @@ impl ServiceLevelOracle {
         if self.latest.as_ref().is_some_and(|latest| latest.epoch() >= cluster.epoch()) {
             return Ok(());
         }
+        self.conditions.compares_disks = cluster.version() >= REGIONAL_VERSION;
         let Some(before) = self.latest.replace(cluster.clone()) else { return Ok(()) };
         let (conditions, stable_for) = (&self.conditions, at - self.conditions.since);
         let is_healthy = stable_for >= LOG_SETTLE_TIME + self.progress.readmission_delay(conditions)

@@ -25,7 +25,9 @@ impl ChainMinimumOracle {
             self.writes.insert(*request_id, *of);
         }
 
-        for (_, body) in check.sent() {
+        // A relay passes on what another head has decided.
+        let is_relayed = matches!(check.received(), Some((_, Body::Chain(ChainMessage::Answer { .. }))));
+        for (_, body) in check.sent().filter(|_| !is_relayed) {
             let Body::Chain(ChainMessage::Answer { request, answer }) = body else { continue };
             let (Some(chain), ChainAnswer::Done { .. }) = (self.writes.remove(request), answer) else { continue };
             let replicas = check.cluster.replicas(chain.group, chain.partition);

@@ -172,6 +172,8 @@ pub(crate) struct PeerLink {
     pub(in crate::world) process: Option<u32>,
     /// The number of consecutive checks that found the machine unreachable.
     pub(in crate::world) missed_checks: u8,
+    /// Whether the node was told of a closed connection, and not yet of a new one.
+    pub(in crate::world) is_closed: bool,
     /// When the node last received that machine's wall-clock reading, and how far ahead it was.
     pub(in crate::world) last_wall_clock_report: Option<(u64, i64)>,
 }

@@ -112,7 +112,7 @@ impl Hosts {
                 &shape.scheduler,
                 &steps.message_directives,
             )
-            .with_connections(steps.realistic.map(|it| it.region_bandwidth))
+            .with_connections(steps)
             .with_delays(steps.experiment.as_ref().map(|it| it.delays.clone())),
             bootstrap,
             config,

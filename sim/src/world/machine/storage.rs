@@ -328,6 +328,7 @@ impl Hosts {
             }
         }
         self.all[node].die(fate);
+        (0..self.len()).for_each(|peer| self.close_connection(cx, node, peer));
         self.all[node].stopped_at = cx.now;
         cx.observe(Observation::UnsyncedLost { node });
         cx.outputs.push(NodeOutput::Reset { node: node as u32 });

@@ -1,7 +1,8 @@
 //! Ordered connections with limited bandwidth, and the priorities of the server's send queue.
 //!
 //! A message waits for those of its own and of higher priority, and for one frame of a lower priority. Messages of one
-//! priority arrive in order. Nothing is dropped: the server's queue holds far more than a run sends.
+//! priority arrive in order. The server's queue holds far more than a run sends, so it overflows only if the plan sets a
+//! lower limit.
 
 use quorate_node::wire::{FRAME_BYTES_MAX, Priority};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,16 @@ pub(super) struct SendQueue {
 }
 
 impl SendQueue {
+    /// Returns the bytes that have not been sent at `now`.
+    pub(super) fn queued_bytes(&self, now: u64, bandwidth: u64) -> u64 {
+        self.busy_until[2].saturating_sub(now).saturating_mul(bandwidth) / 1_000_000
+    }
+
+    /// Returns the time by which all messages have arrived.
+    pub(super) fn drained_at(&self) -> u64 {
+        self.last_arrival.into_iter().fold(0, u64::max)
+    }
+
     /// Queues a message at `now`, and returns its arrival time. `bandwidth` is in bytes per second; 0 is unlimited.
     pub(super) fn push(&mut self, now: u64, (bytes, priority): (usize, Priority), bandwidth: u64, latency: u64) -> u64 {
         let time_for = |bytes: usize| (bytes as u64 * 1_000_000).checked_div(bandwidth).unwrap_or(0);

@@ -22,7 +22,7 @@ use crate::rng::{Purpose, SplitMix, Stream};
 use connections::SendQueue;
 use quorate_node::io::message::{Body, ChainMessage, OverlapMessage, ReplicaReply, ReplicaRequest};
 use quorate_node::wire::Priority;
-use quorate_traces::internal::MessageDelays;
+use quorate_traces::internal::{MessageDelays, PlanSteps};
 use quorate_traces::{Act, Directive, FaultKind, MessageName, NetworkPlan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -54,6 +54,9 @@ pub(crate) struct Network {
     delays: Arc<Option<MessageDelays>>,
     /// The bandwidth between regions, if the links are modelled as the server's connections.
     region_bandwidth: Option<u64>,
+    send_queue_bytes: Option<u64>,
+    /// Whether a reset or the end of a process is noticed at once.
+    pub(crate) has_closing_sockets: bool,
     scheduler_delay: Option<(u32, u64)>,
     links: Vec<Option<Box<Link>>>,
     directives_by_message: BTreeMap<MessageId, (Act, u64)>,
@@ -86,6 +89,8 @@ impl Network {
             layout,
             delays: Arc::default(),
             region_bandwidth: None,
+            send_queue_bytes: None,
+            has_closing_sockets: false,
             scheduler_delay,
             links: vec![None; (nodes * nodes) as usize],
             directives_by_message: BTreeMap::new(),
@@ -97,9 +102,14 @@ impl Network {
         network
     }
 
-    /// Models the links as the server's connections, if the bandwidth between regions is given.
-    pub(crate) fn with_connections(self, region_bandwidth: Option<u64>) -> Self {
-        Self { region_bandwidth, ..self }
+    /// Models the links as the server's connections, as far as the plan asks for it.
+    pub(crate) fn with_connections(self, steps: &PlanSteps) -> Self {
+        Self {
+            region_bandwidth: steps.realistic.map(|it| it.region_bandwidth),
+            send_queue_bytes: steps.send_queue_bytes,
+            has_closing_sockets: steps.has_closing_sockets,
+            ..self
+        }
     }
 
     pub(crate) fn with_delays(self, delays: Option<MessageDelays>) -> Self {
@@ -170,6 +180,7 @@ impl Network {
     /// all progress.
     pub(crate) fn heal(&mut self) {
         self.impairments.clear();
+        self.send_queue_bytes = None;
         (self.scheduler_delay, self.delays) = (None, Arc::default());
     }
 
@@ -226,7 +237,8 @@ impl Network {
         if let Some(between_regions) = self.region_bandwidth {
             let is_remote = self.layout.region(from) != self.layout.region(to);
             let limit = limit.into_iter().chain(Some(between_regions).filter(|&limit| is_remote && limit > 0)).min();
-            if impairments.blocking_fault(index).is_none() {
+            is_full = self.send_queue_bytes.is_some_and(|max| link.queue.queued_bytes(now, limit.unwrap_or(0)) > max);
+            if !is_full && impairments.blocking_fault(index).is_none() {
                 at = link.queue.push(now, (bytes, priority), limit.unwrap_or(0), at - now);
             }
         } else if let Some(limit) = limit {
@@ -246,7 +258,10 @@ impl Network {
             delivery.cause = Some(FaultKind::SlowLink);
         }
         if is_full {
-            delivery = DeliveryOutcome { cause: delivery.cause, ..DeliveryOutcome::default() };
+            delivery = DeliveryOutcome {
+                cause: delivery.cause.or(self.send_queue_bytes.and(Some(FaultKind::Throttle))),
+                ..DeliveryOutcome::default()
+            };
         } else {
             impairments.apply(&mut delivery, (kind, bytes), &mut rng, now);
         }
@@ -279,6 +294,14 @@ impl Network {
                 link.counts_at_reset.copy_from_slice(&link.counts);
             }
         }
+    }
+
+    /// Returns the time at which `to` reads the end of a connection that `from` closes now. It follows the data on an
+    /// ordered link.
+    pub(crate) fn close_arrival(&self, now: u64, from: u32, to: u32) -> u64 {
+        let link = self.links[self.link(from, to) as usize].as_ref();
+        let drained_at = link.map_or(0, |link| link.last_arrival.max(link.queue.drained_at()));
+        drained_at.max(now + self.penalty(from, to)) + 1
     }
 
     /// Returns whether the message was sent before the last reset of its connection.

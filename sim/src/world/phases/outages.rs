@@ -9,11 +9,13 @@
 use super::replicas::{SMALL_RECORD_BYTES, has_room_for_sibling};
 use crate::exemption::Exemption;
 use crate::history::Ending;
-use crate::oracle::{ELECTION_BOUND_TIMEOUTS, Guarantee, Observation, node_id_at};
+use crate::oracle::election::ELECTION_BOUND_TIMEOUTS;
+use crate::oracle::{Guarantee, Observation, node_id_at};
 use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
+
 use quorate_node::Node;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::cluster::availability::{failures_without, keyspace_health};
@@ -154,10 +156,10 @@ impl Outage {
     fn may_exceed_hint_quota(&self, cx: &Context, hosts: &Hosts, service: &ConfigService, key: usize) -> bool {
         let (info, quota) = (&cx.keys[key], cx.plan.shape.patience.hint_bytes_max as usize);
         let replicas = service.available_replica_count(&info.key, |replica| self.healthy.contains(&replica));
-        let mut nodes = self.healthy.iter().filter_map(|&member| node_at(hosts, member));
-        info.keyspace.sloppy
-            && replicas < info.keyspace.w.into()
-            && nodes.any(|node| node.hint_usage().0 + info.key.bytes().len() + SMALL_RECORD_BYTES > quota)
+        let mut used = self.healthy.iter().filter_map(|&member| Some(node_at(hosts, member)?.hint_usage().0));
+
+        let is_full = |bytes: usize| bytes + info.key.bytes().len() + SMALL_RECORD_BYTES > quota;
+        info.keyspace.sloppy && replicas < info.keyspace.w.into() && used.any(is_full)
     }
 
     fn guarantee(&self) -> Guarantee {

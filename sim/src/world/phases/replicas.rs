@@ -8,7 +8,7 @@ use crate::world::probes::chain_log;
 use crate::world::service::ConfigService;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Versions;
-use quorate_node::types::row::RowRange;
+use quorate_node::types::row::{RowKind, RowRange};
 use quorate_node::types::time::{Duration, WallTime};
 use quorate_node::types::version::{Hlc, Record};
 use quorate_traces::LastReads;
@@ -135,5 +135,8 @@ pub(super) fn has_room_for_sibling(cx: &Context, hosts: &Hosts, service: &Config
                 && record.encoded_bytes() <= SMALL_RECORD_BYTES
         }
     };
-    final_records(cx, hosts, service, key).iter().filter_map(|(_, record)| *record).all(has_room)
+    let row = cx.keys[key].row();
+    let hint = RowRange { kind: RowKind::Hint, ..row.range }.row(row.key);
+    let on_fallbacks = hosts.all.iter().filter_map(|host| host.tree().record(&hint));
+    final_records(cx, hosts, service, key).iter().filter_map(|(_, record)| *record).chain(on_fallbacks).all(has_room)
 }
