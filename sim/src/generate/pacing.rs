@@ -6,6 +6,7 @@
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::{Purpose, Stream};
+use crate::world::machine::host::HUNG_DISK_LATENCY;
 use quorate_traces::{Fault, Plan, Shape};
 
 const UNPACED_ONE_IN: u64 = 16;
@@ -82,6 +83,7 @@ pub(super) fn thin_out(options: &GenerateOptions, plan: &mut Plan) {
     for record in &mut plan.faults {
         match &mut record.fault {
             Fault::Flap { period, until, .. } => *period = (*period).max(until.saturating_sub(record.at) / FLAPS),
+            Fault::SlowDisk { by: HUNG_DISK_LATENCY.., .. } => {}
             // The run waits for the last delayed message and the last slow write.
             Fault::Replay { within: delay, .. } | Fault::SlowDisk { by: delay, .. } => *delay = (*delay).min(length),
             _ => {}

@@ -130,6 +130,7 @@ struct ProcessOracles {
     chain_state: chain_state::ChainStateOracle,
     chain_minimum: chain_minimum::ChainMinimumOracle,
     moves: moves::MoveOracle,
+    faulty_disks: Vec<NodeId>,
 }
 
 /// The node whose step is checked, and what is known about the rest of the run.
@@ -143,6 +144,8 @@ struct Check<'a> {
     input: Option<&'a Input>,
     effects: &'a [Effect],
     has_forced_recovery: bool,
+    /// The disks that the node has taken for faulty before or after this step.
+    faulty_disks: Vec<NodeId>,
     violations: RefCell<&'a mut ViolationSink>,
 }
 
@@ -213,7 +216,11 @@ impl Oracles {
         let input = input.filter(|_| foreign.is_none());
         let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
         let has_forced_recovery = recovery.has_begun();
-        let check = &Check { id, view, cluster, keys, durable, input, effects, has_forced_recovery, violations };
+        let known = &mut processes[view.index].faulty_disks;
+        let mut faulty_disks = std::mem::replace(known, view.node.write_limits().faulty_disks);
+        faulty_disks.extend_from_slice(known);
+        let check =
+            &Check { faulty_disks, id, view, cluster, keys, durable, input, effects, has_forced_recovery, violations };
         let nodes = processes.len();
         let is_any_disk_damaged = || (0..nodes).any(|node| wal_loss.is_damaged(node));
         let process = &mut processes[view.index];
@@ -287,7 +294,7 @@ impl Oracles {
 impl<'a> Check<'a> {
     /// Returns whether the node takes a member's disk for faulty. `disk-readiness` checks that view itself.
     fn knows_faulty_disk(&self, member: NodeId) -> bool {
-        self.view.node.write_limits().faulty_disks.contains(&member)
+        self.faulty_disks.contains(&member)
     }
 
     /// Checks one rule. `problem` continues a sentence that starts with the node's name.
