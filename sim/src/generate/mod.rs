@@ -288,7 +288,8 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     if (has_operator || is_long(seed)) && scenario == Scenario::Default && options.is_unrestricted() {
         return generate_with_operator(seed, options);
     }
-    let needs_raft = options.scenario == Scenario::Default;
+    // A server always has a Raft log. A host that embeds the core may commit changes itself, as one scenario does.
+    let needs_raft = options.scenario == Scenario::Default && scenario != Scenario::ReplaceHome;
     let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() }, needs_raft);
     Plan { scenario: options.scenario.name().to_owned(), ..plan }
 }

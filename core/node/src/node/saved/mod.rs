@@ -158,7 +158,6 @@ pub fn decode_recorded(bytes: &[u8]) -> Option<Node> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Role;
     use crate::types::codec::encoded_size;
     use crate::types::config::{BootstrapConfig, Config, Member};
     use crate::types::id::ClusterId;
