@@ -56,7 +56,7 @@ fn different_seeds_give_different_digests() {
 
 #[test]
 fn plan_runs_identically_after_trace_round_trip() {
-    for seed in 0..scaled(2, 40) {
+    for seed in 0..scaled(6, 40) {
         let plan = generate(seed, &GenerateOptions::default());
         let report = run(&plan);
         let trace = PlanTrace {
@@ -109,7 +109,7 @@ fn grouping_messages_and_completions_changes_nothing() {
     use quorate_node::Input;
 
     let (mut grouped_messages, mut grouped_completions) = (0, 0);
-    for seed in 0..scaled(2, 40) {
+    for seed in 0..scaled(6, 40) {
         let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
         let [mut single, mut grouped] = [(); 2].map(|()| quorate_core::internal::unwrap_node(trace.start.clone()));

@@ -3,10 +3,9 @@
 use super::GenerateOptions;
 use super::chains::is_permanent_damage;
 use crate::rng::{Purpose, Stream};
-use crate::world::machine::host::HUNG_DISK_LATENCY;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
-use quorate_traces::internal::{OutageKind, OutagePlan};
+use quorate_traces::internal::{HUNG_DISK_LATENCY, OutageKind, OutagePlan};
 use quorate_traces::{Fault, FaultKind, Plan, WorkloadStep};
 
 const KINDS: [(OutageKind, FaultKind); 3] = [

@@ -6,7 +6,7 @@
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::{Purpose, Stream};
-use crate::world::machine::host::HUNG_DISK_LATENCY;
+use quorate_traces::internal::HUNG_DISK_LATENCY;
 use quorate_traces::{Fault, Plan, Shape};
 
 const UNPACED_ONE_IN: u64 = 16;

@@ -149,7 +149,7 @@ impl WorkloadProfile {
         if self.empty_values && rng.one_in(4) {
             return Blob::text("");
         }
-        if generated.large_values && rng.one_in(8) {
+        if generated.large_values && rng.one_in(6) {
             let fill = rng.below(256) as u8;
             let length = rng.pick(&[70_000, 300_000, 1 << 20, 1 << 20]);
             return Blob(vec![fill; length].into());

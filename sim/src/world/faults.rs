@@ -3,7 +3,7 @@
 use super::context::Context;
 use super::event::Event;
 use super::links;
-use super::machine::host::{HUNG_DISK_LATENCY, PendingCrash, Process};
+use super::machine::host::{PendingCrash, Process};
 use super::machine::hosts::Hosts;
 use crate::audit::ActiveFaults;
 use crate::exemption::Exemption;
@@ -13,6 +13,7 @@ use quorate_node::Input;
 use quorate_node::storage::wal::{Disk, DiskError};
 use quorate_node::types::id::{GroupId, LogPosition, NodeId, PartitionId};
 use quorate_node::types::row::{Row, RowKind, RowRange};
+use quorate_traces::internal::HUNG_DISK_LATENCY;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

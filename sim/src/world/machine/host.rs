@@ -27,9 +27,6 @@ use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A slow disk with at least this latency completes nothing until its fault ends.
-pub(crate) const HUNG_DISK_LATENCY: u64 = 60_000_000;
-
 /// A simulated machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Host {

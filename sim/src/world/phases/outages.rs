@@ -15,7 +15,6 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
-
 use quorate_node::Node;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::cluster::availability::{failures_without, keyspace_health};

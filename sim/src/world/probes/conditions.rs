@@ -2,10 +2,11 @@
 
 use crate::oracle::{Machine, Observation, ServiceEvent};
 use crate::world::context::Context;
-use crate::world::machine::host::{HUNG_DISK_LATENCY, Host};
+use crate::world::machine::host::Host;
 use crate::world::machine::hosts::Hosts;
 use quorate_node::Service;
 use quorate_traces::Latency;
+use quorate_traces::internal::HUNG_DISK_LATENCY;
 
 impl Hosts {
     /// Reports the state of every machine. Must follow each event that can change it.
