@@ -155,10 +155,20 @@ fn verify_cluster(commit: &str, prefixes: &[&str]) {
         let held = fixture.expected.held_by(name);
         poll(|| if own_keys(node).is_superset(&held) { Ok(()) } else { Err(format!("{name} has lost keys")) });
     }
+
+    // n1 and n3 share a zone, so replicas move off them once a leader has seen all four. Until then, only three run.
+    let restart = |nodes: &mut Vec<Node>, names: [&str; 3]| {
+        nodes.clear();
+        nodes.extend(names.map(|name| fixture.start(name)));
+    };
+    restart(&mut nodes, ["n1", "n2", "n3"]);
+    nodes[0].wait_for_log(r#""ev":"hint.replayed","peer":"n3""#);
+    restart(&mut nodes, ["n2", "n3", "n4"]);
+
     // Anti-entropy is off and nothing has been read, so only the stored hints can deliver these.
-    let (late, hinted) = (fixture.start("n3"), fixture.expected.hinted_for("n3"));
-    poll(|| if own_keys(&late).is_superset(&hinted) { Ok(()) } else { Err("hints were not replayed".to_owned()) });
-    nodes.insert(2, late);
+    let hinted = fixture.expected.hinted_for("n3");
+    poll(|| if own_keys(&nodes[1]).is_superset(&hinted) { Ok(()) } else { Err("hints were not replayed".to_owned()) });
+    nodes.insert(0, fixture.start("n1"));
     verify_across_restart(&fixture, nodes, prefixes);
 }
 
