@@ -118,7 +118,10 @@ impl Coordinator {
         let partition = PartitionRef::new(pending.group, pending.partition);
         let is_sloppy = pending.is_sloppy;
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
-        let unanswered: Vec<NodeId> = tally.unfilled().filter(|&replica| tally.counts_toward_quorum(replica)).collect();
+        let mut unanswered: Vec<NodeId> =
+            tally.unfilled().filter(|&replica| tally.counts_toward_quorum(replica)).collect();
+        // There may be too few fallbacks for all, and the others may only be late.
+        unanswered.sort_by_key(|replica| !cx.shared.faulty_disks.contains(*replica));
         let is_any_added = is_sloppy && add_fallbacks(cx, partition, tally, &unanswered);
         sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");
         is_any_added

@@ -32,7 +32,10 @@ impl Raft {
     /// whether it did. A voter with a faulty disk stays silent, so that it is replaced.
     pub(super) fn acknowledge_early(&self, cx: &mut Context<'_>, leader: NodeId, sent: Instant) -> bool {
         let is_held_up = !self.log.is_durable() && self.log.is_vote_durable() && slow_write_time(cx).is_some();
-        if !is_held_up || cx.shared.has_faulty_disk() {
+        // The answer promises not to vote for a while, so it must not overtake a vote.
+        let has_vote =
+            || self.deferred.iter().any(|(_, it)| matches!(it, ConfigLogMessage::Vote { is_given: true, .. }));
+        if !is_held_up || has_vote() || cx.shared.has_faulty_disk() {
             return false;
         }
         sometimes!(cx, "follower: the leader is answered during a slow write");
