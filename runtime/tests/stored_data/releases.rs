@@ -163,8 +163,10 @@ fn verify_cluster(commit: &str, prefixes: &[&str]) {
     };
     restart(&mut nodes, ["n1", "n2", "n3"]);
     nodes[0].wait_for_log(r#""ev":"hint.replayed","peer":"n3""#);
-    // A listing waits until n3 has rejoined its chains, some of which have no other member than n1.
-    own_keys(&nodes[2]);
+    // A listing waits until n3 has rejoined its chains. It needs n1 for that in this fixture, and n4 in the others.
+    if commit == "c59d46f" {
+        own_keys(&nodes[2]);
+    }
     restart(&mut nodes, ["n2", "n3", "n4"]);
 
     // Anti-entropy is off and nothing has been read, so only the stored hints can deliver these.
