@@ -79,6 +79,9 @@ struct PointCoverage {
     hits: u64,
     #[serde(rename = "under")]
     faults_by_role: [FaultKindMask; 3],
+    /// The number of runs that reached it.
+    #[serde(default)]
+    runs: u64,
 }
 
 /// The fault and coverage counts of one or more runs.
@@ -137,12 +140,13 @@ impl Audit {
     }
 
     pub(crate) fn record_hit(&mut self, point: Cow<'static, str>) {
-        self.points.entry(point).or_default().hits += 1;
+        self.record_hit_in_situation(point, Role::Member, 0);
     }
 
     pub(crate) fn record_hit_in_situation(&mut self, point: Cow<'static, str>, role: Role, faults: FaultKindMask) {
         let coverage = self.points.entry(point).or_default();
         coverage.hits += 1;
+        coverage.runs = 1;
         coverage.faults_by_role[role as usize] |= faults;
     }
 
@@ -179,6 +183,7 @@ impl Audit {
         for (point, added) in &other.points {
             let own = self.points.entry(point.clone()).or_default();
             own.hits += added.hits;
+            own.runs += added.runs;
             own.faults_by_role.iter_mut().zip(added.faults_by_role).for_each(|(own, added)| *own |= added);
         }
     }
@@ -235,6 +240,11 @@ impl Audit {
 /// Returns how often each kind of event happened during each activity, as (activity, event, count).
 pub fn pair_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
     audit.pairs.cells()
+}
+
+/// Returns each coverage point with the number of runs that reached it.
+pub fn coverage_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+    Audit::all_coverage_points().map(|point| (point, audit.points.get(point).map_or(0, |coverage| coverage.runs)))
 }
 
 /// Returns each guarantee with the number of runs that checked it.

@@ -116,6 +116,8 @@ exemptions! {
     Settling "settling" Stated counted,
     /// A request that stores a value, or may write one back, needs a quorum of disks with space.
     FullReplicas "full-replicas" Stated counted,
+    /// The first value that meets a full chain member waits for its exclusion, which may take two election timeouts.
+    FullChainMember "full-chain-member" Stated counted,
     /// A node whose clock is off, or was until just now, need not take part in requests that use timestamps.
     WrongClock "wrong-clock" Stated counted,
     /// A chain need not serve if more than one link is cut among the members that are still connected.
@@ -138,6 +140,8 @@ exemptions! {
 
     /// Single requests have no deadline in runs with lossy links, full send queues, read errors, slow reads, triggers or an operator.
     UnmeasuredFaults "unmeasured-faults" ModelGap fixed,
+    /// A new hint restarts the deadline of its target's hints, and moves and voter changes have no deadline while a link is cut.
+    LapsedDeadlines "lapsed-deadlines" ModelGap fixed,
     /// Damage to a tree is a range of rows, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.

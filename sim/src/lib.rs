@@ -80,7 +80,7 @@ pub use world::machine::disk;
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::{exemption_counts, guarantee_counts, pair_counts};
+    pub use crate::audit::{coverage_counts, exemption_counts, guarantee_counts, pair_counts};
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::export::export_history;

@@ -75,6 +75,8 @@ pub(crate) enum Purpose {
     Realistic = 29,
     /// Plan generation: hung disks, the minimum of chains, and the outages at the end of a run.
     Outages = 32,
+    /// Plan generation: repeated incidents.
+    Incidents = 33,
 }
 
 /// An independent stream of random numbers.

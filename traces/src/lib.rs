@@ -67,9 +67,6 @@ pub mod internal {
     pub use crate::step_encoding::PlanSteps;
     pub use crate::workload::{OutageKind, OutagePlan, RealisticPlan};
 
-    /// A [`crate::Fault::SlowDisk`] with at least this latency completes nothing until it ends.
-    pub const HUNG_DISK_LATENCY: u64 = 60_000_000;
-
     /// Starts a trace with a snapshot of `node`.
     pub fn start_node_trace(node: &quorate_node::Node) -> crate::NodeTrace {
         crate::NodeTrace::new(&quorate_core::internal::wrap_node(node.clone()), "")

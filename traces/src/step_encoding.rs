@@ -62,6 +62,10 @@ pub struct PlanSteps {
     pub chain_members_min: Option<u8>,
     /// See [`WorkloadStep::Outage`].
     pub outages: Vec<OutagePlan>,
+    /// See [`WorkloadStep::DisksHangFrom`].
+    pub disks_hang_from: Option<u64>,
+    /// See [`WorkloadStep::DownAfter`].
+    pub down_after: Option<u64>,
 }
 
 impl PlanSteps {
@@ -81,6 +85,11 @@ impl PlanSteps {
         steps
     }
 
+    /// Returns the nodes' `cluster.down_after` in microseconds, or 0 if it is off.
+    pub fn down_after(&self) -> u64 {
+        self.down_after.or(self.realistic.map(|settings| settings.down_after)).unwrap_or(0)
+    }
+
     /// Returns whether there are neither operator steps nor directives for messages.
     pub fn is_workload_only(&self) -> bool {
         self.operator.is_empty() && self.message_directives.is_empty()
@@ -89,6 +98,8 @@ impl PlanSteps {
     fn add_workload_step(&mut self, step: WorkloadStep) {
         match step {
             WorkloadStep::ChainMembersMin(members) => self.chain_members_min = self.chain_members_min.or(Some(members)),
+            WorkloadStep::DownAfter(micros) => self.down_after = self.down_after.or(Some(micros)),
+            WorkloadStep::DisksHangFrom(micros) => self.disks_hang_from = self.disks_hang_from.or(Some(micros)),
             WorkloadStep::Outage(outage) => self.outages.push(outage),
             WorkloadStep::Strict(name) => self.strict.push(name),
             WorkloadStep::Scan(scan) => self.scans.push(scan),

@@ -81,6 +81,12 @@ pub enum WorkloadStep {
     /// At the end of the run a member fails for good, and the others must serve as the status and `can-stop` claim.
     #[doc(hidden)]
     Outage(OutagePlan),
+    /// The nodes have this `cluster.down_after`, in microseconds. It takes the place of that of a [`RealisticPlan`].
+    #[doc(hidden)]
+    DownAfter(u64),
+    /// A disk that a fault slows down by this many microseconds or more completes nothing until that fault ends.
+    #[doc(hidden)]
+    DisksHangFrom(u64),
 }
 
 /// A failure that never heals.
@@ -241,7 +247,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 18] = [
+    pub(crate) const FIELDS: [&str; 20] = [
         "finalize",
         "scan",
         "transaction",
@@ -260,6 +266,8 @@ impl WorkloadStep {
         "send-queue",
         "chain-members-min",
         "outage",
+        "down-after",
+        "disks-hang-from",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -278,6 +286,8 @@ impl WorkloadStep {
             | Self::ClosingSockets {}
             | Self::SendQueue { .. }
             | Self::ChainMembersMin(_)
+            | Self::DownAfter(_)
+            | Self::DisksHangFrom(_)
             | Self::WrongIds { .. }
             | Self::NewestReads { .. }
             | Self::ReadErrors { .. } => Some(0),
@@ -316,6 +326,8 @@ impl std::fmt::Display for WorkloadStep {
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
             Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
+            Self::DownAfter(micros) => write!(f, "replicas move off a member that is down for {micros} µs"),
+            Self::DisksHangFrom(micros) => write!(f, "a disk that is slower by {micros} µs hangs"),
             Self::Outage(outage) => write!(f, "at the end, {outage}"),
             Self::Strict(name) => write!(f, "the exemption {} is turned off", name.escape_debug()),
             Self::ClosingSockets {} => f.write_str("peers notice a crash or a reset at once"),

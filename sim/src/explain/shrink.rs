@@ -315,10 +315,10 @@ fn keeps_operator(before: &Plan, after: &Plan) -> bool {
     nodes.all(|node| node.0 <= after.shape.cluster.machines()) && steps.is_empty() == before.operator_steps().is_empty()
 }
 
-/// Returns whether a realistic plan stays one, on the same machines. Its timeouts are not meant for the other model of the network.
+/// Returns whether a plan keeps its machines. Its timeouts are not meant for another model of the network or the disks.
 fn keeps_hardware(before: &Plan, after: &Plan) -> bool {
     let [before, after] = [before, after].map(|plan| PlanSteps::decode(&plan.directives));
-    (before.realistic, before.layout) == (after.realistic, after.layout)
+    (before.realistic, before.layout, before.disks_hang_from) == (after.realistic, after.layout, after.disks_hang_from)
 }
 
 fn has_valid_scans(plan: &Plan) -> bool {

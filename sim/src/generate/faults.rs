@@ -89,6 +89,11 @@ fn stale_incarnation_replies(
     plan.faults.push(FaultRecord { at: from.min(at), fault: replay });
     plan.faults.push(FaultRecord { at, fault: Fault::Wipe { n, down: rng.log_uniform(100, 5_000) } });
     plan.ops.iter_mut().filter(|_| !rng.one_in(4)).for_each(|op| op.via = n);
+
+    // The moves then lose one of their replicas.
+    if let Some(service) = plan.shape.service.as_mut().filter(|service| !service.proposes) {
+        service.at = at.saturating_sub(1);
+    }
 }
 
 /// Generates moves that cannot finish: all record transfers are dropped, but other messages arrive. One node is

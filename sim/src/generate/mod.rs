@@ -24,6 +24,7 @@ mod faults;
 mod gc;
 mod gossip;
 mod hints;
+mod incidents;
 mod large_counters;
 mod load;
 mod operations;
@@ -250,6 +251,12 @@ impl GenerateOptions {
         self.nodes.is_none() && self.ops.is_none() && FaultKind::ALL.iter().all(|kind| self.allows(*kind))
     }
 
+    /// Returns the options of a default run whose script decides which disks are lost.
+    fn without_disk_damage(&self) -> Self {
+        let faults = self.faults.iter().copied().filter(|kind| !chains::is_permanent_damage(*kind)).collect();
+        Self { scenario: Scenario::Default, faults, ..self.clone() }
+    }
+
     fn allows(&self, kind: FaultKind) -> bool {
         self.scenario.allows(kind) && self.faults.contains(&kind)
     }
@@ -272,6 +279,9 @@ const OPERATIONS_ONE_IN: u64 = 12;
 /// One in this many is a long run with operator steps and GC.
 const LONG_ONE_IN: u64 = 16;
 
+/// One in this many of the others is a series of incidents.
+const INCIDENTS_ONE_IN: u64 = 6;
+
 /// One in this many default seeds runs the server's default settings on realistic hardware.
 const REALISTIC_ONE_IN: u64 = 12;
 
@@ -288,6 +298,10 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     if (has_operator || is_long(seed)) && scenario == Scenario::Default && options.is_unrestricted() {
         return generate_with_operator(seed, options);
     }
+    let has_incidents = Stream::new(seed, Purpose::Incidents, 0).one_in(INCIDENTS_ONE_IN);
+    if has_incidents && scenario == Scenario::Default && options.is_unrestricted() {
+        return generate_incidents(seed, options);
+    }
     // A server always has a Raft log. A host that embeds the core may commit changes itself, as one scenario does.
     let needs_raft = options.scenario == Scenario::Default && scenario != Scenario::ReplaceHome;
     let plan = generate_scenario(seed, &GenerateOptions { scenario, ..options.clone() }, needs_raft);
@@ -296,19 +310,26 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
 
 /// Generates a default plan with operator steps, whether or not [`generate`] would give them to `seed`.
 pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
-    // The operator's steps decide which disks are lost.
-    let faults = options.faults.iter().copied().filter(|kind| !chains::is_permanent_damage(*kind)).collect();
-    let options = &GenerateOptions { scenario: Scenario::Default, faults, ..options.clone() };
+    let options = &options.without_disk_damage();
     let rng = &mut Stream::new(seed, Purpose::Operations, 1);
     let features = Features::choose(seed, options);
     let features = if is_long(seed) { features.with_gc() } else { features };
-    let mut plan = fill_shape(seed, options, features, operations::shape(seed, options, rng));
+    let mut plan = fill_shape(seed, options, features, operations::shape(seed, options, &[3, 3, 4, 5], 0, rng));
     operations::add_steps(&mut plan, is_long(seed), rng);
     features.add_steps(options, &mut plan);
-    slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
-    read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
-    triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
-    outages::add_steps(options, &mut plan);
+    add_last_steps(options, &mut plan);
+    plan
+}
+
+fn generate_incidents(seed: u64, options: &GenerateOptions) -> Plan {
+    let options = &options.without_disk_damage();
+    let rng = &mut Stream::new(seed, Purpose::Incidents, 1);
+    let features = Features::choose(seed, options).with_version2();
+
+    let mut plan = fill_shape(seed, options, features, incidents::shape(seed, options, rng));
+    incidents::generate(&mut plan, rng);
+    features.add_steps(options, &mut plan);
+    add_last_steps(options, &mut plan);
     plan
 }
 
@@ -341,11 +362,17 @@ fn generate_scenario(seed: u64, options: &GenerateOptions, needs_raft: bool) -> 
     }
     features.add_steps(options, &mut plan);
     chains::overfill_client_table(options, &mut plan, &mut Stream::new(seed, Purpose::Chains, 1));
-    slow_reads::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
-    read_errors::generate(options, &mut plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
-    triggers::generate(options, &mut plan, &mut Stream::new(seed, Purpose::Triggers, 0));
-    outages::add_steps(options, &mut plan);
+    add_last_steps(options, &mut plan);
     plan
+}
+
+/// Adds the steps that depend on all faults and operations of a plan.
+fn add_last_steps(options: &GenerateOptions, plan: &mut Plan) {
+    let seed = plan.shape.seed;
+    slow_reads::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
+    read_errors::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
+    triggers::generate(options, plan, &mut Stream::new(seed, Purpose::Triggers, 0));
+    outages::add_steps(options, plan);
 }
 
 /// Generates the workload and the faults for a shape.

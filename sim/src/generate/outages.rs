@@ -5,8 +5,11 @@ use super::chains::is_permanent_damage;
 use crate::rng::{Purpose, Stream};
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
-use quorate_traces::internal::{HUNG_DISK_LATENCY, OutageKind, OutagePlan};
+use quorate_traces::internal::{OutageKind, OutagePlan};
 use quorate_traces::{Fault, FaultKind, Plan, WorkloadStep};
+
+/// The latency of a slow disk that [`add_hang_step`] turns into a hang.
+pub(super) const HUNG_DISK_LATENCY: u64 = 60_000_000;
 
 const KINDS: [(OutageKind, FaultKind); 3] = [
     (OutageKind::Stop, FaultKind::Crash),
@@ -26,8 +29,16 @@ pub(super) fn hang_disks(plan: &mut Plan) {
     }
 }
 
+/// Must run once the plan has all its faults.
+pub(super) fn add_hang_step(plan: &mut Plan) {
+    if plan.faults.iter().any(|record| matches!(record.fault, Fault::SlowDisk { by: HUNG_DISK_LATENCY.., .. })) {
+        plan.directives.push(WorkloadStep::DisksHangFrom(HUNG_DISK_LATENCY).into());
+    }
+}
+
 /// Adds the steps to a plan that is otherwise complete.
 pub(super) fn add_steps(options: &GenerateOptions, plan: &mut Plan) {
+    add_hang_step(plan);
     if options.scenario.fails_on_purpose() {
         return;
     }

@@ -3,10 +3,10 @@
 //! Both are drawn independently, so a run could last hundreds of election timeouts and consist mostly of idle
 //! heartbeats. Most runs are therefore shortened, with all their operations and faults. The others keep those ratios.
 
+use super::outages::HUNG_DISK_LATENCY;
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::{Purpose, Stream};
-use quorate_traces::internal::HUNG_DISK_LATENCY;
 use quorate_traces::{Fault, Plan, Shape};
 
 const UNPACED_ONE_IN: u64 = 16;

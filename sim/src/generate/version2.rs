@@ -24,6 +24,10 @@ impl Features {
         Self { seed, is_enabled, has_scans: is_enabled && !rng.one_in(3), has_gc: is_enabled && rng.one_in(2) }
     }
 
+    pub(super) fn with_version2(self) -> Self {
+        Self { is_enabled: true, ..self }
+    }
+
     pub(super) fn with_gc(self) -> Self {
         Self { is_enabled: true, has_gc: true, ..self }
     }

@@ -119,6 +119,12 @@ impl DurabilityOracle {
         dropped
     }
 
+    /// Returns the keys that the oldest waiting operation of `node` drops.
+    pub(crate) fn next_dropped(&self, node: usize) -> impl Iterator<Item = usize> {
+        let writes = self.logs[node].waiting.front().into_iter().flatten();
+        writes.filter(|(_, written)| matches!(written, KeyWrite::ReplicaDropped)).map(|(key, _)| *key as usize)
+    }
+
     pub(crate) fn on_purged(&mut self, key: usize, tombstone: &Summary) {
         for node in 0..self.nodes {
             self.disks[key * self.nodes + node].purged.join(tombstone);

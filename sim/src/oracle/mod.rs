@@ -271,7 +271,7 @@ impl Oracles {
             rollbacks: Rollbacks::default(),
             is_over: false,
             checked: InvariantSet::default(),
-            steps: StepOracles::new(nodes, steps.realistic.map_or(0, |settings| settings.down_after)),
+            steps: StepOracles::new(nodes, steps.down_after()),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
             dots: DotOracle::new(keys),

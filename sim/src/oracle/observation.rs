@@ -176,6 +176,8 @@ pub(crate) enum Observation<'a> {
     RangeDeleted { node: usize, operation: usize, keys: &'a [u32] },
     /// A full disk has refused every operation that was not durable, and has written none of them.
     UnsyncedRefused { node: usize },
+    /// A write-off has dropped its rows, although the other steps of its operation wait for a read.
+    WriteOffStalled { node: usize },
     /// A node has lost everything that was not durable.
     UnsyncedLost { node: usize },
     /// A node's storage reports that it assigned a write's dot, and the versions it now holds for the key.

@@ -189,6 +189,8 @@ guarantees! {
     SafeShrink "safe-shrink" WholeCopies ["O07", "DA01"],
     /// The rebalancer takes no member over its limit on concurrent moves.
     MoveLimit "move-limit" NoStorm ["RU05"],
+    /// The leader starts a move only for a reason that the manual gives, and aborts none whose target may still return.
+    MoveRestraint "move-restraint" NoFlapping ["RS01", "RS02", "RS03", "RS04"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
     ValidSettings "valid-settings" OneOrder [],
 
@@ -264,6 +266,8 @@ guarantees! {
     TimestampRenewal "timestamp-renewal" Available ["J01"],
     /// A write is not forwarded to a silent replica while another answers.
     DelegateChoice "delegate-choice" Available ["Z06"],
+    /// A read does not write back a result that its whole quorum has returned.
+    NeedlessWriteBack "needless-write-back" NoStorm ["RS07"],
     /// A client ID that no node has issued is refused.
     ClientIdCheck "client-id-check" Available [],
     /// A write never gets the result of another write with the same request ID.
@@ -324,6 +328,8 @@ guarantees! {
     PeerCatchUp "peer-catch-up" Liveness ["C10", "I09"],
     /// A leader adds only voters that it has heard from, and removes one only if a majority of the rest is up to date.
     VoterChange "voter-change" Liveness ["C22", "C23"],
+    /// The leader replaces a voter only after 30 s of silence, and not if that gives another region the majority.
+    VoterRestraint "voter-restraint" NoFlapping ["RS05", "RS06"],
     /// A member with an intact disk is not fenced, unless it is removed.
     JustifiedFencing "justified-fencing" Liveness [],
     /// A connected majority of voters elects a leader within a bounded time.

@@ -113,6 +113,7 @@ impl Oracles {
             | Observation::Synced { .. }
             | Observation::RangeDeleted { .. }
             | Observation::UnsyncedRefused { .. }
+            | Observation::WriteOffStalled { .. }
             | Observation::UnsyncedLost { .. }
             | Observation::Purging { .. }
             | Observation::RecordHeld { .. }
@@ -315,6 +316,9 @@ impl Oracles {
                 self.durable.on_synced(node).into_iter().for_each(|key| self.values.on_record_dropped(node, key));
             }
             Observation::RangeDeleted { node, operation, keys } => self.durable.on_range_deleted(node, operation, keys),
+            Observation::WriteOffStalled { node } => {
+                self.durable.next_dropped(node).for_each(|key| self.values.on_record_dropped(node, key));
+            }
             Observation::UnsyncedRefused { node } => self.durable.on_refused(node),
             Observation::UnsyncedLost { node } => {
                 self.durable

@@ -13,7 +13,7 @@ use quorate_node::Input;
 use quorate_node::storage::wal::{Disk, DiskError};
 use quorate_node::types::id::{GroupId, LogPosition, NodeId, PartitionId};
 use quorate_node::types::row::{Row, RowKind, RowRange};
-use quorate_traces::internal::HUNG_DISK_LATENCY;
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -143,11 +143,10 @@ impl Faults {
             Fault::SlowDisk { n, by, until } => {
                 let host = &mut hosts.all[index(n)];
                 host.has_met_slow_disk = false;
-                match by {
-                    HUNG_DISK_LATENCY.. => {
-                        host.disk_hung_until = host.disk_hung_until.max(until.min(cx.plan.shape.phases.heal_at))
-                    }
-                    _ => host.extra_disk_latency += by,
+                if is_hang(cx, by) {
+                    host.disk_hung_until = host.disk_hung_until.max(until.min(cx.plan.shape.phases.heal_at));
+                } else {
+                    host.extra_disk_latency += by;
                 }
             }
             Fault::Rot { n, sector, bit, down } => {
@@ -241,7 +240,7 @@ impl Faults {
                 *per_input = per_input.saturating_sub(*by);
             }
             Fault::DiskFull { n, .. } => hosts.free_disk_space(cx, index(*n)),
-            Fault::SlowDisk { by: HUNG_DISK_LATENCY.., .. } => {}
+            Fault::SlowDisk { by, .. } if is_hang(cx, *by) => {}
             Fault::SlowDisk { n, by, .. } => {
                 let host = &mut hosts.all[index(*n)];
                 host.extra_disk_latency = host.extra_disk_latency.saturating_sub(*by);
@@ -405,4 +404,9 @@ fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more
 
 fn index(node: NodeId) -> usize {
     node.0 as usize - 1
+}
+
+/// Returns whether a disk with this extra latency hangs.
+fn is_hang(cx: &Context, latency: u64) -> bool {
+    PlanSteps::decode(&cx.plan.directives).disks_hang_from.is_some_and(|from| latency >= from)
 }

@@ -26,14 +26,20 @@ use quorate_traces::{
 /// The longest time for a message and its processing. Slower runs would consist of little but heartbeats.
 const STEP_MAX: u64 = 8_000;
 
-/// Generates a cluster with a Raft log, whose timeouts have about the proportions of the defaults.
-pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
-    let options = GenerateOptions { nodes: Some(rng.pick(&[3, 3, 4, 5])), ..options.clone() };
+/// Generates a cluster of one of the `sizes` with a Raft log, whose timeouts have about the proportions of the defaults.
+pub(super) fn shape(
+    seed: u64,
+    options: &GenerateOptions,
+    sizes: &[u32],
+    election_min: u64,
+    rng: &mut Stream,
+) -> GeneratedShape {
+    let options = GenerateOptions { nodes: Some(rng.pick(sizes)), ..options.clone() };
     let is_quick = |generated: &GeneratedShape| generated.step <= STEP_MAX && !generated.large_values;
     let mut generated = std::iter::repeat_with(|| topology::generate(seed, &options, rng))
         .find(is_quick)
         .expect("the iterator is endless");
-    let election = 20 * generated.step.max(4_000);
+    let election = election_min.max(20 * generated.step.max(4_000));
     let elections = if pacing::is_paced(seed, &options) { rng.between(12, 30) } else { rng.between(30, 100) };
     generated.work_to = generated.work_from + elections * election;
     let shape = &mut generated.shape;
@@ -57,8 +63,8 @@ pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> G
     generated
 }
 
-/// Adds the operator's steps to a plan that is otherwise complete.
-pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
+/// Adapts anti-entropy and the levels of requests to a run that is long, and whose replica counts may change.
+pub(super) fn prepare(plan: &mut Plan) {
     let election = plan.shape.patience.election;
     if plan.shape.patience.repair > 0 {
         plan.shape.patience.repair = plan.shape.patience.repair.max(5 * election);
@@ -67,6 +73,12 @@ pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
         .iter_mut()
         .filter(|op| matches!(op.level, Level::Two | Level::Homes(_)))
         .for_each(|op| op.level = Level::Quorum);
+}
+
+/// Adds the operator's steps to a plan that is otherwise complete.
+pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
+    prepare(plan);
+    let election = plan.shape.patience.election;
     let mut script = Script { plan, rng, election, steps: Vec::new() };
     match script.rng.below(8) {
         _ if is_long => script.repeat_transitions(),

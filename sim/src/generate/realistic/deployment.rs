@@ -6,7 +6,7 @@
 use super::faults::{self, START};
 use super::{SECOND, THIN_BANDWIDTH, Theme, shape, timeouts, workload};
 use crate::generate::topology::GeneratedShape;
-use crate::generate::{GenerateOptions, chains, sort_and_renumber_ops};
+use crate::generate::{GenerateOptions, chains, outages, sort_and_renumber_ops};
 use crate::keys::keyspace_of;
 use crate::oracle::has_documented_timing;
 use crate::rng::{Purpose, Stream};
@@ -170,6 +170,7 @@ impl Deployment {
             add_swarm_faults(options, &mut plan, rng);
         }
         plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
+        outages::add_hang_step(&mut plan);
         sort_and_renumber_ops(&mut plan);
         plan
     }

@@ -13,7 +13,7 @@ use quorate_traces::internal::{LayoutPlan, MemberPlan, PlanSteps};
 use quorate_traces::{Fault, FaultRecord, Plan, WorkloadStep};
 
 /// Puts the machines into zones and hosts of uneven sizes. Each stays in its region.
-pub(super) fn add_layout(plan: &mut Plan, rng: &mut Stream) {
+pub(crate) fn add_layout(plan: &mut Plan, rng: &mut Stream) {
     let cluster = &plan.shape.cluster;
     let (zones, hosts) = rng.pick(&[(1, 3), (2, 2), (3, 1), (3, 2), (3, 2)]);
     let member = |node: u32| {

@@ -1,11 +1,12 @@
 //! Generates one long fault, and the shorter ones that happen inside it.
 
 use super::{MS, REALISTIC, SECOND, Theme};
+use crate::generate::outages::HUNG_DISK_LATENCY;
 use crate::layout::Layout;
 use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
-use quorate_traces::internal::{HUNG_DISK_LATENCY, PlanSteps, RealisticPlan};
+use quorate_traces::internal::{PlanSteps, RealisticPlan};
 use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan};
 
 /// The start of the long fault. The cluster has been bootstrapped and finalized by then, and has some data.

@@ -11,6 +11,7 @@ mod faults;
 mod restore;
 mod workload;
 
+pub(super) use domains::add_layout;
 pub(super) use restore::has_restore;
 
 use super::GenerateOptions;

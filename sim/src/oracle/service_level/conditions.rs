@@ -40,6 +40,11 @@ pub(crate) struct Machine {
     pub(crate) links: u128,
 }
 
+impl Machine {
+    /// The `sync` of a disk that has failed or hangs: longer than any timeout.
+    pub(crate) const NO_SYNC: u64 = 60 * SECOND;
+}
+
 /// The hardware and settings of a run, and the current state of its machines.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Conditions {

@@ -139,7 +139,18 @@ impl Oracles {
                 let state = &self.ops[op as usize];
                 let (key, is_read) = (state.key as usize, state.what == Some(OpKind::Get));
                 let is_delete = state.what == Some(OpKind::Delete);
-                let request = Request { op, key, via: node, need, level, is_read, is_delete, at, transfer_time: 0 };
+                let request = Request {
+                    op,
+                    key,
+                    via: node,
+                    need,
+                    level,
+                    is_read,
+                    is_delete,
+                    at,
+                    transfer_time: 0,
+                    meets_full_member: false,
+                };
                 oracle.on_arrived(keys, (call, request), bytes, cluster);
             }
             ServiceEvent::Answered { call, outcome, cluster } => {
@@ -179,7 +190,7 @@ impl ServiceLevelOracle {
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;
         let mut progress = Progress::default();
-        progress.down_after = settings.down_after;
+        progress.down_after = steps.down_after();
         Some(Self {
             heal_at: shape.phases.heal_at,
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
@@ -253,6 +264,11 @@ impl ServiceLevelOracle {
         // The updates of a chain are sent in order, so a small one waits for a large one too.
         if keys[request.key].is_chained() {
             request.transfer_time = self.link_busy_until.saturating_sub(request.at);
+
+            let PartitionRef { group, id } = keys[request.key].partition;
+            let has_full_member =
+                cluster.replicas(group, id).chain().all().any(|node| self.conditions.is_full(index(node)));
+            request.meets_full_member = has_full_member && !request.is_read && !request.is_delete;
         }
         self.open.insert(call, (request, self.duty(keys, &request, cluster, None)));
     }
@@ -286,7 +302,9 @@ impl ServiceLevelOracle {
             Duty::RefuseAtOnce => Guarantee::FailFast,
             Duty::RefuseLevel => Guarantee::ConfirmedReplicas,
         });
-        let mut result = check_outcome(at, &request, duty, outcome);
+        let is_exclusion_slow = 2 * self.conditions.timeouts.election > self.conditions.timeouts.request;
+        let mut result = check_outcome(at, &request, duty, outcome)
+            .excused_by(Exemption::FullChainMember, request.meets_full_member && is_exclusion_slow);
         if self.is_fault_free {
             found.checked.insert(Guarantee::LocalLatency);
             result = result.and_then(|()| {

@@ -36,6 +36,8 @@ pub(super) struct Request {
     pub(super) at: u64,
     /// The time that its value, and those queued before it, take to cross the slowest link.
     pub(super) transfer_time: u64,
+    /// Whether it writes a value to a chain that must first exclude a member with a full disk.
+    pub(super) meets_full_member: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

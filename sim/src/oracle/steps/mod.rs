@@ -34,6 +34,10 @@
 //! | cleanup.rs | the deletion of a moved partition goes on to its end |
 //! | joins.rs | a joiner deletes the rows that it cannot keep |
 //! | moves.rs | the limit on concurrent moves |
+//! | move_restraint.rs | when the leader must neither start nor abort a move |
+//! | voter_restraint.rs | when it must not replace a voter |
+//! | peers.rs | what a node has heard of its peers, and the disks that it may take for faulty |
+//! | write_back.rs | a read whose quorum agrees writes nothing back |
 
 mod chain_minimum;
 mod chain_state;
@@ -45,8 +49,10 @@ mod handoff;
 mod handshake;
 mod joins;
 mod lease_grants;
+mod move_restraint;
 mod moves;
 mod old_values;
+mod peers;
 mod raft;
 mod raft_progress;
 mod raft_timing;
@@ -63,13 +69,15 @@ mod requests;
 mod restore;
 mod streams;
 mod swim;
+mod voter_restraint;
+mod write_back;
 
 use super::durable::DurabilityOracle;
 use super::observation::{NodeEvent, NodeView};
 use super::property::{Invariant, PendingViolation, Property, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
-use quorate_node::cluster::{ClusterState, Entry, Replicas};
+use quorate_node::cluster::{Change, ClusterState, Entry, Replicas};
 use quorate_node::io::effect::Notice;
 use quorate_node::io::message::{Body, IdentityMessage, Message};
 use quorate_node::io::storage_op::{Fact, Step, StoreOp};
@@ -130,6 +138,10 @@ struct ProcessOracles {
     chain_state: chain_state::ChainStateOracle,
     chain_minimum: chain_minimum::ChainMinimumOracle,
     moves: moves::MoveOracle,
+    peers: peers::Peers,
+    move_restraint: move_restraint::MoveRestraintOracle,
+    voter_restraint: voter_restraint::VoterRestraintOracle,
+    write_back: write_back::WriteBackOracle,
     faulty_disks: Vec<NodeId>,
 }
 
@@ -158,7 +170,7 @@ impl StepOracles {
 
 impl ProcessOracles {
     /// Runs the oracles that need nothing but the step and the records of other processes.
-    fn on_step(&mut self, check: &Check<'_>, across_boots: &mut AcrossBoots) {
+    fn on_step(&mut self, check: &Check<'_>, across_boots: &mut AcrossBoots, restores: &restore::RestoreOracle) {
         let config = check.view.config;
         if config.probe_interval.as_micros() > 0 {
             self.swim.on_step(check);
@@ -166,6 +178,7 @@ impl ProcessOracles {
         self.refusals.on_step(check);
         self.renewals.on_step(check);
         self.requests.on_step(check);
+        self.write_back.on_step(check);
         self.cleanup.on_step(check);
         self.replay.on_step(check, &mut across_boots.replay_numbers);
         self.handshake.on_step(check, &mut across_boots.lineages);
@@ -174,6 +187,10 @@ impl ProcessOracles {
         }
         self.raft_progress.on_step(check);
         self.moves.on_step(check);
+        self.peers.on_input(check, &self.faulty_disks);
+        self.move_restraint.on_step(check, &self.peers, &self.moves, restores);
+        self.voter_restraint.on_step(check, &self.peers);
+        self.peers.on_effects(check);
         self.gc_rounds.on_step(check);
         self.old_values.on_step(check);
         self.lease_grants.on_step(check, &mut across_boots.settings);
@@ -272,7 +289,7 @@ impl Oracles {
                 if cluster.has_chains() {
                     joins.on_step(check);
                 }
-                process.on_step(check, across_boots);
+                process.on_step(check, across_boots, restores);
             }
             NodeEvent::Wrote { records: changes, has_raft_rows } => {
                 for change in changes {
@@ -292,7 +309,7 @@ impl Oracles {
 }
 
 impl<'a> Check<'a> {
-    /// Returns whether the node takes a member's disk for faulty. `disk-readiness` checks that view itself.
+    /// Returns whether the node takes a member's disk for faulty. `peers.rs` checks that view itself.
     fn knows_faulty_disk(&self, member: NodeId) -> bool {
         self.faulty_disks.contains(&member)
     }
@@ -396,6 +413,14 @@ impl<'a> Check<'a> {
             let Fact::Entry { epoch, entry } = &**fact else { return None };
             (self.view.node.leader() == (entry.term, Some(self.id))).then_some((*epoch, entry))
         })
+    }
+
+    /// Returns the change that a leader appends in this step, if the step also reaches a coverage point. That tells the
+    /// leader's own decisions from the proposals of others.
+    fn change_planned_at(&self, point: &str) -> Option<&'a Change> {
+        self.notices().find(|notice| matches!(notice, Notice::CoveragePoint(reached) if reached == point))?;
+        let (_, entry) = self.new_entries().find(|(index, _)| *index == self.cluster.epoch().next())?;
+        Some(&entry.change)
     }
 
     fn storage_steps(&self) -> impl Iterator<Item = &'a Step> + use<'a> {

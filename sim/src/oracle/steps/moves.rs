@@ -88,7 +88,8 @@ impl MoveOracle {
         }
     }
 
-    fn is_up(&self, check: &Check<'_>, term: Term, node: NodeId) -> bool {
+    /// Returns whether the leader of `term` has no reason to doubt a member.
+    pub(super) fn is_up(&self, check: &Check<'_>, term: Term, node: NodeId) -> bool {
         let timeout = check.view.config.election_timeout.as_micros();
         let has_answered = self.answered.get(&node).is_some_and(|&(of, at)| of == term && check.now() < at + timeout);
         let is_voter = check.cluster.as_voter(node).is_some_and(|voter| self.voters.contains(&voter));

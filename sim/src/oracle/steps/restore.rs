@@ -69,13 +69,17 @@ impl RestoreOracle {
         }
     }
 
+    /// Returns whether the node has seen a member down for `down_after`.
+    pub(super) fn is_abandoned(&self, check: &Check<'_>, member: NodeId) -> bool {
+        self.down_since.get(&(check.id, member)).is_some_and(|since| check.now() >= since + self.down_after)
+    }
+
     /// Returns the source that the node may do without now, if it is the target of a move.
     pub(super) fn dispensable_source(&self, check: &Check<'_>, partition: PartitionRef) -> Option<NodeId> {
         let replicas = check.cluster.replicas(partition.group, partition.id);
         let stays = |old: &ReplicaSlot| replicas.new_replicas().any(|new| new.node == old.node);
         let node = replicas.old_replicas().find(|old| !stays(old))?.node;
-        let since = self.down_since.get(&(check.id, node))?;
-        let is_dispensable = check.now() >= since + self.down_after
+        let is_dispensable = self.is_abandoned(check, node)
             && replicas.move_targets().any(|target| target.node == check.id)
             && replicas.new_replicas().all(|slot| slot.counted)
             && check.cluster.keyspaces_of(partition.group).all(|keyspace| keyspace.w > 1 && !keyspace.sloppy);

@@ -97,7 +97,7 @@ impl Hosts {
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
         // GC needs the Raft log.
         let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
-        let down_after = Duration::from_micros(steps.realistic.map_or(0, |it| it.down_after));
+        let down_after = Duration::from_micros(steps.down_after());
         let chain_members_min = steps.chain_members_min.unwrap_or(1);
 
         Self {

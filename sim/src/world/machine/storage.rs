@@ -15,7 +15,7 @@ use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
 use quorate_node::Input;
-use quorate_node::io::storage_op::{StepOutcome, StoreError, StoreOutcome};
+use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOutcome};
 use quorate_node::storage::store::OpenError;
 use quorate_node::storage::wal::{self, DiskError};
 use quorate_node::types::config::Config;
@@ -167,6 +167,10 @@ impl Hosts {
             // Reads do not see the stalled operations, so to the oracles the others are a batch of their own.
             cx.observe(Observation::Sealed { node, records: completed.len() as u32 });
             cx.observe(Observation::Synced { node });
+            let stalled = running.store.waiting().next().filter(|_| running.store.is_stalled());
+            if stalled.is_some_and(|steps| matches!(steps.first, Step::WriteOff(_))) {
+                cx.observe(Observation::WriteOffStalled { node });
+            }
         }
         for ((at, steps), (_, outcome)) in (first.0..).zip(operations).zip(&completed) {
             if *outcome == (StoreOutcome::Failed { error: StoreError::Corrupt }) {

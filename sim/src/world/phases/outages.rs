@@ -15,6 +15,7 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
+use quorate_node::types::keyspace::Versions;
 use quorate_node::Node;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::cluster::availability::{failures_without, keyspace_health};
@@ -25,6 +26,9 @@ use serde::{Deserialize, Serialize};
 
 /// The most keys that are written during one outage.
 const KEYS_MAX: usize = 6;
+/// The most bytes of a hint, or of a value of this phase, without the key.
+const HINT_BYTES_MAX: usize = 80;
+
 /// A time that no run reaches.
 const FOREVER: u64 = 1 << 50;
 
@@ -157,7 +161,10 @@ impl Outage {
         let replicas = service.available_replica_count(&info.key, |replica| self.healthy.contains(&replica));
         let mut used = self.healthy.iter().filter_map(|&member| Some(node_at(hosts, member)?.hint_usage().0));
 
-        let is_full = |bytes: usize| bytes + info.key.bytes().len() + SMALL_RECORD_BYTES > quota;
+        let record_bytes = if info.versions == Versions::Home { SMALL_RECORD_BYTES } else { 0 };
+let needed = record_bytes + usize::from(info.keyspace.n + 1) * (HINT_BYTES_MAX + info.key.bytes().len());
+// The hints for one replica may take half of the quota.
+let is_full = |used: usize| used + needed > quota / 2;
         info.keyspace.sloppy && replicas < info.keyspace.w.into() && used.any(is_full)
     }
 

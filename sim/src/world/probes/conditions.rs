@@ -6,7 +6,6 @@ use crate::world::machine::host::Host;
 use crate::world::machine::hosts::Hosts;
 use quorate_node::Service;
 use quorate_traces::Latency;
-use quorate_traces::internal::HUNG_DISK_LATENCY;
 
 impl Hosts {
     /// Reports the state of every machine. Must follow each event that can change it.
@@ -23,7 +22,7 @@ impl Hosts {
             process: host.running().map(|_| host.generation),
             has_original_disk: node < shape.cluster.nodes as usize && !host.is_disk_damaged,
             sync: match host.has_disk_failed() || host.disk_hung_until > cx.now {
-                true => HUNG_DISK_LATENCY,
+                true => Machine::NO_SYNC,
                 false => longest(shape.disk.write) + longest(shape.disk.sync) + 2 * host.extra_disk_latency,
             },
             has_met_slow_disk: host.has_met_slow_disk || host.has_disk_failed(),

@@ -7,7 +7,7 @@
 use super::balance_check::BalanceCheck;
 use super::leases::LeaseGrants;
 use super::{Raft, Role};
-use crate::cluster::{Change, Entry};
+use crate::cluster::{Change, Entry, Voter};
 use crate::io::effect::ConfigLogNotice;
 use crate::io::message::{Body, ConfigLogMessage};
 use crate::io::timers::ConfigLogTimer;
@@ -299,6 +299,20 @@ impl Raft {
         self.is_up(cx, node) && !(lags && self.is_voter(cx.shared, node))
     }
 
+    /// Returns whether `new` leaves out a voter that has the latest entry, and has no majority with that entry. A voter
+    /// with a slow disk does not count as up, but its vote may still be needed.
+    fn removes_needed_voter(&self, cx: &Context<'_>, new: &[Voter]) -> bool {
+        let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
+        let cluster = &cx.shared.cluster;
+        let has_latest = |voter: &&Voter| {
+            let is_matched = voters.get(&voter.node).is_some_and(|it| it.matched >= self.log.last().epoch);
+            voter.node == cx.shared.me || is_matched && cluster.as_voter(voter.node) == Some(**voter)
+        };
+
+        cluster.voters().iter().filter(has_latest).any(|voter| !new.contains(voter))
+            && 2 * new.iter().filter(has_latest).count() <= new.len()
+    }
+
     /// Returns whether a voter has not answered this leader for so long that it should be replaced.
     fn is_dead_voter(&self, cx: &Context<'_>, node: NodeId) -> bool {
         let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
@@ -350,7 +364,8 @@ impl Raft {
         let epoch = cx.shared.cluster.epoch();
         let (cluster, is_up) = (&cx.shared.cluster, |node| self.is_up_to_date(cx, node));
         let replacement = || cluster.without_dead_voter(|node| self.is_dead_voter(cx, node), is_up);
-        if let Some(all) = cluster.next_voters(voters_max, me, is_up).or_else(replacement) {
+        let next_voters = cluster.next_voters(voters_max, me, is_up).or_else(replacement);
+        if let Some(all) = next_voters.filter(|all| !self.removes_needed_voter(cx, all)) {
             sometimes!(cx, "leader: a voter is added or removed");
             return self.append(cx, epoch, Change::Voters(all));
         }

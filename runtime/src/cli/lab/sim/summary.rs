@@ -5,7 +5,9 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use quorate_sim::Property;
-use quorate_sim::internal::{ExemptionClass, Guarantee, exemption_counts, guarantee_counts, pair_counts};
+use quorate_sim::internal::{
+    ExemptionClass, Guarantee, coverage_counts, exemption_counts, guarantee_counts, pair_counts,
+};
 use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
 use quorate_traces::words::counted;
@@ -323,6 +325,7 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "guarantees": guarantees,
         "exemptions": exemptions,
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
+        "coverage_seeds": coverage_counts(&summary.audit).collect::<BTreeMap<_, _>>(),
         "situations": summary.audit.situations(),
         "pairs": pair_counts(&summary.audit).collect::<Vec<_>>(),
         "unreached": summary.audit.never_reached(), "bad": bad, "interrupted": summary.interrupted,
