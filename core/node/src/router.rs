@@ -1,7 +1,7 @@
 //! Routes each input to the protocol that handles it.
 //!
-//! This is the only wiring between protocols: a protocol returns whatever another one needs to know, and the router
-//! passes it on.
+//! A protocol returns whatever another one must act on, and the router passes it on. The state that several protocols
+//! read is in `state/`.
 
 use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::input::{Input, Request};

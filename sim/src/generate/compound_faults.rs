@@ -77,7 +77,7 @@ pub(super) fn generate_wal_tail_rot(options: &GenerateOptions, plan: &mut Plan, 
         FaultRecord { at: (at + back).min(plan.shape.phases.heal_at), fault }
     };
     match variant {
-        0 | 1 => {}
+        0 => {}
         2 | 3 => *planned_down = down,
         4 => plan.faults.push(rot(1, 1_024, down)),
         _ => plan.faults.extend([rot(0, 384, None), rot(1, 1_024, down)]),

@@ -2,6 +2,7 @@
 
 use super::GenerateOptions;
 use super::chains::is_permanent_damage;
+use crate::oracle::STRAGGLER_TIMEOUTS;
 use crate::rng::Stream;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
@@ -22,4 +23,9 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     plan.faults.push(FaultRecord { at: service.at, fault });
     plan.faults.sort_by_key(|record| record.at);
     service.mends = false;
+
+    // Each partition may move twice, and each move waits for the damaged source before it does without.
+    let moves = 2 * u64::from(shape.cluster.partitions);
+    shape.phases.live_within =
+        shape.phases.live_within.map(|within| within + moves * STRAGGLER_TIMEOUTS * shape.patience.request);
 }

@@ -100,6 +100,7 @@ pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use property::{Invariant, PendingViolation, node_id_at};
 pub(crate) use scans::AnsweredPage;
 pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, has_documented_timing};
+pub(crate) use steps::STRAGGLER_TIMEOUTS;
 pub(crate) use traffic::MessageCounts;
 
 use crate::exemption::{Exemption, Exemptions};

@@ -13,6 +13,7 @@ mod workload;
 
 pub(super) use domains::add_layout;
 pub(super) use restore::has_restore;
+pub(super) use workload::put;
 
 use super::GenerateOptions;
 use crate::rng::{Purpose, Stream};

@@ -174,7 +174,7 @@ fn random_op(at: u64, via: NodeId, keyspace: &KeyspacePlan, rng: &mut Stream) ->
     op
 }
 
-fn put(at: u64, via: NodeId, key: &str, value: Blob) -> Op {
+pub(crate) fn put(at: u64, via: NodeId, key: &str, value: Blob) -> Op {
     Op {
         at,
         op: 0,

@@ -72,6 +72,8 @@ mod swim;
 mod voter_restraint;
 mod write_back;
 
+pub(crate) use rebuild::STRAGGLER_TIMEOUTS;
+
 use super::durable::DurabilityOracle;
 use super::observation::{NodeEvent, NodeView};
 use super::property::{Invariant, PendingViolation, Property, fail_check, node_id_at};

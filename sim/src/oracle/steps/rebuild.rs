@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The request timeouts for which a target waits for the other sources, once it has read the replica that it replaces.
-const STRAGGLER_TIMEOUTS: u64 = 10;
+pub(crate) const STRAGGLER_TIMEOUTS: u64 = 10;
 
 /// The sources that the target of a move was allowed to do without, by partition and generation of the target.
 pub(in crate::oracle) type Stragglers = BTreeSet<(PartitionRef, Epoch, NodeId)>;

@@ -15,11 +15,11 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
-use quorate_node::types::keyspace::Versions;
 use quorate_node::Node;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::cluster::availability::{failures_without, keyspace_health};
 use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Versions;
 use quorate_traces::internal::{OutageKind, OutagePlan, PlanSteps};
 use quorate_traces::{DiskFate, Level};
 use serde::{Deserialize, Serialize};
@@ -162,9 +162,9 @@ impl Outage {
         let mut used = self.healthy.iter().filter_map(|&member| Some(node_at(hosts, member)?.hint_usage().0));
 
         let record_bytes = if info.versions == Versions::Home { SMALL_RECORD_BYTES } else { 0 };
-let needed = record_bytes + usize::from(info.keyspace.n + 1) * (HINT_BYTES_MAX + info.key.bytes().len());
-// The hints for one replica may take half of the quota.
-let is_full = |used: usize| used + needed > quota / 2;
+        let needed = record_bytes + usize::from(info.keyspace.n + 1) * (HINT_BYTES_MAX + info.key.bytes().len());
+        // The hints for one replica may take half of the quota.
+        let is_full = |used: usize| used + needed > quota / 2;
         info.keyspace.sloppy && replicas < info.keyspace.w.into() && used.any(is_full)
     }
 

@@ -85,7 +85,7 @@ impl Chain {
             };
             match (&step, link.members.joins) {
                 // It has missed values, and has no space for them.
-                (Some(ClusterStep::Abort), Some(node)) if node == cx.shared.me => {
+                (Some(ClusterStep::Abort), Some(node)) if node == cx.shared.me && is_full(cx) => {
                     backoffs.push((node, SLOW_BACKOFF_TIMEOUTS))
                 }
                 (Some(ClusterStep::Abort), Some(node)) => backoffs.push((node, 3)),
@@ -123,7 +123,7 @@ impl Chain {
         let ChainMembers { serving, joins } = &link.members;
         if !serving.contains(&me) {
             // Every update waits for a joiner.
-            if is_full(cx) && link.failing_since.is_some() {
+            if is_full(cx) && link.failing_since.is_some() || blocks_other_joiner(cx, partition, link) {
                 return Some(ClusterStep::Abort);
             }
             return link.is_join_durable().then_some(ClusterStep::UseNew);
@@ -186,6 +186,13 @@ impl Chain {
         let others = replicas.old_replicas().map(|replica| replica.node).filter(|replica| *replica != node);
         Some(ClusterStep::WriteBoth { replicas: others.chain([node]).collect() })
     }
+}
+
+/// Returns whether a joiner cannot load its rows while another replica waits for its turn. A chain that is too short
+/// sends no updates, so no member would notice.
+fn blocks_other_joiner(cx: &Context<'_>, partition: PartitionRef, link: &Link) -> bool {
+    let mut replicas = cx.shared.cluster.replicas(partition.group, partition.id).old_replicas();
+    link.stage == LinkState::Damaged && replicas.any(|replica| !replica.counted && replica.node != cx.shared.me)
 }
 
 /// Returns whether the successor responds but takes far too long for an update. A silent one counts as failed instead,

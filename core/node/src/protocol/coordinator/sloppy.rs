@@ -120,8 +120,11 @@ impl Coordinator {
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };
         let mut unanswered: Vec<NodeId> =
             tally.unfilled().filter(|&replica| tally.counts_toward_quorum(replica)).collect();
-        // There may be too few fallbacks for all, and the others may only be late.
-        unanswered.sort_by_key(|replica| !cx.shared.faulty_disks.contains(*replica));
+        // There may be too few fallbacks for all, so the replicas that may only be late come last.
+        unanswered.sort_by_key(|&replica| {
+            let has_refused = tally.unanswered().all(|target| target.node != replica);
+            !has_refused && !cx.shared.faulty_disks.contains(replica) && cx.shared.reachability.is_reachable(replica)
+        });
         let is_any_added = is_sloppy && add_fallbacks(cx, partition, tally, &unanswered);
         sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");
         is_any_added

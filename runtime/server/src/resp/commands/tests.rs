@@ -33,6 +33,7 @@ fn commands_page_matches_table() {
          The commands that a node accepts on its client port, using the Redis protocol. `COMMAND DOCS` returns \
          the same descriptions.\n\
          For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n\
+         [The `Q.` commands](q-commands.md) has replies and examples.\n\
          For the rights that they need, see [Security](security.md#users).\n\
          [Listing keys](listing.md) and [Redis tools](redis.md#tools) have details. A key has 1 to 4,096 bytes: \
          unlike in Redis, it cannot be empty.\n",

@@ -4,28 +4,25 @@
 //! beside the faults, so members are declared down, `down_after` moves their replicas, and voters are replaced. The next
 //! incident then meets the hints, joins and moves that follow the node's return, and the state that the first has left.
 //!
-//! Each run draws its own kinds of incident, and its mechanisms: `down_after`, zones and hosts, or an operator.
+//! Each run draws its own kinds of incident, and its mechanisms: `down_after`, zones and hosts, or an operator. It
+//! ends with one of the races in races.rs.
+
+mod races;
 
 use super::outages::HUNG_DISK_LATENCY;
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, operations, realistic, sort_and_renumber_ops};
-use crate::keys::keyspace_of;
+
 use crate::rng::Stream;
 use quorate_node::io::message::{ChainKind, HintKind, Kind, ReplicaReplyKind};
 use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::{Levels, Mode};
-use quorate_traces::names::Blob;
-use quorate_traces::{
-    CrashPoint, DiskFate, Fault, FaultRecord, Level, Op, OpKind, OperatorAction, OperatorStep, Plan, WorkloadStep,
-};
+use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, OperatorAction, OperatorStep, Plan, WorkloadStep};
+use races::Race;
 
 /// With this election timeout, the fixed 30 s after which a voter is replaced are shorter than a long incident.
 const LONG_ELECTION: u64 = 2_500_000;
 /// The time of the first incident, in election timeouts.
 const START_ELECTIONS: u64 = 8;
-/// The requests of a burst. With large values, they exceed one batch of a small WAL.
-const BURST_OPS: u32 = 16;
-const LARGE_VALUE_BYTES: usize = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Incident {
@@ -77,20 +74,25 @@ struct Series<'a> {
     election: u64,
     /// The only node that may lose its disk.
     victim: NodeId,
+    race: Race,
     /// The times at which incidents begin and end.
     edges: Vec<u64>,
 }
 
 pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
     let election_min = rng.pick(&[0, LONG_ELECTION]);
-    let sizes: &[u32] = if election_min > 0 { &[4, 4, 6] } else { &[3, 4, 5, 5] };
+    let sizes: &[u32] = if election_min > 0 { &[4, 4, 6] } else { &[4, 5] };
     let mut generated = operations::shape(seed, options, sizes, election_min, rng);
 
     let shape = &mut generated.shape;
     shape.patience.probe = shape.patience.election;
-    shape.cluster.regions = rng.pick(&[1, 1, 2, 2, 3]);
+    shape.cluster.regions = if Race::of(seed).needs_two_regions() { 2 } else { rng.pick(&[1, 1, 1, 2, 3]) };
     shape.cluster.joins.clear();
     shape.clocks.truncate(shape.cluster.nodes as usize);
+
+    // A move needs a member that is not a replica.
+    shape.cluster.rf = 3;
+    shape.cluster.keyspaces.iter_mut().for_each(|keyspace| (keyspace.n, keyspace.r, keyspace.w) = (3, 2, 2));
     generated
 }
 
@@ -103,9 +105,11 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
 
     let election = plan.shape.patience.election;
     let victim = NodeId(rng.between(1, plan.shape.cluster.nodes.into()) as u32);
-    let mut series = Series { plan, rng, election, victim, edges: Vec::new() };
+    let race = Race::of(plan.shape.seed);
+    let mut series = Series { plan, rng, election, victim, race, edges: Vec::new() };
     series.add_incidents();
     series.aim_operations();
+    series.add_race();
     series.choose_mechanisms();
 
     sort_and_renumber_ops(plan);
@@ -119,7 +123,7 @@ impl Series<'_> {
         let mut node = self.victim;
         let mut at = START_ELECTIONS * election;
 
-        for _ in 0..self.rng.between(2, 5) {
+        for _ in 0..self.rng.between(2, 4) {
             let length = match self.rng.one_in(3) {
                 true => self.rng.between(10 * election, 20 * election),
                 false => self.rng.log_uniform(election / 2, 6 * election),
@@ -143,13 +147,28 @@ impl Series<'_> {
     }
 
     fn add_incident(&mut self, kind: Incident, n: NodeId, at: u64, until: u64) {
+        self.strike(kind, n, at, until);
+        self.edges.extend([at, until]);
+
+        if self.rng.one_in(3) {
+            let kind = self.rng.pick(&COMPLETIONS);
+            self.lose_messages(kind, at - self.election, at + self.election / 2);
+        }
+        if self.rng.one_in(3) {
+            // A slow disk draws the recovery out.
+            self.strike(Incident::SlowDisk, n, until, until + 3 * self.election);
+        }
+    }
+
+    /// Adds the fault of an incident.
+    fn strike(&mut self, kind: Incident, n: NodeId, at: u64, until: u64) {
         let cluster = self.plan.shape.cluster.clone();
         let others = (1..=cluster.nodes).map(NodeId).filter(|other| *other != n).collect();
         let down = until - at;
         let disk = DiskFate::AnySubset;
 
         let fault = match kind {
-            Incident::LostDisk if n == self.victim => Fault::Wipe { n, down },
+            Incident::LostDisk if n == self.victim && !self.race.lowers_redundancy() => Fault::Wipe { n, down },
             Incident::Crash | Incident::LostDisk => Fault::Crash { n, point: CrashPoint::Now, disk, down },
             Incident::Pause => Fault::Pause { n, until },
             Incident::RegionCut if cluster.regions > 1 => {
@@ -167,16 +186,6 @@ impl Series<'_> {
             Incident::LeaderCrash => Fault::LeaderCrash { is_planned: false, disk, down },
         };
         self.add_fault(at, fault);
-        self.edges.extend([at, until]);
-
-        if self.rng.one_in(3) {
-            let kind = self.rng.pick(&COMPLETIONS).name().to_owned();
-            self.add_fault(at - self.election, Fault::Filter { kind, until: at + self.election / 2 });
-        }
-        if self.rng.one_in(3) {
-            // A slow disk draws the recovery out.
-            self.add_fault(until, Fault::SlowDisk { n, by: self.election / 8, until: until + 3 * self.election });
-        }
     }
 
     fn aim_operations(&mut self) {
@@ -188,27 +197,6 @@ impl Series<'_> {
             op.at = if self.rng.one_in(3) { edge - offset / 4 } else { edge + offset };
             op.client = self.rng.below(clients) as u32;
         }
-
-        let is_plain_put = |op: &&Op| op.what == OpKind::Put && op.lasts.is_none() && !op.key.0.starts_with(b"sib/");
-        if let Some(model) = self.plan.ops.iter().find(is_plain_put).cloned().filter(|_| self.rng.one_in(3)) {
-            let bytes = self.rng.pick(&[8, LARGE_VALUE_BYTES]);
-            self.add_burst(Op { at: self.edges[0], ..model }, bytes, 0);
-        }
-    }
-
-    /// Adds puts like `model` to keys of one partition, each with a client of its own.
-    fn add_burst(&mut self, model: Op, value_bytes: usize, interval: u64) {
-        let keyspace = keyspace_of(&self.plan.shape.cluster.keyspaces, &model.key).expect("every key has a keyspace");
-        let first_client = self.plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0);
-        let put = |number: u32| Op {
-            at: model.at + u64::from(number) * interval,
-            client: first_client + number,
-            what: OpKind::Put,
-            key: Blob::text(&format!("{}{{burst}}{}", keyspace.prefix, number % 8)),
-            value: Some(Blob::text(&format!("b{:<value_bytes$}", first_client + number))),
-            ..model.clone()
-        };
-        self.plan.ops.extend((0..BURST_OPS).map(put));
     }
 
     fn choose_mechanisms(&mut self) {
@@ -222,7 +210,10 @@ impl Series<'_> {
             self.add_fault(self.edges[0], Fault::Replay { per_million: 200_000, within: 12 * self.election, until });
         }
 
-        if self.rng.one_in(2) {
+        if !self.plan.operator_steps().is_empty() {
+            return;
+        }
+        if self.race != Race::WritesToBadDisk && self.rng.one_in(3) {
             return self.add_commands();
         }
         self.plan.shape.service.iter_mut().for_each(|service| service.mends = true);
@@ -231,60 +222,25 @@ impl Series<'_> {
         }
     }
 
-    /// Gives a command at one incident, and often takes it back at a later one.
+    /// Drains a member during an incident and soon takes that back, in some runs while rebalancing is paused.
     fn add_commands(&mut self) {
         let at = self.rng.pick(&self.edges);
         let node = if self.rng.one_in(2) { self.victim } else { self.other_node(self.victim) };
-        let keeps_disks = self.plan.faults.iter().all(|record| !record.fault.kind().can_lose_durable_data());
 
-        match self.rng.below(6) {
-            0 => self.add_command(self.edges[0] - 2 * self.election, OperatorAction::Pause),
-            1 if keeps_disks => self.add_command(at, OperatorAction::Remove(node)),
-            2 | 3 if keeps_disks && self.empty_second_region() => {}
-            _ => {
-                let back_at = at + self.rng.between(2 * self.election, 8 * self.election);
-                self.add_command(at, OperatorAction::Weight(node, 0));
-                self.add_command(back_at, OperatorAction::Weight(node, 100));
-            }
+        if self.rng.one_in(2) {
+            self.add_command(self.edges[0] - 2 * self.election, OperatorAction::Pause);
         }
-    }
-
-    /// Moves a keyspace out of the second region while requests at a local level wait there, if the plan allows that.
-    fn empty_second_region(&mut self) -> bool {
-        let cluster = self.plan.shape.cluster.clone();
-        let has_levels = |mode: Mode| mode.rules().levels == Levels::PerRequest;
-        let Some(keyspace) = cluster.keyspaces.iter().find(|it| has_levels(it.mode) && cluster.regions > 1) else {
-            return false;
-        };
-
-        let members = |region: u32| (cluster.nodes - region).div_ceil(cluster.regions) as u8;
-        let counts: Vec<u8> =
-            (0..cluster.regions).map(|region| if region == 1 { 0 } else { members(region) }).collect();
-        let at = self.plan.shape.phases.heal_at;
-        let until = at + 8 * self.election;
-        self.plan.shape.phases.heal_at = until;
-        self.add_command(at, OperatorAction::Replicas(keyspace.prefix.clone(), counts.iter().sum(), counts));
-
-        let kind = Kind::ReplicaReply(ReplicaReplyKind::Stored).name().to_owned();
-        self.add_fault(at, Fault::Filter { kind, until });
-        let key = Blob::text(&format!("{}k", keyspace.prefix));
-        let model = Op {
-            at,
-            key,
-            via: NodeId(2),
-            level: Level::LocalQuorum,
-            lasts: None,
-            forged: None,
-            id: false,
-            retry: None,
-            ..self.plan.ops[0].clone()
-        };
-        self.add_burst(model, 8, self.election / 2);
-        true
+        let back_at = at + self.rng.between(2 * self.election, 8 * self.election);
+        self.add_command(at, OperatorAction::Weight(node, 0));
+        self.add_command(back_at, OperatorAction::Weight(node, 100));
     }
 
     fn add_command(&mut self, at: u64, action: OperatorAction) {
         self.plan.directives.push(OperatorStep::new(at, action).into());
+    }
+
+    fn lose_messages(&mut self, kind: Kind, at: u64, until: u64) {
+        self.add_fault(at, Fault::Filter { kind: kind.name().to_owned(), until });
     }
 
     fn add_fault(&mut self, at: u64, fault: Fault) {

@@ -1,0 +1,265 @@
+//! Generates the race that ends a series of incidents: a burst of writes, and the two or three events that must meet it.
+//!
+//! By chance, each of these coincidences takes a thousand seeds or more. The cluster is still recovering from the last
+//! incident when the race begins.
+
+use super::{Incident, Series};
+use crate::generate::realistic::put;
+use crate::rng::{Purpose, Stream};
+use quorate_node::io::message::{ChainKind, ConfigLogKind, HintKind, Kind, ReplicaReplyKind};
+use quorate_node::types::id::NodeId;
+use quorate_node::types::keyspace::Mode;
+use quorate_traces::names::Blob;
+use quorate_traces::{DiskFate, Fault, KeyspacePlan, Level, Op, OpKind, OperatorAction, Retry};
+
+/// The length of a race, in election timeouts.
+const RACE_ELECTIONS: u64 = 10;
+/// The writes of a burst. With large values, they exceed one batch of a small WAL.
+const BURST_OPS: u32 = 16;
+const BURST_KEYS: u32 = 8;
+const LARGE_VALUE_BYTES: usize = 7_000;
+const WRITE_ACK: Kind = Kind::ReplicaReply(ReplicaReplyKind::Stored);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Race {
+    /// A member is removed while it holds writes as a fallback replica.
+    FallbackLeaves,
+    /// A replica moves while hints for it, and requests for hints, are under way.
+    HintTargetMoves,
+    /// Replicas move back to a member that is still deleting them.
+    MoveIsUndone,
+    /// A keyspace leaves a region in which requests at a local level wait.
+    RegionIsEmptied,
+    /// A backlog is replayed to a region in which one disk is slow.
+    BacklogMeetsSlowDisk,
+    /// Writes lose their answers, and their retries meet a restart.
+    RetriesMeetRestart,
+    /// A voter misses changes, and the others restart without their log entries.
+    VoterFallsBehind,
+    /// A replica coordinates writes just as its disk fills up or loses rows.
+    WritesToBadDisk,
+}
+
+impl Race {
+    pub(super) fn of(seed: u64) -> Self {
+        Stream::new(seed, Purpose::Incidents, 2).pick(&[
+            Self::FallbackLeaves,
+            Self::HintTargetMoves,
+            Self::MoveIsUndone,
+            Self::MoveIsUndone,
+            Self::RegionIsEmptied,
+            Self::BacklogMeetsSlowDisk,
+            Self::RetriesMeetRestart,
+            Self::VoterFallsBehind,
+            Self::WritesToBadDisk,
+        ])
+    }
+
+    pub(super) fn needs_two_regions(self) -> bool {
+        matches!(self, Self::RegionIsEmptied | Self::BacklogMeetsSlowDisk)
+    }
+
+    /// Returns whether the race leaves fewer replicas or voters, so that a lost disk might not be a minority.
+    pub(super) fn lowers_redundancy(self) -> bool {
+        matches!(self, Self::FallbackLeaves | Self::RegionIsEmptied)
+    }
+}
+
+impl Series<'_> {
+    pub(super) fn add_race(&mut self) {
+        let at = self.plan.shape.phases.heal_at + self.election;
+        let until = at + RACE_ELECTIONS * self.election;
+        self.plan.shape.phases.heal_at = until;
+
+        // A burst must be admitted, and its clients must wait for their answers.
+        let limits = &mut self.plan.shape.patience;
+        limits.in_flight_max = 16_384;
+        limits.waiting_bytes_max = 256 << 20;
+        limits.hint_bytes_max = 64 << 20;
+        limits.client = 2 * limits.request;
+
+        match self.race {
+            Race::FallbackLeaves => self.remove_fallback(at, until),
+            Race::HintTargetMoves => self.move_hint_target(at, until),
+            Race::MoveIsUndone => self.undo_moves(at, until),
+            Race::RegionIsEmptied => self.empty_second_region(at, until),
+            Race::BacklogMeetsSlowDisk => self.replay_to_slow_disk(at, until),
+            Race::RetriesMeetRestart => self.interrupt_retries(at),
+            Race::VoterFallsBehind => self.leave_voter_behind(at, until),
+            Race::WritesToBadDisk => self.write_to_bad_disk(at, until),
+        }
+    }
+
+    fn remove_fallback(&mut self, at: u64, until: u64) {
+        // A member without replicas is a fallback for every key, and can leave at once.
+        self.add_command(4 * self.election, OperatorAction::Weight(self.victim, 0));
+        self.write_to_fallbacks(at, until);
+        self.add_command(at + 2 * self.election, OperatorAction::Remove(self.victim));
+    }
+
+    fn move_hint_target(&mut self, at: u64, until: u64) {
+        let election = self.election;
+        let cut_at = at + 2 * election;
+        self.write_to_fallbacks(at, until - election);
+
+        // The coordinators of these ask the other replicas to hold hints.
+        let absent = self.other_node(self.victim);
+        self.strike(Incident::Isolation, absent, cut_at, cut_at + election);
+        self.add_burst(Mode::Lww, cut_at, 0);
+        self.add_fault(
+            cut_at,
+            Fault::Replay { per_million: 700_000, within: 16 * election, until: cut_at + 3 * election },
+        );
+
+        self.add_command(cut_at, OperatorAction::Weight(self.victim, 0));
+    }
+
+    /// Makes writes time out, so that fallback replicas take them, and keeps those from handing them off.
+    fn write_to_fallbacks(&mut self, at: u64, until: u64) {
+        self.keyspace(Mode::Lww).sloppy = true;
+        self.add_burst(Mode::Lww, at, self.election / 16);
+        self.lose_messages(WRITE_ACK, at, at + 2 * self.election);
+        self.lose_messages(Kind::Hint(HintKind::Bring), at, until);
+    }
+
+    fn undo_moves(&mut self, at: u64, until: u64) {
+        let election = self.election;
+        let until = until + RACE_ELECTIONS * election;
+        self.plan.shape.phases.heal_at = until;
+
+        // A single slow disk would count as faulty, and get no replicas.
+        for n in (1..=self.plan.shape.cluster.nodes).map(NodeId) {
+            self.add_fault(at, Fault::SlowDisk { n, by: election / 6, until });
+        }
+        self.keyspace(Mode::Chain);
+        self.add_burst(Mode::Siblings, at + election, election / 2);
+
+        let mut at = at - 2 * election;
+        for weight in [0, 250, 0, 100] {
+            self.add_command(at, OperatorAction::Weight(self.victim, weight));
+            at += self.rng.between(2 * election, 7 * election);
+        }
+    }
+
+    fn empty_second_region(&mut self, at: u64, until: u64) {
+        let count = self.plan.shape.cluster.nodes.div_ceil(2) as u8;
+        let prefix = self.keyspace(Mode::Lww).prefix.clone();
+        self.add_command(at, OperatorAction::Replicas(prefix, count, vec![count, 0]));
+
+        self.lose_messages(WRITE_ACK, at, until);
+        for op in self.add_burst(Mode::Lww, at, self.election / 2) {
+            (op.via, op.level) = (NodeId(2), Level::LocalQuorum);
+        }
+    }
+
+    fn replay_to_slow_disk(&mut self, at: u64, until: u64) {
+        let back_at = at + 3 * self.election;
+        self.plan.shape.patience.hint_window_bytes = 1;
+        self.add_fault(at, Fault::RegionCut { region: 0, until: back_at });
+
+        // Each client then asks the other region for its write.
+        let writes = self.add_burst(Mode::Lww, at, 0);
+        writes.iter_mut().for_each(|op| op.level = Level::One);
+        let read = |op: &Op| Op {
+            at: at + 1,
+            what: OpKind::Get,
+            value: None,
+            context: true,
+            via: NodeId(op.via.0 % 2 + 1),
+            ..op.clone()
+        };
+        let reads: Vec<Op> = writes.iter().map(read).collect();
+        self.plan.ops.extend(reads);
+
+        // One in each region.
+        for n in [NodeId(3), NodeId(4)] {
+            self.strike(Incident::SlowDisk, n, back_at, until);
+        }
+    }
+
+    fn interrupt_retries(&mut self, at: u64) {
+        let election = self.election;
+        let vias = [self.victim, self.other_node(self.victim)];
+        for (op, via) in self.add_burst(Mode::Siblings, at, 0).iter_mut().zip(vias.into_iter().cycle()) {
+            op.retry = Some(Retry::Present { after: election / 4, via });
+        }
+        self.add_burst(Mode::Chain, at, 0).iter_mut().for_each(|op| op.what = OpKind::Swap);
+
+        self.lose_messages(WRITE_ACK, at, at + 2 * election);
+        self.lose_messages(Kind::Chain(ChainKind::Answer), at, at + election / 2);
+        self.lose_messages(Kind::ReplicaReply(ReplicaReplyKind::Found), at + election, at + 5 * election);
+
+        // After its second restart, no peer confirms the node.
+        self.strike(Incident::Crash, self.victim, at + election / 3, at + election / 2);
+        self.strike(Incident::Crash, self.victim, at + election * 3 / 2, at + election * 7 / 4);
+        self.strike(Incident::Isolation, self.victim, at + election * 3 / 2, at + 4 * election);
+    }
+
+    fn leave_voter_behind(&mut self, at: u64, until: u64) {
+        let election = self.election;
+        self.lose_messages(Kind::ConfigLog(ConfigLogKind::Fetch), at + 5 * election, until);
+        self.strike(Incident::Crash, NodeId(1), at, at + 5 * election);
+        self.add_command(at, OperatorAction::Weight(self.victim, 250));
+        self.add_fault(at + 4 * election, Fault::PowerLoss { disk: DiskFate::KeepUnsynced, down: election / 8 });
+
+        // Writes from before all clocks step back arrive again afterwards.
+        self.add_burst(Mode::Lww, at - election, 0);
+        self.add_fault(at - election, Fault::Replay { per_million: 500_000, within: 5 * election, until: at });
+        for n in (1..=self.plan.shape.cluster.nodes).map(NodeId) {
+            self.add_fault(at, Fault::ClockStep { n, by: -20_000_000 });
+        }
+    }
+
+    fn write_to_bad_disk(&mut self, at: u64, until: u64) {
+        let n = self.victim;
+        let election = self.election;
+        self.strike(Incident::SlowDisk, n, at, at + election);
+        for op in self.add_burst(Mode::Lww, at, 0) {
+            op.value = Some(Blob::text(&format!("b{:.<LARGE_VALUE_BYTES$}", op.client)));
+        }
+
+        let (fault, interval) = match self.rng.one_in(2) {
+            true => (Fault::DiskFull { n, until }, election / 32),
+            false => (Fault::TreeRot { n, first: 0, more: 100 }, election / 4),
+        };
+        self.add_fault(at, fault);
+        self.add_burst(Mode::Siblings, at, interval).iter_mut().for_each(|op| op.via = n);
+    }
+
+    /// Adds and returns puts of a few keys through random nodes, each with a client of its own.
+    fn add_burst(&mut self, mode: Mode, at: u64, interval: u64) -> &mut [Op] {
+        let prefix = self.keyspace(mode).prefix.clone();
+        let first = self.plan.ops.len();
+        let first_client = self.plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0);
+
+        for number in 0..BURST_OPS {
+            let client = first_client + number;
+            let via = NodeId(self.rng.between(1, self.plan.shape.cluster.nodes.into()) as u32);
+            let key = format!("{prefix}race{}", number % BURST_KEYS);
+            let put = put(at + u64::from(number) * interval, via, &key, Blob::text(&format!("b{client}")));
+            self.plan.ops.push(Op { client, ..put });
+        }
+        &mut self.plan.ops[first..]
+    }
+
+    /// Returns the keyspace of a mode, which it adds if the plan has none.
+    fn keyspace(&mut self, mode: Mode) -> &mut KeyspacePlan {
+        let keyspaces = &mut self.plan.shape.cluster.keyspaces;
+        if keyspaces.iter().all(|keyspace| keyspace.mode != mode) {
+            let (prefix, linearizable) = match mode {
+                Mode::Lww => ("lww/", false),
+                Mode::Siblings => ("sib/", false),
+                Mode::Register => ("reg/", true),
+                Mode::Chain => ("cas/", true),
+            };
+            keyspaces.push(KeyspacePlan {
+                prefix: prefix.to_owned(),
+                mode,
+                linearizable,
+                sloppy: false,
+                ..keyspaces[0].clone()
+            });
+        }
+        keyspaces.iter_mut().find(|keyspace| keyspace.mode == mode).expect("it has just been added")
+    }
+}
