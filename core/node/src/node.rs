@@ -357,6 +357,7 @@ impl Node {
         WriteLimits {
             full_disks: self.full_disks(),
             faulty_disks: node.shared.faulty_disks.members().collect(),
+            is_only_slow: node.shared.faulty_disks.is_local_only_slow(node.shared.config.request_timeout),
             chain_members_min: node.shared.chain_members_min,
         }
     }

@@ -324,7 +324,7 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
 fn generate_incidents(seed: u64, options: &GenerateOptions) -> Plan {
     let options = &options.without_disk_damage();
     let rng = &mut Stream::new(seed, Purpose::Incidents, 1);
-    let features = Features::choose(seed, options).with_version2();
+    let features = incidents::features(seed, options);
 
     let mut plan = fill_shape(seed, options, features, incidents::shape(seed, options, rng));
     incidents::generate(&mut plan, rng);

@@ -19,6 +19,8 @@ pub struct WriteLimits {
     pub full_disks: Vec<NodeId>,
     /// The members whose disk has failed, hangs, or is much slower than others.
     pub faulty_disks: Vec<NodeId>,
+    /// Whether the node's own disk is slow, but still completes a write within the request timeout.
+    pub is_only_slow: bool,
     /// See [`crate::Node::set_chain_members_min`].
     pub chain_members_min: u8,
 }
@@ -103,6 +105,7 @@ pub fn keyspace_health(
 }
 
 /// Describes what would fail without `node`, given the other members that serve. It is safe to stop if nothing would.
+/// The `limits` are those that `node` knows.
 pub fn failures_without(
     state: &ClusterState,
     node: NodeId,
@@ -110,17 +113,20 @@ pub fn failures_without(
     limits: &WriteLimits,
 ) -> Vec<String> {
     let remains = |member: NodeId| member != node && is_serving(member);
-    // Writes that fail on bad disks do not depend on a node that has one, and it may have to stop to be repaired.
-    let without_disks = WriteLimits { chain_members_min: limits.chain_members_min, ..WriteLimits::default() };
-    let limits = if limits.affects(node) { &without_disks } else { limits };
 
-    let mut failures = Vec::from_iter(keyspace_health(state, remains, limits).into_iter().filter_map(|keyspace| {
+    // Writes that fail on bad disks do not depend on a node that stores none, and it may have to stop to be repaired.
+    let without_disks = WriteLimits { chain_members_min: limits.chain_members_min, ..WriteLimits::default() };
+    let is_broken = limits.faulty_disks.contains(&node) && !limits.is_only_slow;
+    let for_values = if is_broken || limits.full_disks.contains(&node) { &without_disks } else { limits };
+    let for_votes = if is_broken { &without_disks } else { limits };
+
+    let mut failures = Vec::from_iter(keyspace_health(state, remains, for_values).into_iter().filter_map(|keyspace| {
         let failures = keyspace.availability.describe_failures(state.partitions().into())?;
         Some(format!("in keyspace \"{}\" {failures}", keyspace.prefix))
     }));
 
     let voters = state.voters().len();
-    let left = working_voters(state, remains, limits);
+    let left = working_voters(state, remains, for_votes);
     if 2 * left <= voters {
         failures.push(format!("{left} of {voters} Raft voters remain, which is no majority"));
     }

@@ -41,6 +41,11 @@ impl FaultyDisks {
         self.local == Some(DiskHealth::Failed)
     }
 
+    /// Returns whether the local disk is slow, but completes a write within `timeout`.
+    pub(crate) fn is_local_only_slow(&self, timeout: Duration) -> bool {
+        matches!(self.local, Some(DiskHealth::Slow(time)) if time < timeout)
+    }
+
     /// Forgets what an earlier process of a peer has reported.
     pub(crate) fn on_restarted(&mut self, peer: NodeId) {
         self.reports.remove(&peer);

@@ -297,9 +297,22 @@ fn claims_count_neither_on_faulty_disks_nor_on_chains_below_their_minimum() {
         let limits = WriteLimits {
             faulty_disks: faulty.iter().copied().map(NodeId).collect(),
             chain_members_min,
-            full_disks: Vec::new(),
+            ..WriteLimits::default()
         };
         let failures = failures_without(&state, NodeId(1), |_| true, &limits);
         assert_eq!(failures.is_empty(), is_safe, "{limits:?}: {failures:?}");
+    }
+
+    // A slow disk still stores writes, and a full one still votes.
+    let slow = WriteLimits {
+        faulty_disks: vec![NodeId(1), NodeId(2)],
+        is_only_slow: true,
+        chain_members_min: 2,
+        ..WriteLimits::default()
+    };
+    let full =
+        WriteLimits { full_disks: vec![NodeId(1)], faulty_disks: vec![NodeId(2), NodeId(3)], ..WriteLimits::default() };
+    for limits in [slow, full] {
+        assert!(!failures_without(&state, NodeId(1), |_| true, &limits).is_empty(), "{limits:?}");
     }
 }

@@ -11,12 +11,15 @@ mod races;
 
 use super::outages::HUNG_DISK_LATENCY;
 use super::topology::GeneratedShape;
+use super::version2::Features;
 use super::{GenerateOptions, operations, realistic, sort_and_renumber_ops};
 
 use crate::rng::Stream;
 use quorate_node::io::message::{ChainKind, HintKind, Kind, ReplicaReplyKind};
 use quorate_node::types::id::NodeId;
-use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, OperatorAction, OperatorStep, Plan, WorkloadStep};
+use quorate_traces::{
+    ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, OperatorAction, OperatorStep, Plan, WorkloadStep,
+};
 use races::Race;
 
 /// With this election timeout, the fixed 30 s after which a voter is replaced are shorter than a long incident.
@@ -79,9 +82,20 @@ struct Series<'a> {
     edges: Vec<u64>,
 }
 
+pub(super) fn features(seed: u64, options: &GenerateOptions) -> Features {
+    let features = Features::choose(seed, options);
+    if Race::of(seed) == Race::WritesMeetFence { features.with_gc() } else { features.with_version2() }
+}
+
 pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
     let election_min = rng.pick(&[0, LONG_ELECTION]);
-    let sizes: &[u32] = if election_min > 0 { &[4, 4, 6] } else { &[4, 5] };
+    let sizes: &[u32] = match Race::of(seed) {
+        // The voters must keep their majority without two of them.
+        Race::RebuildMeetsOutage => &[5],
+        // In a cluster of an even size, one member can replace a voter.
+        _ if election_min > 0 => &[4, 4, 6],
+        _ => &[4, 5],
+    };
     let mut generated = operations::shape(seed, options, sizes, election_min, rng);
 
     let shape = &mut generated.shape;
@@ -89,6 +103,11 @@ pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> G
     shape.cluster.regions = if Race::of(seed).needs_two_regions() { 2 } else { rng.pick(&[1, 1, 1, 2, 3]) };
     shape.cluster.joins.clear();
     shape.clocks.truncate(shape.cluster.nodes as usize);
+
+    // A node whose clock is far off refuses most writes, which would leave nothing to race.
+    if !rng.one_in(8) {
+        shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
+    }
 
     // A move needs a member that is not a replica.
     shape.cluster.rf = 3;
@@ -213,7 +232,7 @@ impl Series<'_> {
         if !self.plan.operator_steps().is_empty() {
             return;
         }
-        if self.race != Race::WritesToBadDisk && self.rng.one_in(3) {
+        if !self.race.needs_repair() && self.rng.one_in(3) {
             return self.add_commands();
         }
         self.plan.shape.service.iter_mut().for_each(|service| service.mends = true);

@@ -10,7 +10,7 @@ use quorate_node::io::message::{ChainKind, ConfigLogKind, HintKind, Kind, Replic
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::names::Blob;
-use quorate_traces::{DiskFate, Fault, KeyspacePlan, Level, Op, OpKind, OperatorAction, Retry};
+use quorate_traces::{Fault, KeyspacePlan, Level, Op, OpKind, OperatorAction, Retry};
 
 /// The length of a race, in election timeouts.
 const RACE_ELECTIONS: u64 = 10;
@@ -24,11 +24,11 @@ const WRITE_ACK: Kind = Kind::ReplicaReply(ReplicaReplyKind::Stored);
 pub(super) enum Race {
     /// A member is removed while it holds writes as a fallback replica.
     FallbackLeaves,
-    /// A replica moves while hints for it, and requests for hints, are under way.
+    /// A replica moves while fallback replicas hold writes for it.
     HintTargetMoves,
     /// Replicas move back to a member that is still deleting them.
     MoveIsUndone,
-    /// A keyspace leaves a region in which requests at a local level wait.
+    /// A keyspace leaves a region in which requests at a local level wait, and to which requests for hints are under way.
     RegionIsEmptied,
     /// A backlog is replayed to a region in which one disk is slow.
     BacklogMeetsSlowDisk,
@@ -38,6 +38,10 @@ pub(super) enum Race {
     VoterFallsBehind,
     /// A replica coordinates writes just as its disk fills up or loses rows.
     WritesToBadDisk,
+    /// Writes wait for their acknowledgements while the GC floor passes them.
+    WritesMeetFence,
+    /// A lost disk is rebuilt while a replica in another region is down.
+    RebuildMeetsOutage,
 }
 
 impl Race {
@@ -52,11 +56,18 @@ impl Race {
             Self::RetriesMeetRestart,
             Self::VoterFallsBehind,
             Self::WritesToBadDisk,
+            Self::WritesMeetFence,
+            Self::RebuildMeetsOutage,
         ])
     }
 
     pub(super) fn needs_two_regions(self) -> bool {
-        matches!(self, Self::RegionIsEmptied | Self::BacklogMeetsSlowDisk)
+        matches!(self, Self::RegionIsEmptied | Self::BacklogMeetsSlowDisk | Self::RebuildMeetsOutage)
+    }
+
+    /// Returns whether a disk must be repaired during the race. An operator with commands waits until the faults heal.
+    pub(super) fn needs_repair(self) -> bool {
+        matches!(self, Self::WritesToBadDisk | Self::RebuildMeetsOutage)
     }
 
     /// Returns whether the race leaves fewer replicas or voters, so that a lost disk might not be a minority.
@@ -87,6 +98,8 @@ impl Series<'_> {
             Race::RetriesMeetRestart => self.interrupt_retries(at),
             Race::VoterFallsBehind => self.leave_voter_behind(at, until),
             Race::WritesToBadDisk => self.write_to_bad_disk(at, until),
+            Race::WritesMeetFence => self.hold_writes(at, until),
+            Race::RebuildMeetsOutage => self.rebuild_during_outage(at, until),
         }
     }
 
@@ -98,20 +111,8 @@ impl Series<'_> {
     }
 
     fn move_hint_target(&mut self, at: u64, until: u64) {
-        let election = self.election;
-        let cut_at = at + 2 * election;
-        self.write_to_fallbacks(at, until - election);
-
-        // The coordinators of these ask the other replicas to hold hints.
-        let absent = self.other_node(self.victim);
-        self.strike(Incident::Isolation, absent, cut_at, cut_at + election);
-        self.add_burst(Mode::Lww, cut_at, 0);
-        self.add_fault(
-            cut_at,
-            Fault::Replay { per_million: 700_000, within: 16 * election, until: cut_at + 3 * election },
-        );
-
-        self.add_command(cut_at, OperatorAction::Weight(self.victim, 0));
+        self.write_to_fallbacks(at, until - self.election);
+        self.add_command(at + 2 * self.election, OperatorAction::Weight(self.victim, 0));
     }
 
     /// Makes writes time out, so that fallback replicas take them, and keeps those from handing them off.
@@ -146,9 +147,20 @@ impl Series<'_> {
         let prefix = self.keyspace(Mode::Lww).prefix.clone();
         self.add_command(at, OperatorAction::Replicas(prefix, count, vec![count, 0]));
 
+        let election = self.election;
+        let cut_at = at - 3 * election;
+        self.strike(Incident::Isolation, NodeId(1), cut_at, cut_at + election);
+        self.add_burst(Mode::Lww, cut_at, 0);
+        self.add_fault(
+            cut_at,
+            Fault::Replay { per_million: 1_000_000, within: 24 * election, until: cut_at + 2 * election },
+        );
+
         self.lose_messages(WRITE_ACK, at, until);
-        for op in self.add_burst(Mode::Lww, at, self.election / 2) {
-            (op.via, op.level) = (NodeId(2), Level::LocalQuorum);
+        for via in [NodeId(2), NodeId(4)] {
+            for op in self.add_burst(Mode::Lww, at, election / 2) {
+                (op.via, op.level) = (via, Level::LocalQuorum);
+            }
         }
     }
 
@@ -198,9 +210,11 @@ impl Series<'_> {
     fn leave_voter_behind(&mut self, at: u64, until: u64) {
         let election = self.election;
         self.lose_messages(Kind::ConfigLog(ConfigLogKind::Fetch), at + 5 * election, until);
-        self.strike(Incident::Crash, NodeId(1), at, at + 5 * election);
+        self.strike(Incident::Isolation, NodeId(1), at, at + 5 * election);
         self.add_command(at, OperatorAction::Weight(self.victim, 250));
-        self.add_fault(at + 4 * election, Fault::PowerLoss { disk: DiskFate::KeepUnsynced, down: election / 8 });
+        for n in (2..=self.plan.shape.cluster.nodes).map(NodeId) {
+            self.strike(Incident::Crash, n, at + 4 * election, at + election * 9 / 2);
+        }
 
         // Writes from before all clocks step back arrive again afterwards.
         self.add_burst(Mode::Lww, at - election, 0);
@@ -222,8 +236,29 @@ impl Series<'_> {
             true => (Fault::DiskFull { n, until }, election / 32),
             false => (Fault::TreeRot { n, first: 0, more: 100 }, election / 4),
         };
+        // A flush would make the store forget its failed writes.
+        self.plan.shape.disk.flush_after_batches = 1_000;
         self.add_fault(at, fault);
         self.add_burst(Mode::Siblings, at, interval).iter_mut().for_each(|op| op.via = n);
+    }
+
+    fn hold_writes(&mut self, at: u64, until: u64) {
+        let interval = self.election / 4;
+        self.lose_messages(WRITE_ACK, at, until);
+        self.add_burst(Mode::Lww, at, interval);
+        for op in self.add_burst(Mode::Lww, at + interval / 2, interval) {
+            (op.what, op.value) = (OpKind::Delete, None);
+        }
+    }
+
+    fn rebuild_during_outage(&mut self, at: u64, until: u64) {
+        let (counts, remote) = if self.victim.0 % 2 == 1 { ([2, 1], NodeId(2)) } else { ([1, 2], NodeId(1)) };
+        self.keyspace(Mode::Lww).regions = counts.into();
+        self.strike(Incident::Crash, remote, at, until);
+        self.strike(Incident::LostDisk, self.victim, at + self.election, at + self.election * 3 / 2);
+
+        let interval = self.election / 2;
+        self.add_burst(Mode::Lww, at, interval).iter_mut().for_each(|op| op.level = Level::LocalQuorum);
     }
 
     /// Adds and returns puts of a few keys through random nodes, each with a client of its own.

@@ -46,7 +46,7 @@ impl Script<'_> {
             if !self.rng.one_in(3) {
                 self.hold_back_hints(start);
             }
-            if self.rng.one_in(3) {
+            if self.rng.one_in(2) {
                 self.hold_back_replies(start + length / 4);
             }
             let at = start + self.rng.between(length / 2, length);
