@@ -43,6 +43,7 @@ use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
+use crate::state::one_way_peers::OneWayPeers;
 use crate::state::outages::Outages;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
@@ -201,6 +202,7 @@ impl Node {
             outages: Outages::default(),
             write_times: WriteTimes::default(),
             faulty_disks: FaultyDisks::default(),
+            one_way_peers: OneWayPeers::default(),
             unstored_chains: BTreeMap::new(),
             chain_members_min: 1,
             straggler_deadlines: BTreeMap::new(),

@@ -131,11 +131,13 @@ impl Protocols {
             // alone.
             Input::PeerLost { peer } => {
                 cx.shared.reachability.mark_unreachable(peer);
+                cx.shared.one_way_peers.disconnected.insert(peer);
                 self.coordinator.on_peer_lost(cx, peer);
                 self.chain.on_peer_lost(cx);
             }
             Input::PeerBack { peer } => {
                 cx.shared.reachability.mark_reachable(peer);
+                cx.shared.one_way_peers.disconnected.remove(&peer);
                 self.identity.on_peer_back(cx, peer);
                 self.join_contacts.on_connected(&cx.shared.cluster, peer, self.identity.is_joining());
             }

@@ -13,6 +13,7 @@ use crate::state::lease_guard::LeaseGuard;
 use crate::state::local_partitions::LocalPartitions;
 use crate::state::merkle::MerkleHashes;
 use crate::state::next_expiry::NextExpiry;
+use crate::state::one_way_peers::OneWayPeers;
 use crate::state::outages::Outages;
 use crate::state::reachability::Reachability;
 use crate::state::read_lease::{LeaseRenewals, ReadLease};
@@ -92,6 +93,7 @@ pub(crate) struct NodeState {
     pub(crate) outages: Outages,
     pub(crate) write_times: WriteTimes,
     pub(crate) faulty_disks: FaultyDisks,
+    pub(crate) one_way_peers: OneWayPeers,
     /// See `protocol/chain/faulty_disk.rs`.
     pub(crate) unstored_chains: BTreeMap<PartitionRef, PartitionConfig>,
     /// See [`crate::Node::set_chain_members_min`].

@@ -10,6 +10,7 @@ pub(crate) mod lease_guard;
 pub(crate) mod local_partitions;
 pub(crate) mod merkle;
 pub(crate) mod next_expiry;
+pub(crate) mod one_way_peers;
 pub(crate) mod outages;
 pub(crate) mod reachability;
 pub(crate) mod read_lease;

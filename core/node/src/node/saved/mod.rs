@@ -130,6 +130,7 @@ saved_node! {
         unstored_chains: BTreeMap<PartitionRef, crate::cluster::PartitionConfig>,
         chain_members_min: u8,
         straggler_deadlines: state::stragglers::StragglerDeadlines,
+        one_way_peers: state::one_way_peers::OneWayPeers,
     }
 }
 

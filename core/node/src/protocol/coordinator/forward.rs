@@ -154,9 +154,15 @@ impl Coordinator {
         // Prefer a responsive delegate with a working disk, since no other may be tried while it is silent; then one with
         // space; then the local region.
         let rank = |&Delegate { replica, .. }: &Delegate| {
-            let NodeState { reachability, faulty_disks, full_disks, .. } = &*cx.shared;
+            let NodeState { reachability, faulty_disks, full_disks, one_way_peers, .. } = &*cx.shared;
             let is_unusable = !reachability.is_reachable(replica) || faulty_disks.contains(replica);
-            (is_unusable, reachability.suspicion(replica), full_disks.contains(replica), !is_local(&replica))
+            (
+                is_unusable,
+                reachability.suspicion(replica),
+                one_way_peers.contains(replica),
+                full_disks.contains(replica),
+                !is_local(&replica),
+            )
         };
         delegates.min_by_key(rank)
     }

@@ -570,6 +570,7 @@ impl Identity {
             IdentityMessage::AskIn { .. } => {}
             IdentityMessage::Known { boot, nonce } if is_this_boot(boot, nonce) => {
                 self.most_advanced_peer = self.most_advanced_peer.max((epoch, from));
+                cx.shared.one_way_peers.rejecting.remove(&from);
                 let is_new = self.accepted_by.insert(from);
                 sometimes!(cx, !is_new, "identity: duplicate acceptance from a peer");
                 self.complete_bootstrap(cx);
@@ -589,6 +590,7 @@ impl Identity {
                 self.fence(cx, FenceReason::Refused { by: from, reason });
             }
             IdentityMessage::Stranger { boot: about } if about == boot => {
+                cx.shared.one_way_peers.rejecting.insert(from);
                 let had_accepted = self.accepted_by.remove(&from);
                 sometimes!(cx, had_accepted, "identity: peer that accepted this boot has forgotten it");
                 self.introduce_to(cx, from);
