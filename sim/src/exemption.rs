@@ -108,7 +108,7 @@ exemptions! {
     Bootstrap "bootstrap" Stated counted,
     /// A slow `lww` write is indeterminate if it meets a version that is later by more than the clocks may differ.
     OvertakenWrite "overtaken-write" Stated counted,
-    /// A fallback replica refuses writes once its hint quota is used up.
+    /// A fallback replica refuses writes once its hint quota is used up, and a write whose hints exceed one WAL record.
     HintQuota "hint-quota" Stated counted,
     /// A forwarded write is indeterminate if the table of retries has evicted a later one.
     EvictedRetry "evicted-retry" Stated counted,

@@ -165,7 +165,8 @@ impl Outage {
         let needed = record_bytes + usize::from(info.keyspace.n + 1) * (HINT_BYTES_MAX + info.key.bytes().len());
         // The hints for one replica may take half of the quota.
         let is_full = |used: usize| used + needed > quota / 2;
-        info.keyspace.sloppy && replicas < info.keyspace.w.into() && used.any(is_full)
+        let is_too_large = needed > cx.plan.shape.disk.batch_bytes_max as usize / 4;
+        info.keyspace.sloppy && replicas < info.keyspace.w.into() && (is_too_large || used.any(is_full))
     }
 
     fn guarantee(&self) -> Guarantee {
