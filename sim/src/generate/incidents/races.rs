@@ -28,6 +28,8 @@ pub(super) enum Race {
     HintTargetMoves,
     /// Replicas move back to a member that is still deleting them.
     MoveIsUndone,
+    /// A chain grows again while its former members delete their rows.
+    ChainRegrows,
     /// A keyspace leaves a region in which requests at a local level wait, and to which requests for hints are under way.
     RegionIsEmptied,
     /// A backlog is replayed to a region in which one disk is slow.
@@ -50,7 +52,7 @@ impl Race {
             Self::FallbackLeaves,
             Self::HintTargetMoves,
             Self::MoveIsUndone,
-            Self::MoveIsUndone,
+            Self::ChainRegrows,
             Self::RegionIsEmptied,
             Self::BacklogMeetsSlowDisk,
             Self::RetriesMeetRestart,
@@ -92,7 +94,8 @@ impl Series<'_> {
         match self.race {
             Race::FallbackLeaves => self.remove_fallback(at, until),
             Race::HintTargetMoves => self.move_hint_target(at, until),
-            Race::MoveIsUndone => self.undo_moves(at, until),
+            Race::MoveIsUndone => self.undo_moves(at),
+            Race::ChainRegrows => self.regrow_chain(at),
             Race::RegionIsEmptied => self.empty_second_region(at, until),
             Race::BacklogMeetsSlowDisk => self.replay_to_slow_disk(at, until),
             Race::RetriesMeetRestart => self.interrupt_retries(at),
@@ -123,16 +126,34 @@ impl Series<'_> {
         self.lose_messages(Kind::Hint(HintKind::Bring), at, until);
     }
 
-    fn undo_moves(&mut self, at: u64, until: u64) {
-        let election = self.election;
-        let until = until + RACE_ELECTIONS * election;
+    /// Doubles the length of the race, and slows down every disk. A single slow one would count as faulty.
+    fn slow_all_disks(&mut self, at: u64) {
+        let until = at + 2 * RACE_ELECTIONS * self.election;
         self.plan.shape.phases.heal_at = until;
-
-        // A single slow disk would count as faulty, and get no replicas.
         for n in (1..=self.plan.shape.cluster.nodes).map(NodeId) {
-            self.add_fault(at, Fault::SlowDisk { n, by: election / 6, until });
+            self.add_fault(at, Fault::SlowDisk { n, by: self.election / 6, until });
         }
-        self.keyspace(Mode::Chain);
+    }
+
+    fn regrow_chain(&mut self, at: u64) {
+        let election = self.election;
+        let prefix = self.keyspace(Mode::Chain).prefix.clone();
+        let resize = |count: u8| OperatorAction::Replicas(prefix.clone(), count, Vec::new());
+        self.slow_all_disks(at);
+        self.add_burst(Mode::Chain, at, election);
+        self.add_command(at - 4 * election, resize(4));
+
+        // A deletion begins one request timeout after its replica has gone.
+        for shrink_at in [at, at + RACE_ELECTIONS * election] {
+            let grow_at = shrink_at + self.rng.between(2 * election, 4 * election);
+            self.add_command(shrink_at, resize(3));
+            self.add_command(grow_at, resize(4));
+        }
+    }
+
+    fn undo_moves(&mut self, at: u64) {
+        let election = self.election;
+        self.slow_all_disks(at);
         self.add_burst(Mode::Siblings, at + election, election / 2);
 
         let mut at = at - 2 * election;
