@@ -85,8 +85,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         (_, 2) if may_lose => lose_rows(plan, rng),
         (_, 3) if options.allows(FaultKind::SlowDisk) => stall_disk(plan, rng),
         (_, 5) if options.is_unrestricted() => interrupt_joins(plan, rng),
-        (_, 6) if options.is_unrestricted() => lose_early_updates(plan, rng),
-        (_, 7) if options.is_unrestricted() && rng.one_in(2) => lose_early_updates(plan, rng),
+        (_, 6 | 7) if options.is_unrestricted() => lose_early_updates(plan, rng),
         (_, 4) if plan.shape.cluster.nodes >= 5 && options.allows(FaultKind::Partition) => {
             partition_two_nodes(plan, rng)
         }

@@ -31,7 +31,7 @@ pub(super) struct GeneratedShape {
 pub(super) fn generate(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {
     let cluster = cluster(options, rng);
     let trip = *[100, 500, 2 * MS, 10 * MS].get(rng.below(4) as usize).expect("the index is below 4");
-    let large_values = options.scenario == Scenario::Default && rng.one_in(10);
+    let large_values = options.scenario == Scenario::Default && rng.one_in(8);
     let net = network(trip, cluster.regions, large_values, rng);
     let (disk, sync) = disk(large_values, rng);
     let (scheduler, window) = scheduler(trip, rng);

@@ -14,7 +14,7 @@ use quorate_traces::{Fault, KeyspacePlan, Level, Op, OpKind, OperatorAction, Ret
 
 /// The length of a race, in election timeouts.
 const RACE_ELECTIONS: u64 = 10;
-/// The writes of a burst. With large values, they exceed one batch of a small WAL.
+/// The writes of a burst. With large values, two bursts exceed one batch of a small WAL.
 const BURST_OPS: u32 = 16;
 const BURST_KEYS: u32 = 8;
 const LARGE_VALUE_BYTES: usize = 7_000;
@@ -36,9 +36,9 @@ pub(super) enum Race {
     BacklogMeetsSlowDisk,
     /// Writes lose their answers, and their retries meet a restart.
     RetriesMeetRestart,
-    /// A voter misses changes, and the others restart without their log entries.
+    /// A voter misses changes, and the others restart without their log entries. All clocks step back meanwhile.
     VoterFallsBehind,
-    /// A replica coordinates writes just as its disk fills up or loses rows.
+    /// A replica coordinates writes just as its disk, which has hung, fills up or loses rows.
     WritesToBadDisk,
     /// Writes wait for their acknowledgements while the GC floor passes them.
     WritesMeetFence,
@@ -248,9 +248,11 @@ impl Series<'_> {
     fn write_to_bad_disk(&mut self, at: u64, until: u64) {
         let n = self.victim;
         let election = self.election;
-        self.strike(Incident::SlowDisk, n, at, at + election);
-        for op in self.add_burst(Mode::Lww, at, 0) {
-            op.value = Some(Blob::text(&format!("b{:.<LARGE_VALUE_BYTES$}", op.client)));
+        self.strike(Incident::HungDisk, n, at - election, at - election / 2);
+        for start in [at - election, at - election * 3 / 4] {
+            for op in self.add_burst(Mode::Lww, start, 0) {
+                op.value = Some(Blob::text(&format!("b{:.<LARGE_VALUE_BYTES$}", op.client)));
+            }
         }
 
         let (fault, interval) = match self.rng.one_in(2) {
