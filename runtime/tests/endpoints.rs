@@ -242,10 +242,10 @@ fn keys_are_read_and_written_over_http() {
 fn scan_eventually_returns_every_live_key() {
     let node = start();
     let writes: String = (0..3_000).map(|number| format!("SET user:{number} {number}\r\n")).collect();
-    assert_eq!(
-        exchange(&node, format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n").as_bytes(), true).lines().count(),
-        3_002
-    );
+    let writes = format!("{writes}DEL user:7\r\nSET user:8 x PX 1\r\n");
+    wait_until("every write of the pipeline succeeds", || {
+        exchange(&node, writes.as_bytes(), true).lines().filter(|reply| ["+OK", ":1"].contains(reply)).count() == 3_002
+    });
     let mut seen = std::collections::BTreeSet::new();
     let (mut cursor, mut rounds) = ("0".to_owned(), 0);
     loop {

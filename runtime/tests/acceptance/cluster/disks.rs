@@ -372,6 +372,9 @@ fn failed_or_hung_disk_is_a_minority_failure() {
     let Some(mut cluster) = start_with_failing_disks(3) else {
         return eprintln!("SKIPPED: disk error injection needs a C compiler");
     };
+    // A node reports its disk only once it has stored cluster version 3.
+    (0..3).for_each(|node| cluster[node].wait_for_log("the cluster version is 3"));
+
     for (bad, good, is_hung) in [(0, 1, false), (1, 2, true)] {
         assert_eq!(cluster[bad].cluster_command("can-stop --within 120s -q").0, 0);
         if is_hung {
