@@ -23,14 +23,15 @@ pub mod input {
 /// order.
 pub mod message {
     pub use quorate_node::io::message::{
-        ChainId, Class, ForwardOutcome, Found, IdentityRefusal, JoinBase, ObservedValue, PartitionAtEpoch, QueryDetail,
-        Root, Round, Route, Sender, TimestampRule,
+        ChainId, Class, ForwardOutcome, Found, IdentityRefusal, JoinBase, ObservedValue, PartitionAtEpoch, Root, Round,
+        Route, Sender, TimestampRule,
     };
     pub use quorate_node::v2::chain::{ChainAnswer, ChainKind, ChainMessage};
     pub use quorate_node::v2::message::{
         Body, ConfigLogKind, ConfigLogMessage, ConfigurationKind, ConfigurationMessage, ForwardKind, ForwardMessage,
         HintKind, HintMessage, IdentityKind, IdentityMessage, Kind, MembershipKind, MembershipMessage, Message,
-        RepairKind, RepairMessage, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest,
+        QueryDetail, RepairKind, RepairMessage, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind,
+        ReplicaRequest,
     };
 }
 

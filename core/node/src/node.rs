@@ -32,6 +32,7 @@ use crate::protocol::scan::{ScanCoordinator, ScanReplica};
 use crate::protocol::stream::Streams;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::Expiry;
+use crate::protocol::value_repair::ValueRepair;
 use crate::protocol::version_gate::VersionGate;
 use crate::router::Protocols;
 use crate::state::clock_skew::ClockSkew;
@@ -208,6 +209,8 @@ impl Node {
             unstored_chains: BTreeMap::new(),
             chain_members_min: 1,
             straggler_deadlines: BTreeMap::new(),
+            damaged_values: Default::default(),
+            last_request_at: None,
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -265,6 +268,7 @@ impl Node {
             backfill: IndexBackfill::default(),
             gc: Gc::recover(&shared),
             streams: Streams::recover(&shared),
+            value_repair: ValueRepair::default(),
         };
         protocols.update_timers(&mut shared);
         Self { now: Instant::ZERO, role: Role::Initialized(Box::new(InitializedNode { shared, protocols })) }
@@ -511,6 +515,18 @@ impl Node {
         (node.protocols.streams.source.sent_bytes, node.protocols.streams.target.received_bytes)
     }
 
+    /// Returns how long the oldest expired value has been waiting for its removal, as of each partition's last sweep.
+    pub fn expiry_lag(&self) -> Duration {
+        let Role::Initialized(node) = &self.role else { return Duration::ZERO };
+        node.protocols.expiry.lag()
+    }
+
+    /// Returns the keys whose stored value is damaged, and has not been repaired yet.
+    pub fn damaged_values(&self) -> impl Iterator<Item = &Key> {
+        let node = if let Role::Initialized(node) = &self.role { Some(node) } else { None };
+        node.into_iter().flat_map(|node| &node.shared.damaged_values).map(|(_, key)| key)
+    }
+
     /// Returns the progress of tombstone GC.
     pub fn gc_status(&self) -> GcStatus {
         match &self.role {
@@ -637,7 +653,7 @@ impl Node {
     /// Returns the token of the operation in flight that a released host knows by this one.
     pub fn token_of_released(&self, released: v2::storage::StoreToken) -> StoreToken {
         let Role::Initialized(node) = &self.role else { return released.into() };
-        let Protocols { scan_replica, gc, streams, prefix_check, backfill, .. } = &node.protocols;
+        let Protocols { scan_replica, gc, streams, prefix_check, backfill, value_repair, .. } = &node.protocols;
         let token = |owner| StoreToken { owner, number: released.number };
         let awaited = [
             Some(token(Owner::Scan)).filter(|token| scan_replica.awaits(*token)),
@@ -646,6 +662,8 @@ impl Node {
             Some(token(Owner::Stream)).filter(|token| streams.awaits(*token)),
             Some(token(Owner::PrefixCheck)).filter(|token| prefix_check.awaits(*token)),
             Some(token(Owner::Backfill)).filter(|token| backfill.awaits(*token)),
+            Some(token(Owner::ValueRepair)).filter(|token| value_repair.awaits(*token)),
+            Some(token(Owner::ChainValueRepair)).filter(|token| value_repair.awaits(*token)),
         ];
         awaited.into_iter().flatten().next().unwrap_or(released.into())
     }

@@ -33,9 +33,10 @@ use crate::protocol::scan::{ScanCoordinator, ScanReplica};
 use crate::protocol::stream::Streams;
 use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
+use crate::protocol::value_repair::ValueRepair;
 use crate::protocol::version_gate::VersionGate;
 use crate::state::context::{Context, NodeState, ToSelf};
-use crate::types::id::{EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionRef, StoreToken, Term};
+use crate::types::id::{EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken, Term};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 
@@ -64,6 +65,7 @@ pub(crate) struct Protocols {
     pub(crate) backfill: IndexBackfill,
     pub(crate) gc: Gc,
     pub(crate) streams: Streams,
+    pub(crate) value_repair: ValueRepair,
 }
 
 /// Connects the TTL sweeper to chain replication. A node that is not serving may have a stale disk, and orders nothing.
@@ -99,6 +101,7 @@ impl Protocols {
                 self.scan_coordinator.on_client(cx, call, &request, allowed);
             }
             Input::Client { call, request: Request::Key(request) } => {
+                cx.shared.last_request_at = Some(cx.instant());
                 if Chain::owns_key(cx.shared, &request.key) {
                     let allowed = self.identity.admits_clients(cx);
                     self.chain.on_client(cx, call, request, allowed);
@@ -121,6 +124,7 @@ impl Protocols {
                 disk_health::on_failed(cx, self.identity.status() == IdentityStatus::Member);
                 self.chain.on_disk_health(cx);
             }
+            Input::ValueDamaged { partition, key } => self.value_repair.on_damaged(cx, partition, key),
             Input::ClientGone { call } => {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
@@ -209,7 +213,8 @@ impl Protocols {
         if self.chain.wants_lease(cx) {
             self.config_log.request_lease(cx);
         }
-        if !cx.shared.to_self.is_empty() {
+        while !cx.shared.to_self.is_empty() || self.coordinator.has_ready_writes() {
+            self.coordinator.begin_ready_writes(cx);
             self.on_self_messages(cx);
         }
         // The identity tables are the largest part of a node in a big cluster, and few inputs affect their invariants.
@@ -225,6 +230,7 @@ impl Protocols {
         shared.timers.update(Timer::Scan, self.scan_coordinator.deadline());
         shared.timers.update(Timer::Stream, self.streams.target.deadline());
         shared.timers.update(Timer::Gc, gc_deadline);
+        shared.timers.update(Timer::ValueRepair, self.value_repair.deadline());
         shared.timers.update(Timer::Backfill, self.backfill.deadline());
     }
 
@@ -322,6 +328,7 @@ impl Protocols {
                 }
             }
             Body::Replica(mut request) => {
+                cx.shared.last_request_at = Some(cx.instant());
                 let Some(admitted) = Replica::on_message(cx, from, &mut request) else { return };
                 match self.hints.fallback_steps(cx, admitted.partition, &request) {
                     Some(more) => self.replica.execute(cx, admitted, request, more),
@@ -347,10 +354,8 @@ impl Protocols {
             Body::Repair(message) => self.repair.on_message(cx, from, message),
             Body::Membership(message) => self.membership.on_message(cx, from, message),
             Body::Scan(ScanMessage::Request(request)) => self.scan_replica.on_request(cx, &self.chain, from, request),
-            Body::Scan(ScanMessage::Reply(id, reply)) => self.scan_coordinator.on_reply(cx, from, id, reply),
-            Body::Scan(ScanMessage::Abandoned(id)) => {
-                self.scan_coordinator.on_reply(cx, from, id, RowsReply::Elsewhere)
-            }
+            Body::Scan(ScanMessage::Reply(id, reply)) => self.on_scan_reply(cx, from, id, reply),
+            Body::Scan(ScanMessage::Abandoned(id)) => self.on_scan_reply(cx, from, id, RowsReply::Elsewhere),
             Body::Gc(message) => self.gc.on_message(cx, &self.hints, from, message),
             Body::Stream(message) => self.streams.on_message(cx, from, message),
             Body::Disk(DiskMessage::Space { is_full, health }) => {
@@ -382,6 +387,14 @@ impl Protocols {
                     self.rebuild.on_source_done(cx, from, partition_ref, generation)
                 }
             },
+        }
+    }
+
+    fn on_scan_reply(&mut self, cx: &mut Context<'_>, from: NodeId, id: RequestId, reply: RowsReply) {
+        if ValueRepair::is_own_request(id) {
+            self.value_repair.on_reply(cx, from, id, reply, self.identity.status() == IdentityStatus::Member);
+        } else {
+            self.scan_coordinator.on_reply(cx, from, id, reply);
         }
     }
 
@@ -476,6 +489,9 @@ impl Protocols {
                 let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
                 self.expiry.on_stored(cx, token, outcome, sweeper)
             }
+            Owner::ValueRepair | Owner::ChainValueRepair => {
+                self.value_repair.on_stored(cx, &self.chain, outcome, self.identity.status() == IdentityStatus::Member)
+            }
             Owner::PrefixCheck => self.prefix_check.on_stored(cx, outcome),
             Owner::Cleanup => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
@@ -555,6 +571,7 @@ impl Protocols {
                 }
                 self.chain.on_disk_health(cx);
             }
+            Timer::ValueRepair => self.value_repair.on_timeout(cx, is_serving),
             Timer::PrefixCheck => self.check_prefix(cx),
             Timer::Scan => self.scan_coordinator.on_timeout(cx, is_serving),
             Timer::Stream => self.streams.target.on_timeout(cx, is_serving),

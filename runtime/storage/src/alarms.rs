@@ -58,7 +58,7 @@ impl AlarmKind {
         match self {
             Self::SpaceLow | Self::DiskFull => "free space or enlarge the disk; no restart is needed",
             Self::Damaged => {
-                "check the disk, then restart this member: data that has other replicas is rebuilt automatically"
+                "check the disk; if this lasts ten minutes, restart this member: data that has other replicas is rebuilt automatically"
             }
             Self::WritingStopped => "check the disk and how it is mounted, then restart this node",
         }

@@ -11,6 +11,7 @@ use quorate_node::storage::store::Opened;
 use quorate_node::storage::wal::Disk;
 use quorate_node::types::id::StoreToken;
 use quorate_node::types::non_empty::NonEmpty;
+use quorate_node::types::row::Row;
 use std::path::Path;
 
 /// Executes a node's storage operations.
@@ -44,6 +45,9 @@ pub trait Operations {
     /// Returns whether an I/O error has stopped all writes until the next start.
     fn has_disk_failed(&self) -> bool;
 
+    /// Returns the data rows whose value has proved unreadable since the last call, and which the node can repair.
+    fn take_damaged_values(&mut self) -> Vec<Row>;
+
     /// Reports the disk version that the data directory durably records, so that the engine may use its formats.
     fn on_disk_version(&self, version: ClusterVersion);
 }
@@ -53,7 +57,7 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
         // On disk, a write touches its row only after the sync.
         let includes_writes = matches!(self, Self::Memory(_));
         let rows = effects.iter().filter_map(|effect| match effect {
-            Effect::Store { op: StoreOp::Read { row }, .. } => Some(row),
+            Effect::Store { op: StoreOp::Read { row } | StoreOp::ReadMetadata { row }, .. } => Some(row),
             Effect::Store { op: StoreOp::Apply { steps: NonEmpty { first: Step::Merge { row, .. }, .. } }, .. } => {
                 includes_writes.then_some(row)
             }
@@ -106,6 +110,13 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
 
     fn has_disk_failed(&self) -> bool {
         matches!(self, Self::Disk(store) if store.is_stopped())
+    }
+
+    fn take_damaged_values(&mut self) -> Vec<Row> {
+        match self {
+            Self::Disk(store) => store.take_damaged_values(),
+            Self::Memory(_) => Vec::new(),
+        }
     }
 
     fn on_disk_version(&self, version: ClusterVersion) {

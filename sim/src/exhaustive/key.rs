@@ -269,7 +269,14 @@ impl State {
                     Effect::Store { token, op: op @ StoreOp::Apply { .. } } => {
                         self.pending_stores[node].push_back((token, op))
                     }
-                    Effect::Store { token, op: op @ (StoreOp::Read { .. } | StoreOp::Scan { .. }) } => {
+                    Effect::Store {
+                        token,
+                        op:
+                            op @ (StoreOp::Read { .. }
+                            | StoreOp::Scan { .. }
+                            | StoreOp::ReadMetadata { .. }
+                            | StoreOp::ScanMetadata { .. }),
+                    } => {
                         let outcome = self.rows[node].execute(op);
                         let synced = LogPosition(self.completed_stores[node]);
                         inputs.push_back(Input::Stored { token, outcome, synced });

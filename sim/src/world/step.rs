@@ -263,7 +263,13 @@ impl Hosts {
                     writes.iter().map(description).collect::<Vec<_>>().join(", ")
                 }
                 (StoreOp::Read { .. }, Some(key)) => format!("reads {}", name(key)),
-                (StoreOp::Read { .. } | StoreOp::Scan { .. }, _) => "reads rows".to_owned(),
+                (
+                    StoreOp::Read { .. }
+                    | StoreOp::Scan { .. }
+                    | StoreOp::ReadMetadata { .. }
+                    | StoreOp::ScanMetadata { .. },
+                    _,
+                ) => "reads rows".to_owned(),
             };
             Action::by_node(node, description)
         });

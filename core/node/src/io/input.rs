@@ -5,7 +5,7 @@ use crate::io::message::Message;
 use crate::io::scan::ScanQuery;
 use crate::io::storage_op::StoreOutcome;
 use crate::types::chain_update::Attempt;
-use crate::types::id::{CallId, Epoch, Key, LogPosition, NodeId, OperationId, StoreToken};
+use crate::types::id::{CallId, Epoch, Key, LogPosition, NodeId, OperationId, PartitionRef, StoreToken};
 use crate::types::keyspace::Consistency;
 use crate::types::time::{Duration, WallTime};
 use crate::types::transaction::{self, ChainWrite, Transaction};
@@ -94,6 +94,13 @@ pub enum Input {
     DiskFull(bool),
     /// The store has stopped writing after an I/O error. It fails every write until the node restarts.
     DiskFailed,
+    /// A read or the scrub has found that a stored value is unreadable, although the metadata of its record is intact.
+    ValueDamaged {
+        /// The partition of the data row.
+        partition: PartitionRef,
+        /// Its key.
+        key: Key,
+    },
 }
 
 /// A client request.
@@ -172,6 +179,20 @@ pub enum Command {
     Attempt(Attempt),
     /// Operations on a chain key that take effect together. `Outcome::results` gives the result of each.
     Transaction(#[serde(with = "transaction::whole")] Transaction),
+    /// Like `Get`, for a client that does not use the values. Those in the outcome may be empty.
+    GetMetadata {
+        /// As for `Get`.
+        context: Option<CausalContext>,
+        /// As for `Get`.
+        newest_only: bool,
+    },
+}
+
+impl Command {
+    /// Returns whether the command only reads its key.
+    pub const fn is_read(&self) -> bool {
+        matches!(self, Self::Get { .. } | Self::GetMetadata { .. })
+    }
 }
 
 /// The time to live (TTL) of a value. Expiry times saturate at the end of [`WallTime`], 584,000 years after 1970.

@@ -41,6 +41,20 @@ pub enum StoreOp {
         /// The steps, in order. Each sees the effects of the earlier ones.
         steps: NonEmpty<Step>,
     },
+    /// Like `Read`, but the values of a record may be empty. It needs no blob, and so succeeds if one is damaged.
+    ReadMetadata {
+        /// The row to read.
+        row: Row,
+    },
+    /// Like `Scan`, with records as for `ReadMetadata`. Values that are left out do not count toward the chunk's size.
+    ScanMetadata {
+        /// The range of rows.
+        range: RowRange,
+        /// As for `Scan`.
+        after: Option<Bytes>,
+        /// As for `Scan`.
+        bytes_max: u32,
+    },
 }
 
 /// Maximum bytes of keys and values in one chunk of a scan or range deletion; a chunk may exceed it by one row. This
@@ -238,6 +252,11 @@ pub enum StepOutcome {
 }
 
 impl StoreOp {
+    /// Returns the cheapest read of a row that has what is needed.
+    pub(crate) const fn read(row: Row, needs_values: bool) -> Self {
+        if needs_values { Self::Read { row } } else { Self::ReadMetadata { row } }
+    }
+
     /// Creates an operation with a single step.
     pub const fn step(step: Step) -> Self {
         Self::Apply { steps: NonEmpty::one(step) }

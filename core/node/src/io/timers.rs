@@ -48,6 +48,8 @@ pub enum Timer {
     Backfill,
     /// Checks how long the disk takes for a write.
     DiskHealth,
+    /// Advances the repair of damaged values.
+    ValueRepair,
 }
 
 /// Timers of the identity protocol.
@@ -210,7 +212,7 @@ impl From<HintTimer> for Timer {
 }
 
 /// Number of protocols with timers. Each has at most `KINDS_MAX` kinds of timer.
-const PROTOCOLS: usize = 18;
+const PROTOCOLS: usize = 19;
 const KINDS_MAX: usize = 3;
 
 /// The location of a timer's deadline.
@@ -243,6 +245,7 @@ impl Timer {
             Self::Gc => Slot::Single(15, 0),
             Self::Backfill => Slot::Single(16, 0),
             Self::DiskHealth => Slot::Single(17, 0),
+            Self::ValueRepair => Slot::Single(18, 0),
         }
     }
 }
@@ -311,7 +314,7 @@ impl Timers {
     }
 
     #[inline(always)]
-    fn deadline(&self, timer: Timer) -> Option<Instant> {
+    pub(crate) fn deadline(&self, timer: Timer) -> Option<Instant> {
         match timer.slot() {
             Slot::Single(protocol, kind) => self.singles[protocol][kind],
             Slot::Request(request) => self.requests.get(&request).copied(),

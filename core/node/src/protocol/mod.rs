@@ -23,6 +23,7 @@
 //! | `disk_space` | reports of a full disk |
 //! | `cleanup` | dropping partitions that have moved away |
 //! | `ttl` | expiry of values |
+//! | `value_repair` | replacement of a damaged value from another replica |
 //! | `gc` | garbage collection of tombstones |
 
 pub(crate) mod anti_entropy;
@@ -47,4 +48,5 @@ pub(crate) mod scan;
 pub(crate) mod stream;
 pub(crate) mod swim;
 pub(crate) mod ttl;
+pub(crate) mod value_repair;
 pub(crate) mod version_gate;

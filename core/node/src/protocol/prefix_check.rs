@@ -99,7 +99,7 @@ impl PrefixCheck {
         let Some((range, after)) = next else {
             return self.finish(cx, round, true);
         };
-        let token = cx.store(Owner::PrefixCheck, StoreOp::Scan { range, after, bytes_max: SCAN_BYTES });
+        let token = cx.store(Owner::PrefixCheck, StoreOp::ScanMetadata { range, after, bytes_max: SCAN_BYTES });
         self.search = Some(Search { round, token, range: Some(range) });
     }
 

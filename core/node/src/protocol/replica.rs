@@ -165,7 +165,7 @@ impl Replica {
         let row = |key: Key| RowRange { kind, group, partition }.row(key.into_bytes());
         let (op, bytes, kind) = match request {
             ReplicaRequest::Query { key, wanted, .. } => {
-                (StoreOp::Read { row: row(key) }, 0, PendingKind::Query { wanted })
+                (StoreOp::read(row(key), wanted == QueryDetail::Record), 0, PendingKind::Query { wanted })
             }
             ReplicaRequest::Store { key, record, .. } => {
                 let bytes = key.bytes().len() + record.value_bytes();
@@ -343,6 +343,6 @@ fn query_result(record: Option<Record>, wanted: QueryDetail) -> Found {
     match (record, wanted) {
         (None, _) => Found::Summary(Summary::ABSENT),
         (Some(record), QueryDetail::Summary) => Found::Summary(record.summary()),
-        (Some(record), QueryDetail::Record) => Found::Record(record),
+        (Some(record), QueryDetail::Record | QueryDetail::Metadata) => Found::Record(record),
     }
 }

@@ -10,7 +10,10 @@
 //! The store maintains an index of values ordered by expiry time. In memory, `NextExpiry` keeps only the earliest time
 //! per partition, and is reloaded from that index after a restart.
 //!
-//! State: the partitions whose index has not been read yet, and the storage operation in flight.
+//! A sweep that keeps up takes small steps, one at a time. The further it falls behind, the larger they get, and several
+//! partitions then share a commit.
+//!
+//! State: the partitions whose index has not been read yet, the storage operations in flight, and each partition's lag.
 
 use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ExpiryTimer;
@@ -19,16 +22,21 @@ use crate::storage::store::{decode_expiry_entry, decode_expiry_time};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, Owner, PartitionRef, StoreToken};
 use crate::types::row::{RowKind, RowRange};
-use crate::types::time::Instant;
+use crate::types::time::{Duration, Instant};
 use crate::types::version::Hlc;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Bytes of index rows processed per storage step: a few hundred values. Other operations wait behind each step.
 const CHUNK_BYTES: u32 = 4 << 10;
 
-/// Bytes of index rows read per sweep of a chain partition, which happens at most once per resend interval.
+/// Bytes of index rows read per sweep of a chain partition, whose deletes take a round trip through the chain.
 const CHAIN_CHUNK_BYTES: u32 = 16 << 10;
+/// Either chunk doubles with each resend interval of lag, up to this size.
+const CHUNK_BYTES_MAX: u32 = 64 << 10;
+/// Each resend interval of lag also allows another operation in flight, up to this number.
+const IN_FLIGHT_MAX: u64 = 4;
 /// Maximum number of partitions examined per input.
 const PARTITIONS_MAX: usize = 64;
 
@@ -40,17 +48,23 @@ pub(crate) trait ChainSweep {
     fn on_entries(&mut self, cx: &mut Context<'_>, partition: PartitionRef, entries: Vec<(Hlc, Key)>);
 }
 
-/// The storage operation in flight, and the partitions whose expiry index has not been read yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Expiry {
-    in_flight: Option<(StoreToken, PartitionRef)>,
+    in_flight: Vec<(StoreToken, PartitionRef)>,
+    /// The partitions whose expiry index has not been read yet.
     unscanned: Vec<PartitionRef>,
+    /// For each partition whose last sweep has left expired values, how long the first of them had been removable.
+    lags: BTreeMap<PartitionRef, Duration>,
 }
 
 impl Expiry {
     /// Creates the state after a restart, when any of these partitions may hold expired values.
     pub(crate) fn recover(partitions: impl Iterator<Item = PartitionRef>) -> Self {
-        Self { in_flight: None, unscanned: partitions.collect() }
+        Self { unscanned: partitions.collect(), ..Self::default() }
+    }
+
+    pub(crate) fn lag(&self) -> Duration {
+        self.lags.values().copied().max().unwrap_or(Duration::ZERO)
     }
 
     pub(crate) fn on_timeout(
@@ -63,7 +77,7 @@ impl Expiry {
     }
 
     fn advance(&mut self, cx: &mut Context<'_>, chain: &mut impl ChainSweep) {
-        if self.in_flight.is_some() {
+        if !self.in_flight.is_empty() && !self.unscanned.is_empty() {
             return;
         }
         if let Some(partition) = self.unscanned.pop() {
@@ -82,6 +96,15 @@ impl Expiry {
             if expires_at > cutoff || is_chain && expires_at == cutoff {
                 break;
             }
+
+            // The time of a chain is that of its next sweep, not that of its first value.
+            let lag = overdue_by(cx, expires_at).max(self.lags.get(&partition).copied().unwrap_or(Duration::ZERO));
+            let intervals = (lag.as_micros() / cx.shared.config.resend_interval.as_micros()).min(IN_FLIGHT_MAX);
+            if self.in_flight.len() as u64 >= intervals.max(1) {
+                return;
+            }
+            let chunk = |bytes: u32| CHUNK_BYTES_MAX.min(bytes << intervals);
+
             // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
             cx.shared.next_expiry.forget(partition);
             if !cx.is_screened(partition) {
@@ -90,12 +113,12 @@ impl Expiry {
             }
             if !is_chain {
                 let range = RowRange::data(partition.group, partition.id);
-                let step = Step::Expire { range, by: cutoff, bytes_max: CHUNK_BYTES };
-                self.in_flight = Some((cx.store(Owner::Expiry, StoreOp::step(step)), partition));
-                return;
-            }
-            if chain.begin(cx, partition) {
-                return self.read_index(cx, partition, CHAIN_CHUNK_BYTES);
+                let step = Step::Expire { range, by: cutoff, bytes_max: chunk(CHUNK_BYTES) };
+                self.in_flight.push((cx.store(Owner::Expiry, StoreOp::step(step)), partition));
+            } else if chain.begin(cx, partition) {
+                self.read_index(cx, partition, chunk(CHAIN_CHUNK_BYTES));
+            } else {
+                self.lags.remove(&partition);
             }
         }
         cx.arm_expiry_timer();
@@ -103,7 +126,15 @@ impl Expiry {
 
     fn read_index(&mut self, cx: &mut Context<'_>, partition: PartitionRef, bytes_max: u32) {
         let range = RowRange { kind: RowKind::Expiry, ..RowRange::data(partition.group, partition.id) };
-        self.in_flight = Some((cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max }), partition));
+        self.in_flight.push((cx.store(Owner::Expiry, StoreOp::Scan { range, after: None, bytes_max }), partition));
+    }
+
+    /// Records the earliest expiry time that a sweep has left in a partition.
+    fn record_lag(&mut self, cx: &Context<'_>, partition: PartitionRef, earliest: Option<Hlc>) {
+        match earliest.map(|expires_at| overdue_by(cx, expires_at)).filter(|lag| *lag > Duration::ZERO) {
+            Some(lag) => self.lags.insert(partition, lag),
+            None => self.lags.remove(&partition),
+        };
     }
 
     fn retry_later(cx: &mut Context<'_>) {
@@ -118,19 +149,21 @@ impl Expiry {
         outcome: StoreOutcome,
         chain: &mut impl ChainSweep,
     ) {
-        let (expected, partition) = self.in_flight.take().expect("each storage operation completes exactly once");
-        assert!(expected == token, "only one partition is processed at a time");
+        let position = self.in_flight.iter().position(|(issued, _)| *issued == token);
+        let (_, partition) = self.in_flight.remove(position.expect("each storage operation completes exactly once"));
         match outcome {
             StoreOutcome::Applied { done, .. } => {
                 let StepOutcome::Expired { next, .. } = done.first else {
                     unreachable!("an expire step must return an `Expired` result")
                 };
+                self.record_lag(cx, partition, next);
                 if let Some(expires_at) = next {
                     cx.shared.next_expiry.record(partition, expires_at);
                 }
             }
             StoreOutcome::Scanned { rows, .. } if cx.shared.cluster.is_chain(partition.group) => {
                 let entries = rows.iter().filter_map(|(index_key, _)| decode_expiry_entry(index_key));
+                self.record_lag(cx, partition, entries.clone().next().map(|(expires_at, _)| expires_at));
                 chain.on_entries(cx, partition, entries.collect());
             }
             StoreOutcome::Scanned { rows, .. } => {
@@ -151,4 +184,10 @@ impl Expiry {
         }
         self.advance(cx, chain);
     }
+}
+
+/// Returns how long a value has been removable.
+fn overdue_by(cx: &Context<'_>, expires_at: Hlc) -> Duration {
+    let removable_at = expires_at.later_by(cx.shared.config.clock_drift_max);
+    Hlc::of_wall_clock(cx.now.wall).since(removable_at)
 }

@@ -36,7 +36,7 @@ use crate::types::time::{Instant, Now};
 use crate::types::version::{Actor, Hlc, Version};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
@@ -101,6 +101,10 @@ pub(crate) struct NodeState {
     /// See [`crate::Node::set_chain_members_min`].
     pub(crate) chain_members_min: u8,
     pub(crate) straggler_deadlines: StragglerDeadlines,
+    /// The keys whose stored value awaits `protocol/value_repair.rs`.
+    pub(crate) damaged_values: BTreeSet<(PartitionRef, Key)>,
+    /// When this node last coordinated or served a client's request.
+    pub(crate) last_request_at: Option<Instant>,
 }
 
 impl NodeState {
@@ -225,7 +229,7 @@ impl Context<'_> {
         self.shared.stores_issued += 1;
         let token = StoreToken { owner, number: self.shared.stores_issued };
         // Chain replicas are compared by update sequence number, not by Merkle hash.
-        if !matches!(owner, Owner::Chain | Owner::ChainGc) {
+        if !matches!(owner, Owner::Chain | Owner::ChainGc | Owner::ChainValueRepair) {
             self.shared.merkle.on_issued(token, &op);
         }
         if self.shared.next_expiry.on_issued(&op) {

@@ -269,7 +269,7 @@ impl MerkleHashes {
         // A scan issued now includes every write that has completed so far.
         state.deferred.clear();
         let after = state.chunks.last().and_then(|(end, _)| end.clone());
-        StoreOp::Scan { range: RowRange::data(group, partition), after, bytes_max }
+        StoreOp::ScanMetadata { range: RowRange::data(group, partition), after, bytes_max }
     }
 
     /// Adds a scanned chunk to the partition's tree.
@@ -394,7 +394,7 @@ mod tests {
             if self.pending_chunk.is_some() || !hashes.needs_scan(PARTITION) {
                 return;
             }
-            let StoreOp::Scan { after, .. } = hashes.next_scan(PARTITION, 1) else { panic!("expected a scan") };
+            let StoreOp::ScanMetadata { after, .. } = hashes.next_scan(PARTITION, 1) else { panic!("expected a scan") };
             let mut remaining = self.rows.iter().filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after));
             let rows: Vec<_> = remaining.by_ref().take(2).map(|(key, value)| (key.clone(), value.clone())).collect();
             let resume = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == 2);

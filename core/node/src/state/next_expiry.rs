@@ -61,6 +61,10 @@ impl NextExpiry {
             false => expires_at.ahead_of(now.wall) + config.clock_drift_max,
         };
         // Wait at least `resend_interval`, so that values expiring in quick succession are removed together.
-        timers.set(ExpiryTimer::Look, now.monotonic + delay.max(config.resend_interval));
+        let at = now.monotonic + delay.max(config.resend_interval);
+        // A stream of writes must not keep postponing a sweep.
+        if timers.deadline(ExpiryTimer::Look.into()).is_none_or(|set_for| at < set_for) {
+            timers.set(ExpiryTimer::Look, at);
+        }
     }
 }

@@ -157,6 +157,10 @@ pub enum Owner {
     PrefixCheck,
     /// The index backfill.
     Backfill,
+    /// The repair of a damaged value.
+    ValueRepair,
+    /// The same in a chain, which has no Merkle hashes.
+    ChainValueRepair,
 }
 
 /// Identifies a storage operation, so that its completion reaches the protocol that issued it.

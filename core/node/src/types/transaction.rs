@@ -157,6 +157,21 @@ impl Transaction {
         self.returns_results || self.watched.is_some() || self.operations.iter().any(Operation::needs_read)
     }
 
+    /// Returns whether the result depends on the bytes of the key's value, and not only on its metadata.
+    pub(crate) fn needs_value(&self) -> bool {
+        let ignores_value = |operation: &Operation| {
+            matches!(
+                operation,
+                Operation::Write {
+                    when: Condition::Always | Condition::Present | Condition::Absent | Condition::Version(_),
+                    then: Edit::Put(_) | Edit::Delete,
+                    ..
+                }
+            )
+        };
+        self.returns_results || !self.operations.iter().all(ignores_value)
+    }
+
     /// Returns whether this is one put or delete without a condition.
     pub(crate) fn is_unconditional(&self) -> bool {
         let is_overwrite = matches!(

@@ -9,10 +9,12 @@
 //! | message | a chain `Answer` with a reserved slot |
 //! | change | a move of partition 65,535 |
 //! | storage step | a put on a reserved fact row |
+//! | input | a proposal |
 
 use super::chain::{ChainAnswer, ChainMessage};
 use crate::cluster::{self as new, ClusterVersion};
-use crate::io::message::Body;
+use crate::io::input::{Command, Input};
+use crate::io::message::{self, Body, QueryDetail, ReplicaRequest};
 use crate::io::storage_op;
 use crate::types::codec;
 use bytes::Bytes;
@@ -52,6 +54,23 @@ pub(super) fn open_body(message: &ChainMessage) -> Option<Body> {
 /// Returns whether a change needs a carrier. An amendment has its form of version 2, whichever version it finalizes.
 pub(super) fn is_later_change(change: &new::Change) -> bool {
     !matches!(change, new::Change::Amend { .. }) && change.min_version() > ClusterVersion::LATEST
+}
+
+/// Returns whether an input needs a carrier. A read of metadata could pass as a read of the value, but a recording would
+/// then not replay exactly.
+pub(super) fn is_later_input(input: &Input) -> bool {
+    match input {
+        Input::ValueDamaged { .. } => true,
+        Input::Client { request, .. } => {
+            request.as_key().is_some_and(|request| matches!(request.command, Command::GetMetadata { .. }))
+        }
+        Input::Message { message, .. } => matches!(
+            message.body,
+            Body::Replica(ReplicaRequest::Query { wanted: QueryDetail::Metadata, .. })
+                | Body::Chain(message::ChainMessage::Read { is_for_metadata: true, .. })
+        ),
+        _ => false,
+    }
 }
 
 pub(super) fn is_later_step(step: &storage_op::Step) -> bool {

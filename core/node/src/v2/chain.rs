@@ -134,7 +134,6 @@ mirror! {
     enum ChainMessage = new::ChainMessage {
         Order { of, once, named, within, key, attempt }
             => Order { of, request_id: once, named, within, key, write: attempt },
-        Read { of, request, key },
         Answer { request, answer },
         Append { of, update },
         Committed { of, up_to },
@@ -145,6 +144,12 @@ mirror! {
         Fetch { of, above, after },
         Rows { of, after, rows, resume, base },
         Behind { of },
+    }
+    from_released {
+        Old::Read { of, request, key } => New::Read { of, request, key, is_for_metadata: false },
+    }
+    to_released {
+        New::Read { of, request, key, .. } => Old::Read { of, request, key },
     }
 }
 

@@ -89,6 +89,7 @@ mirror! {
         Old::Attempt(attempt) => New::from(ChainWrite::from(attempt)),
     }
     to_released {
+        New::GetMetadata { context, newest_only } => Old::Get { context, newest_only },
         New::Attempt(attempt) => Old::Attempt(attempt),
         New::Transaction(transaction) => Old::Attempt(transaction.to_attempt()),
     }

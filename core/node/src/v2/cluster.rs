@@ -172,6 +172,8 @@ pub(super) enum Extension {
     DiskFull(bool),
     /// The host reports that the disk has failed. An input only.
     DiskFailed,
+    /// The carrier of an input that the released types cannot express. An input only.
+    Input(bytes::Bytes),
 }
 
 impl Extension {
@@ -188,7 +190,7 @@ impl Extension {
             Self::Amend { planned_at, amendment } => Some(new::Change::Amend { planned_at, amendment }),
             Self::Confirm { node, round, is_empty } => Some(new::Change::ConfirmPrefix { node, round, is_empty }),
             Self::Fence(fences) => Some(new::Change::RaiseFloors(fences)),
-            Self::DiskRaised(_) | Self::DiskFull(_) | Self::DiskFailed => None,
+            Self::DiskRaised(_) | Self::DiskFull(_) | Self::DiskFailed | Self::Input(_) => None,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The released inputs and effects.
 
+use super::carrier;
 use super::client::{ClientRequest, ClientResponse};
 use super::cluster::{Change, Extension};
 use super::message::Message;
@@ -108,6 +109,8 @@ mirror! {
         Old::Propose { change } => proposal(change),
     }
     to_released {
+        input if carrier::is_later_input(&input) => Old::Propose { change: Extension::Input(carrier::seal(&input)).seal() },
+        New::ValueDamaged { .. } => unreachable!("the carrier takes this input"),
         New::Propose { change } => Old::Propose { change: change.into() },
         New::DiskVersionRaised(version) => Old::disk_version_raised(version),
         New::DiskFull(is_full) => Old::Propose { change: Extension::DiskFull(is_full).seal() },
@@ -128,6 +131,9 @@ fn proposal(change: Change) -> input::Input {
         Some(Extension::DiskRaised(version)) => input::Input::DiskVersionRaised(version),
         Some(Extension::DiskFull(is_full)) => input::Input::DiskFull(is_full),
         Some(Extension::DiskFailed) => input::Input::DiskFailed,
+        Some(Extension::Input(bytes)) => carrier::open(&bytes)
+            .filter(carrier::is_later_input)
+            .unwrap_or_else(|| input::Input::Propose { change: change.into() }),
         Some(Extension::Amend { .. } | Extension::Confirm { .. } | Extension::Fence(_)) | None => {
             input::Input::Propose { change: change.into() }
         }

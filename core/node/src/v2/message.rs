@@ -7,8 +7,8 @@ use super::mirror::{each, mirror};
 use crate::cluster::{ClusterVersion, ForwardedLevel};
 use crate::io::message::kind::{kinds, protocols};
 use crate::io::message::{
-    self as new, Class, ForwardOutcome, Found, IdentityRefusal, PartitionAtEpoch, QueryDetail, Root, Round, Route,
-    Sender, TimestampRule,
+    self as new, Class, ForwardOutcome, Found, IdentityRefusal, PartitionAtEpoch, Root, Round, Route, Sender,
+    TimestampRule,
 };
 use crate::types::id::{
     Boot, EntryId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId, Term,
@@ -232,6 +232,25 @@ pub enum ReplicaRequest {
         /// How the record is routed.
         route: Route,
     },
+}
+
+/// How much of a record a query returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueryDetail {
+    /// The whole record, with its values.
+    Record,
+    /// Only the version summary, without the values.
+    Summary,
+}
+
+mirror! {
+    enum QueryDetail = new::QueryDetail {
+        Record,
+        Summary,
+    }
+    to_released {
+        New::Metadata => Old::Record,
+    }
 }
 
 mirror! {

@@ -72,9 +72,9 @@ mirror! {
         Host,
     }
     to_released {
-        New::ChainGc => Old::Chain,
+        New::ChainGc | New::ChainValueRepair => Old::Chain,
         New::Scan => Old::Replica,
-        New::Backfill => Old::Repair,
+        New::Backfill | New::ValueRepair => Old::Repair,
         New::Gc | New::Stream | New::PrefixCheck => Old::Vacate,
     }
 }
@@ -128,6 +128,8 @@ mirror! {
     }
     to_released {
         New::Apply { steps } => Old::Apply { steps: each_step(steps) },
+        New::ReadMetadata { row } => Old::Read { row: row.into() },
+        New::ScanMetadata { range, after, bytes_max } => Old::Scan { range: range.into(), after, bytes_max },
     }
 }
 

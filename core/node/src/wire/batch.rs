@@ -128,7 +128,12 @@ impl<'a> Entry<'a> {
         };
         let entry = match body {
             Body::Replica(ReplicaRequest::Query { round, within, key, wanted, of_hints: false }) => {
-                let tag = if *wanted == QueryDetail::Record { QUERY_RECORD } else { QUERY_SUMMARY };
+                let tag = match wanted {
+                    QueryDetail::Record => QUERY_RECORD,
+                    QueryDetail::Summary => QUERY_SUMMARY,
+                    // Earlier releases would refuse a new tag.
+                    QueryDetail::Metadata => return None,
+                };
                 Self { request: Some((*within, key)), ..bare(tag, round) }
             }
             Body::Replica(ReplicaRequest::Store {

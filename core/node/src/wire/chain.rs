@@ -27,9 +27,13 @@ const _: () = assert!(
 
 pub(super) fn encode_chain(outgoing: &Outgoing, message: &message::ChainMessage) -> Encoded {
     let is_id_reused = matches!(message, message::ChainMessage::Answer { answer: message::ChainAnswer::IdReused, .. });
+    let is_for_metadata = matches!(message, message::ChainMessage::Read { is_for_metadata: true, .. });
     let mut message = ChainMessage::from(message.clone());
     let fingerprints = take_fingerprints(&mut message);
-    outgoing.to_frames(&meta::Chain { head: outgoing.head, fingerprints, is_id_reused }, encode_tail(&message))
+    outgoing.to_frames(
+        &meta::Chain { head: outgoing.head, fingerprints, is_id_reused, is_for_metadata },
+        encode_tail(&message),
+    )
 }
 
 /// Encodes a message of another protocol, in its released form.
@@ -45,7 +49,7 @@ fn take_fingerprints(message: &mut ChainMessage) -> Bytes {
 }
 
 pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
-    let (meta::Chain { head, fingerprints, is_id_reused }, tail) = payload.read()?;
+    let (meta::Chain { head, fingerprints, is_id_reused, is_for_metadata }, tail) = payload.read()?;
     let mut message: ChainMessage = decode_tail(&tail, "chain")?;
     if message.kind().number() != kind.number() {
         return Err(malformed("chain", Fault::Unexpected));
@@ -57,6 +61,9 @@ pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, Frame
     let mut body = message.into_body();
     if is_id_reused && let Body::Chain(message::ChainMessage::Answer { answer, .. }) = &mut body {
         *answer = message::ChainAnswer::IdReused;
+    }
+    if let Body::Chain(message::ChainMessage::Read { is_for_metadata: flag, .. }) = &mut body {
+        *flag = is_for_metadata;
     }
     if let Body::Chain(message::ChainMessage::Append { update, .. }) = &body {
         validate_update(update)?;
@@ -90,5 +97,8 @@ mod meta {
         /// Set on an answer of `ChainAnswer::IdReused`.
         #[prost(bool, tag = "3")]
         pub(super) is_id_reused: bool,
+        /// The field of a `Read`.
+        #[prost(bool, tag = "4")]
+        pub(super) is_for_metadata: bool,
     }
 }

@@ -21,8 +21,9 @@ pub(super) fn encode_request(outgoing: &Outgoing, message: &ReplicaRequest) -> E
     let head = outgoing.head;
     match message {
         ReplicaRequest::Query { round, within, key, wanted, of_hints } => {
+            let is_for_metadata = *wanted == QueryDetail::Metadata;
             let wanted = match wanted {
-                QueryDetail::Record => meta::Wanted::Record,
+                QueryDetail::Record | QueryDetail::Metadata => meta::Wanted::Record,
                 QueryDetail::Summary => meta::Wanted::Summary,
             };
             let (round, within) = (encode_round(head, *round), within.as_micros());
@@ -33,6 +34,7 @@ pub(super) fn encode_request(outgoing: &Outgoing, message: &ReplicaRequest) -> E
                 wanted: Some(wanted.into()),
                 timeout_micros: within,
                 of_hints: *of_hints,
+                is_for_metadata,
             };
             outgoing.to_frames(&meta, Bytes::new())
         }
@@ -173,6 +175,7 @@ pub(super) fn decode_regional_reply(kind: RegionalReplyKind, payload: Payload) -
 fn decode_query(meta: meta::Query) -> Result<ReplicaRequest, FrameError> {
     let (round, within) = (decode_round(meta.head, meta.round)?, Duration::from_micros(meta.timeout_micros));
     let wanted = match decode_enum(meta.wanted, "wanted")? {
+        meta::Wanted::Record if meta.is_for_metadata => QueryDetail::Metadata,
         meta::Wanted::Record => QueryDetail::Record,
         meta::Wanted::Summary => QueryDetail::Summary,
     };
@@ -289,6 +292,9 @@ mod meta {
         pub(super) timeout_micros: u64,
         #[prost(bool, tag = "6")]
         pub(super) of_hints: bool,
+        /// Whether the values of the record may be empty. It is no `Wanted`, so that earlier releases skip it.
+        #[prost(bool, tag = "7")]
+        pub(super) is_for_metadata: bool,
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]

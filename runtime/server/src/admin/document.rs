@@ -200,6 +200,8 @@ pub struct GcStatus {
     pub tombstones: u64,
     pub purged: u64,
     pub blocked_by: Vec<String>,
+    pub lag_us: u64,
+    pub expiry_lag_us: u64,
 }
 
 /// The client requests of the last `seconds`.

@@ -240,6 +240,8 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
             tombstones: maintenance.tombstones,
             purged: maintenance.purged,
             blocked_by: maintenance.gc_blocked_by,
+            lag_us: maintenance.gc_lag.as_micros() as u64,
+            expiry_lag_us: maintenance.expiry_lag.as_micros() as u64,
         },
         leader,
         equal_us: equal.into_iter().map(|(member, at)| (member, micros(at.elapsed()))).collect(),

@@ -269,6 +269,8 @@ sections! {
         /// Number of threads that read rows from the disk. With 0, the event loop reads them, which is faster if all data
         /// fits in memory; 0 to 256.
         read_threads: usize = 16, 0..=256;
+        /// The time from the start of one scrub, which verifies all stored data at 8 MiB/s, to the next; 1s to 365 days.
+        scrub_interval: Span = Span::millis(7 * 24 * 3_600_000), Span::millis(1_000)..=Span::millis(365 * 24 * 3_600_000);
         /// Bloom filter bits per key. The filters avoid disk reads for absent keys; 0 to 32.
         bloom_bits: u8 = 16, 0..=32;
         /// Compression of the LSM tree: `lz4` or `none`.

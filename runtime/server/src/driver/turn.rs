@@ -3,6 +3,8 @@
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::io::input::Input;
 use quorate_node::types::id::CallId;
+use quorate_node::types::id::{Key, PartitionRef};
+use quorate_node::types::row::Row;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_storage::Failure;
 use quorate_storage::internal::Operations;
@@ -168,7 +170,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Tells the node when its disk fails, fills up or has space again, and the endpoints which members' disks are bad.
+    /// Tells the node when its disk fails, fills up, has space again or damages a value, and the endpoints which members' disks are bad.
     fn exchange_disk_states(&mut self) {
         let is_full = self.engine.is_disk_full();
         if self.node.sender().is_some() && self.node.full_disks().contains(&self.peers.me()) != is_full {
@@ -176,6 +178,11 @@ impl Driver {
         }
         if self.engine.has_disk_failed() && !std::mem::replace(&mut self.is_disk_failure_reported, true) {
             self.feed(Input::DiskFailed);
+        }
+        for Row { range, key } in self.engine.take_damaged_values() {
+            // No replica could return a row without a valid key.
+            let Ok(key) = Key::new(key) else { continue };
+            self.feed(Input::ValueDamaged { partition: PartitionRef::new(range.group, range.partition), key });
         }
         self.cluster.set_write_limits(self.node.write_limits());
     }

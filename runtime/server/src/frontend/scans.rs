@@ -101,7 +101,7 @@ impl Listings {
     /// Returns the storage operation that reads the next page of a partition.
     pub(super) fn next_key_read(&mut self, listing: Listing, range: RowRange) -> (StoreToken, StoreOp) {
         self.last_token += 1;
-        let op = StoreOp::Scan { range, after: listing.after.clone(), bytes_max: PAGE_BYTES };
+        let op = StoreOp::ScanMetadata { range, after: listing.after.clone(), bytes_max: PAGE_BYTES };
         self.in_progress.insert(self.last_token, listing);
         (StoreToken { owner: Owner::Host, number: self.last_token }, op)
     }

@@ -113,6 +113,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let failed = |source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source };
     let (mut store, opened) =
         open_store(engine, [disk, second], &tree, options, &wakeup, claim, alarms).map_err(failed)?;
+    store.set_scrub_interval(std::time::Duration::from_micros(settings.sections.storage.scrub_interval.0.as_micros()));
     if let Some(threads) = NonZeroUsize::new(settings.sections.storage.read_threads) {
         store.start_read_pool(threads, &wakeup).map_err(failed)?;
     }

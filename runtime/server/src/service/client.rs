@@ -237,7 +237,7 @@ impl Client {
     ) -> Result<ClientResponse, ServiceError> {
         let Service { metrics, tokens, view, .. } = &*self.service;
         let (op, value) = match &command {
-            Command::Get { .. } => (Op::Get, None),
+            Command::Get { .. } | Command::GetMetadata { .. } => (Op::Get, None),
             Command::Put { value, .. } | Command::Attempt(Attempt { then: Edit::Put(value), .. }) => {
                 (Op::Put, Some(value.clone()))
             }

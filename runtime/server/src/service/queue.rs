@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::input::{Command, Request};
+use quorate_node::io::input::Request;
 use quorate_node::types::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -114,7 +114,7 @@ impl Service {
         deadline: Option<Instant>,
     ) -> Result<ClientResponse, ServiceError> {
         let overloaded = || ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", "overloaded, nothing was done");
-        let is_read = request.as_key().is_none_or(|request| matches!(request.command, Command::Get { .. }));
+        let is_read = request.as_key().is_none_or(|request| request.command.is_read());
         let (reply, response) = oneshot::channel();
         match self.calls.try_send(Call { request, deadline, reply }) {
             Ok(()) => {

@@ -75,7 +75,8 @@ fn opened_input(recorded: &Value) -> Option<Value> {
         Input::Client { request: Request::Scan(_), .. }
         | Input::DiskVersionRaised(_)
         | Input::DiskFull(_)
-        | Input::DiskFailed => serde_json::to_value(&input).ok(),
+        | Input::DiskFailed
+        | Input::ValueDamaged { .. } => serde_json::to_value(&input).ok(),
         Input::Propose { change } if change.min_version() > ClusterVersion::INITIAL => {
             Some(json!({"Propose": format!("{change:?}")}))
         }

@@ -186,6 +186,13 @@ impl<T: Tree> Tree for Overlay<T> {
         }
     }
 
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        match self.changes.get(row) {
+            Some(value) => Ok(value.clone()),
+            None => self.base.as_ref().map_or(Ok(None), |base| base.get_metadata(row)),
+        }
+    }
+
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         let (mut piece, mut after) = (Piece::default(), after.cloned());
         loop {

@@ -52,14 +52,23 @@ impl Compaction {
         self.running.map_or(Duration::ZERO, |_| compaction_delay(self.backend.overlapping_tables(), batch_bytes))
     }
 
+    pub(super) fn is_reclaiming(&self) -> bool {
+        self.is_reclaim_due || matches!(self.running, Some((CompactionJob::Reclaim { .. }, _)))
+    }
+
     /// Records the end of the step in progress.
-    fn on_step_ended(&mut self, progress: Progress) {
+    fn on_step_ended(&mut self, progress: Progress, is_disk_full: bool) {
         let (job, began) = self.running.take().expect("only a step that was started can end");
         match (job, progress) {
             (CompactionJob::Level, _) => self.is_leveling_due |= progress == Progress::Changed,
-            (_, Progress::Changed | Progress::GarbageFound | Progress::FlushedGarbageFound) => {
-                self.is_reclaim_due = true
+            (_, Progress::Changed) => {
+                self.is_reclaim_due = true;
+                // A rewrite adds a table to level 0. On a full disk, the next rewrite needs the space more than their merge.
+                self.is_leveling_due |= !is_disk_full;
+                // The last survey stopped at the flushed garbage.
+                self.surveyed_deletions = None;
             }
+            (_, Progress::GarbageFound | Progress::FlushedGarbageFound) => self.is_reclaim_due = true,
             (_, Progress::Unchanged | Progress::Postponed) => {
                 self.next_survey = Instant::now() + SURVEY_INTERVAL.max(began.elapsed() * PAUSE_PER_WASTED_TIME);
                 self.surveyed_deletions.take_if(|_| progress == Progress::Postponed);
@@ -107,7 +116,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
         if let Some(progress) = self.compactor.take() {
             self.stats.compactions += u64::from(progress == Progress::Changed);
-            self.compaction.on_step_ended(progress);
+            self.compaction.on_step_ended(progress, self.store.is_full());
             if progress == Progress::GarbageFound && self.flushing.is_none() && self.store.tree_mut().rotate_memtable()
             {
                 self.send_flush(self.applied);
@@ -117,10 +126,20 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         if self.compaction.running.is_some() || is_flush_running {
             return;
         }
-        // A merge must not be the reason that writes are rejected. Once they are, it may use all the space there is.
-        let percent = if self.store.is_full() { 100 } else { self.options.full_percent };
-        let spare_bytes = self.stats.space.free_bytes_below(percent);
+
+        // A rewrite must not be the reason that writes are rejected. Once they are, it may use all space, and the reserve.
+        let spare_bytes = match self.store.is_full() {
+            true => self.stats.space.free_bytes_below(100).saturating_add(if self.has_reserve {
+                self.reserve_bytes()
+            } else {
+                0
+            }),
+            false => self.stats.space.free_bytes_below(self.options.full_percent),
+        };
         if let Some(job) = self.compaction.begin_step(self.store.tree().deletions(), spare_bytes) {
+            if self.store.is_full() && matches!(job, CompactionJob::Reclaim { .. }) {
+                self.release_reserve();
+            }
             self.compactor.send((job, self.applied));
         }
     }

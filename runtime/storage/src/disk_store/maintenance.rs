@@ -23,9 +23,12 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.next_check = Instant::now() + INTERVAL;
         if !self.is_checking {
             self.is_checking = true;
-            // A pending flush gets any freed space before the reserve is refilled.
+            // A pending flush or a rewrite gets any freed space before the reserve is refilled.
             let segments = self.store.segments().collect();
-            self.preparer.send(AllocatorJob::Check { refill: !self.must_retry_flush, segments });
+            self.preparer.send(AllocatorJob::Check {
+                refill: !self.must_retry_flush && !(self.store.is_full() && self.compaction.is_reclaiming()),
+                segments,
+            });
         }
         if !self.has_metadata_backup && !self.is_stopped && self.applied > LogPosition::ZERO {
             self.has_metadata_backup = true;
@@ -33,7 +36,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
         if !self.scrubbing {
             self.scrubbing = true;
-            self.scrubber.send(());
+            self.scrubber.send(self.scrub_interval);
         }
         if let Some(batch) = self.unwritten.take() {
             self.send_to_sync_thread(batch);
@@ -54,7 +57,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     pub(super) fn on_space_checked(&mut self, space: Option<Space>, reserve: ReserveState) {
         self.is_checking = false;
         self.stats.space = space.unwrap_or_default();
-        let reserve_bytes = self.options.memtable_bytes + u64::from(self.options.log.segment_bytes);
+        self.has_reserve = reserve == ReserveState::Allocated;
+        let reserve_bytes = self.reserve_bytes();
         let percent = self.options.full_percent;
         let is_over_limit = self.stats.space.is_used_beyond(percent);
         if is_over_limit && !self.store.is_full() {
@@ -94,14 +98,22 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
     }
 
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.options.memtable_bytes + u64::from(self.options.log.segment_bytes)
+    }
+
+    pub(super) fn release_reserve(&mut self) {
+        self.is_check_stale = self.is_checking;
+        self.preparer.send(AllocatorJob::ReleaseReserve);
+    }
+
     /// Handles a full disk: releases the space reserve, and rejects client writes until the reserve is restored.
     pub(super) fn on_disk_full(&mut self, reason: &str) {
         if !self.store.is_full() {
             self.store.set_full(true);
             self.alarms.raise(AlarmKind::DiskFull, &self.folder, None, reason);
         }
-        self.is_check_stale = self.is_checking;
-        self.preparer.send(AllocatorJob::ReleaseReserve);
+        self.release_reserve();
         // A flush lets the log release its segments.
         if self.flushing.is_none() && self.store.tree_mut().rotate_memtable() {
             self.send_flush(self.applied);

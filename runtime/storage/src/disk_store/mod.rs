@@ -36,7 +36,7 @@ use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, St
 use quorate_node::storage::store::{Opened, Piece, Store};
 use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
 use quorate_node::types::id::{LogPosition, StoreToken};
-use quorate_node::types::row::Row;
+use quorate_node::types::row::{Row, RowRange};
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::expiring::ExpiringKeys;
@@ -47,7 +47,8 @@ use crate::repair::recovery::{self, DiskOptions, StartError};
 use crate::tree::backend::{CompactionJob, Progress};
 use crate::tree::disk_engine::DiskEngine;
 use crate::tree::fault::Fault;
-use crate::tree::lsm::{Cursor, LsmTree, TreeSnapshot};
+use crate::tree::lsm::{Cursor, Detail, LsmTree, ScanDetail, TreeSnapshot};
+use crate::tree::scrub_pass;
 use crate::worker::{Priority, Wake, Worker};
 use compaction::Compaction;
 use flush::{FlushJob, FlushResult};
@@ -117,7 +118,8 @@ pub struct DiskStore<D> {
     compaction: Compaction,
     flusher: Worker<FlushJob, FlushResult>,
     compactor: Worker<(CompactionJob, LogPosition), Progress>,
-    scrubber: Worker<(), ()>,
+    scrubber: Worker<Duration, ()>,
+    scrub_interval: Duration,
     scanner: Worker<ScanJob, ScanEnd>,
     /// The WAL position covered by the memtable that is being flushed.
     flushing: Option<LogPosition>,
@@ -145,6 +147,8 @@ pub struct DiskStore<D> {
     is_checking: bool,
     /// Whether the check in progress may have seen a reserve that has since been released.
     is_check_stale: bool,
+    /// Whether the last check found the space reserve allocated.
+    has_reserve: bool,
     scrubbing: bool,
     /// Whether the metadata backup has been written since startup, or is being written.
     has_metadata_backup: bool,
@@ -168,9 +172,16 @@ struct ScanJob {
     snapshot: TreeSnapshot,
     cursor: Cursor,
     bytes_max: u32,
+    /// The range, if this is its first page.
+    first_of: Option<RowRange>,
 }
 
-type ScanEnd = (StoreToken, StoreOutcome);
+struct ScanEnd {
+    token: StoreToken,
+    first_of: Option<RowRange>,
+    at: LogPosition,
+    page: Result<Piece, StoreError>,
+}
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
     /// Recovers the store; see [`Self::open`].
@@ -201,7 +212,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         let compact = move |(job, applied)| compacting.compact(job, applied);
         let compactor =
             Worker::start("tree-compact", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
-        let scrub = move |()| scrubbing.scrub();
+        let scrub = move |interval| scrubbing.scrub(interval);
         let scrubber = Worker::start("tree-scrub", Priority::Background, Arc::clone(wake), scrub).map_err(start)?;
         let scanner = Worker::start("tree-scans", Priority::Background, Arc::clone(wake), scan).map_err(start)?;
         let store = Self {
@@ -215,6 +226,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             compactor,
             compaction,
             scrubber,
+            scrub_interval: scrub_pass::DEFAULT_INTERVAL,
             scanner,
             flushing: None,
             applied,
@@ -231,6 +243,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             next_check: Instant::now(),
             is_checking: false,
             is_check_stale: false,
+            has_reserve: false,
             scrubbing: false,
             has_metadata_backup: false,
             stats: StorageStats::default(),
@@ -255,10 +268,16 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         Ok(())
     }
 
+    /// Sets the time from the start of one pass of the scrub to the next. The default is a week.
+    pub fn set_scrub_interval(&mut self, interval: Duration) {
+        self.scrub_interval = interval;
+    }
+
     /// Submits an operation; see [`Store::submit`]. A scan completes in [`Self::collect`].
     pub(crate) fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
-        let (range, after, bytes_max) = match op {
-            StoreOp::Scan { range, after, bytes_max } => (range, after, bytes_max),
+        let (range, after, bytes_max, detail) = match op {
+            StoreOp::Scan { range, after, bytes_max } => (range, after, bytes_max, ScanDetail::Values),
+            StoreOp::ScanMetadata { range, after, bytes_max } => (range, after, bytes_max, ScanDetail::Metadata),
             // Reads write back what they found. A write of data that is already stored succeeds even after a disk
             // failure.
             StoreOp::Apply { steps } if self.is_stopped => {
@@ -273,17 +292,25 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
                 return Some(self.store.holds(&steps).unwrap_or(refused));
             }
             op @ StoreOp::Apply { .. } => return self.store.submit(token, op),
-            StoreOp::Read { row } => {
-                return match &mut self.read_pool {
-                    Some(pool) => pool.read(self.store.tree_mut(), token, row),
-                    None => self.store.submit(token, StoreOp::Read { row }),
-                };
-            }
+            StoreOp::Read { row } => return self.read(token, row, Detail::Values),
+            StoreOp::ReadMetadata { row } => return self.read(token, row, Detail::Metadata),
         };
-        let snapshot = self.store.tree().snapshot();
-        let cursor = snapshot.open(range, after.as_ref());
-        self.scanner.send(ScanJob { token, snapshot, cursor, bytes_max });
+
+        let snapshot = self.store.tree().snapshot_for(range);
+        let cursor = snapshot.open(range, after.as_ref(), detail);
+        self.scanner.send(ScanJob { token, snapshot, cursor, bytes_max, first_of: after.is_none().then_some(range) });
         None
+    }
+
+    fn read(&mut self, token: StoreToken, row: Row, detail: Detail) -> Option<StoreOutcome> {
+        match &mut self.read_pool {
+            Some(pool) => pool.read(self.store.tree_mut(), token, row, detail),
+            None => Some(read_pool::to_outcome(self.store.tree().get_blocking(&row, detail))),
+        }
+    }
+
+    pub(crate) fn take_damaged_values(&mut self) -> Vec<Row> {
+        self.store.tree_mut().take_damaged_values()
     }
 
     pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
@@ -390,7 +417,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.synced = Some(synced);
         }
         self.collect_reads(completions);
-        completions.extend(std::iter::from_fn(|| self.scanner.take()));
+        self.collect_scans(completions);
         while let Some(end) = self.preparer.take() {
             match end {
                 AllocatorResult::Prepared(result) => self.on_segment_prepared(result, completions),
@@ -409,6 +436,19 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.run_periodic_checks();
         }
         Ok(())
+    }
+
+    fn collect_scans(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+        while let Some(ScanEnd { token, first_of, at, page }) = self.scanner.take() {
+            if let (Some(range), Ok(page)) = (first_of, &page) {
+                self.store.tree().on_first_page(range, page, at);
+            }
+            let outcome = match page {
+                Ok(Piece { rows, resume, .. }) => StoreOutcome::Scanned { rows, resume, at },
+                Err(error) => StoreOutcome::Failed { error },
+            };
+            completions.push((token, outcome));
+        }
     }
 
     /// Collects the results of the read pool, and applies the synced batch once it has all its rows.
@@ -560,11 +600,11 @@ fn write_and_sync<D: Disk>((mut disk, batch): (D, Batch)) -> SyncResult<D> {
     SyncResult { disk, batch, result, took: started_at.elapsed() }
 }
 
-fn scan(ScanJob { token, snapshot, cursor, bytes_max }: ScanJob) -> ScanEnd {
-    let at = snapshot.position();
-    let outcome = match snapshot.read_page(cursor, bytes_max.min(SCAN_BYTES_MAX)) {
-        Ok(Piece { rows, resume, .. }) => StoreOutcome::Scanned { rows, resume, at },
-        Err(error) => StoreOutcome::Failed { error },
-    };
-    (token, outcome)
+fn scan(ScanJob { token, snapshot, cursor, bytes_max, first_of }: ScanJob) -> ScanEnd {
+    ScanEnd {
+        token,
+        first_of,
+        at: snapshot.position(),
+        page: snapshot.read_page(cursor, bytes_max.min(SCAN_BYTES_MAX)),
+    }
 }

@@ -22,7 +22,7 @@ use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::version::Record;
 
-use crate::tree::lsm::{LsmTree, Prefetched, TreeSnapshot};
+use crate::tree::lsm::{Detail, LsmTree, Prefetched, TreeSnapshot};
 use crate::worker::{Priority, Wake, Worker};
 
 /// Maximum point reads in the pool. The driver does further ones itself, which slows down whoever sends them.
@@ -51,9 +51,9 @@ pub(crate) struct ReadPool {
 #[derive(Default)]
 struct Queue {
     prefetches: VecDeque<Job>,
-    rows: VecDeque<Row>,
+    rows: VecDeque<(Row, Detail)>,
     /// The reads that wait for each of `rows`, by encoded row.
-    readers: HashMap<Vec<u8>, Vec<StoreToken>>,
+    readers: HashMap<(Bytes, Detail), Vec<StoreToken>>,
 }
 
 impl Queue {
@@ -62,22 +62,22 @@ impl Queue {
     }
 
     /// Queues a read. Returns false if it has joined another.
-    fn add_read(&mut self, token: StoreToken, row: &Row) -> bool {
-        let readers = self.readers.entry(row.encode().to_vec()).or_default();
+    fn add_read(&mut self, token: StoreToken, row: &Row, detail: Detail) -> bool {
+        let readers = self.readers.entry((row.encode(), detail)).or_default();
         readers.push(token);
-        self.rows.extend((readers.len() == 1).then(|| row.clone()));
+        self.rows.extend((readers.len() == 1).then(|| (row.clone(), detail)));
         readers.len() == 1
     }
 
     /// Removes the reads for which only `abandoned` tokens wait.
     fn remove_reads(&mut self, abandoned: &HashSet<StoreToken>) -> Vec<(Row, Vec<StoreToken>)> {
         let mut removed = Vec::new();
-        for row in std::mem::take(&mut self.rows) {
-            match self.readers.entry(row.encode().to_vec()) {
+        for (row, detail) in std::mem::take(&mut self.rows) {
+            match self.readers.entry((row.encode(), detail)) {
                 Entry::Occupied(readers) if readers.get().iter().all(|token| abandoned.contains(token)) => {
                     removed.push((row, readers.remove()));
                 }
-                _ => self.rows.push_back(row),
+                _ => self.rows.push_back((row, detail)),
             }
         }
         removed
@@ -85,8 +85,8 @@ impl Queue {
 
     fn take(&mut self) -> Option<Job> {
         self.prefetches.pop_front().or_else(|| {
-            let row = self.rows.pop_front()?;
-            Some(Job::Read(self.readers.remove(&row.encode()[..])?, row))
+            let (row, detail) = self.rows.pop_front()?;
+            Some(Job::Read(self.readers.remove(&(row.encode(), detail))?, row, detail))
         })
     }
 }
@@ -99,7 +99,7 @@ impl Drop for ReadPool {
 }
 
 enum Job {
-    Read(Vec<StoreToken>, Row),
+    Read(Vec<StoreToken>, Row, Detail),
     Prefetch(Vec<Row>),
     /// Prefetches the rows of a transfer's batch with one scan, which mostly finds nothing.
     PrefetchSorted(TreeSnapshot, Vec<Row>),
@@ -108,7 +108,7 @@ enum Job {
 }
 
 enum Done {
-    Read(Vec<StoreToken>, Row, Result<Option<RowValue>, StoreError>),
+    Read(Vec<StoreToken>, Row, Detail, Result<Option<RowValue>, StoreError>),
     Prefetched(Prefetched),
 }
 
@@ -125,12 +125,18 @@ impl ReadPool {
     }
 
     /// Submits a point read. Returns its outcome if the row is in memory.
-    pub(crate) fn read(&mut self, tree: &mut LsmTree, token: StoreToken, row: Row) -> Option<StoreOutcome> {
+    pub(crate) fn read(
+        &mut self,
+        tree: &mut LsmTree,
+        token: StoreToken,
+        row: Row,
+        detail: Detail,
+    ) -> Option<StoreOutcome> {
         let found = tree
-            .get_from_memory(&row)
+            .get_from_memory(&row, detail)
             .or_else(|| tree.get_unflushed(&row))
-            .or_else(|| (self.reads >= READS_MAX).then(|| tree.get(&row)));
-        if found.is_none() && Queue::lock(&self.queue).add_read(token, &row) {
+            .or_else(|| (self.reads >= READS_MAX).then(|| tree.get_blocking(&row, detail)));
+        if found.is_none() && Queue::lock(&self.queue).add_read(token, &row, detail) {
             self.reads += 1;
             tree.begin_fill(&row, token);
             self.worker.send(());
@@ -175,7 +181,7 @@ impl ReadPool {
                     rows.extend((!tree.is_cached(row)).then(|| row.clone()));
                 }
                 Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. } | Step::Settle { .. } => {
-                    self.send_prefetch(Job::Rehearse(tree.snapshot(), step.clone()));
+                    self.send_prefetch(Job::Rehearse(tree.snapshot_for(step.range()), step.clone()));
                 }
                 Step::Fact(_) | Step::WriteOff(_) => {}
             }
@@ -206,12 +212,17 @@ impl ReadPool {
             // The job of an abandoned read finds the queue empty.
             let Some(done) = result else { continue };
             match done {
-                Done::Read(tokens, row, found) => {
+                Done::Read(tokens, row, detail, found) => {
                     (self.reads, self.completed) = (self.reads - 1, self.completed + 1);
                     tree.end_fill(
                         &row,
                         tokens[0],
-                        found.as_ref().ok().and_then(Option::as_ref).and_then(RowValue::record),
+                        found
+                            .as_ref()
+                            .ok()
+                            .and_then(Option::as_ref)
+                            .and_then(RowValue::record)
+                            .filter(|record| detail.is_whole(record)),
                     );
                     let outcomes = std::iter::repeat_n(to_outcome(found), tokens.len());
                     completions.extend(tokens.into_iter().zip(outcomes));
@@ -226,16 +237,16 @@ impl ReadPool {
     }
 }
 
-fn to_outcome(found: Result<Option<RowValue>, StoreError>) -> StoreOutcome {
+pub(super) fn to_outcome(found: Result<Option<RowValue>, StoreError>) -> StoreOutcome {
     found.map_or_else(|error| StoreOutcome::Failed { error }, |value| StoreOutcome::Found { value })
 }
 
 fn run(reader: &TreeSnapshot, job: Job) -> Done {
     // Errors of a prefetch are ignored: the driver repeats the read, and reports its error to the right operation.
     match job {
-        Job::Read(tokens, row) => {
-            let found = reader.get_newest(&row);
-            Done::Read(tokens, row, found)
+        Job::Read(tokens, row, detail) => {
+            let found = reader.get_newest(&row, detail);
+            Done::Read(tokens, row, detail, found)
         }
         Job::Prefetch(rows) => Done::Prefetched(read_each(reader, &rows)),
         Job::PrefetchSorted(snapshot, rows) => {
@@ -253,7 +264,7 @@ fn run(reader: &TreeSnapshot, job: Job) -> Done {
 fn read_each(reader: &TreeSnapshot, rows: &[Row]) -> Prefetched {
     let recorder = Recorder::of(reader);
     recorder.read.borrow_mut().rows.reserve(rows.len());
-    rows.iter().for_each(|row| drop(recorder.get(row)));
+    rows.iter().for_each(|row| drop(recorder.get_metadata(row)));
     recorder.read.into_inner()
 }
 
@@ -277,19 +288,38 @@ impl<'a> Recorder<'a> {
     fn of(snapshot: &'a TreeSnapshot) -> Self {
         Self { snapshot, read: RefCell::default() }
     }
-}
 
-impl Tree for Recorder<'_> {
-    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        let value = self.snapshot.get_newest(row)?;
+    fn record(&self, row: &Row, detail: Detail) -> Result<Option<RowValue>, StoreError> {
+        let value = self.snapshot.get_newest(row, detail)?;
         if value.as_ref().is_none_or(|value| value.bytes() <= PREFETCH_ROW_BYTES_MAX) {
             self.read.borrow_mut().rows.insert(row.encode(), value.clone());
         }
         Ok(value)
     }
+}
+
+impl Tree for Recorder<'_> {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        self.record(row, Detail::Values)
+    }
+
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        let metadata = self.record(row, Detail::Metadata)?;
+        // A write keeps the siblings that it has not seen, and then needs their values.
+        match &metadata {
+            Some(RowValue::Record(record @ Record::Siblings(_))) if record.has_empty_value() => {
+                self.get(row).or(Ok(metadata))
+            }
+            Some(_) | None => Ok(metadata),
+        }
+    }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
-        let page = self.snapshot.scan(range, after, bytes_max)?;
+        self.snapshot.scan(range, after, bytes_max)
+    }
+
+    fn scan_metadata(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        let page = self.snapshot.scan_metadata(range, after, bytes_max)?;
         let mut read = self.read.borrow_mut();
         // The count of keys with a TTL looks these up when they are deleted.
         let expiring = page.rows.iter().filter(|(_, value)| value.record().and_then(Record::earliest_expiry).is_some());

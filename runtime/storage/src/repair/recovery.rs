@@ -131,6 +131,8 @@ pub(crate) fn open<D: Disk>(
     // The node acts on these losses, so a later replay must not find others in their place.
     store.tree().flush(store.applied()).map_err(|fault| start_error(folder, fault))?;
     drop(store);
+    // A damaged blob has not marked the tree, but its row can no longer be repaired by itself.
+    table_index::mark_corrupt(folder);
     // The damage that remains raises its alarms again.
     alarms.clear(AlarmKind::Damaged);
     let (store, reopened) = open_with_repair(engine, disk, folder, options, alarms)?;

@@ -4,6 +4,7 @@
 //! backends, and are in the module `lsm`.
 
 use std::panic::RefUnwindSafe;
+use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::AnyTree;
@@ -17,19 +18,21 @@ use super::metadata_backup::MetadataBackup;
 pub(crate) const OVERLAPPING_TABLES_MAX: usize = 12;
 
 /// Keys and values in key order. Nothing may be read after an error.
-pub(crate) type Rows = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + Send>;
+pub(crate) type Rows<T = Bytes> = Box<dyn Iterator<Item = Result<(Bytes, T), Fault>> + Send>;
+/// Rows whose records may have empty values, each with the number of bytes that were left out.
+pub(crate) type MetadataRows = Rows<(Bytes, u64)>;
 
 /// Takes a key and its value, or `None` to delete it.
 pub(crate) type RowSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
-/// One step of compaction. A merge of all tables may write up to `spare_bytes`.
+/// One step of compaction. A rewrite may write up to `spare_bytes`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CompactionJob {
     /// Keeps the levels within their sizes.
     Level,
     /// Determines whether `Reclaim` would free space after a flush.
     Survey { spare_bytes: u64 },
-    /// Frees the space of rows whose deletion has been flushed.
+    /// Frees the space of rows whose deletion or replacement has been flushed.
     Reclaim { spare_bytes: u64 },
 }
 
@@ -62,6 +65,21 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// `at` is the position of the last write. Only the built-in backend can also read an earlier position.
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault>;
 
+    /// Like [`Self::get`], but a record whose values are in a blob file has empty ones.
+    fn get_metadata(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        self.get(key)
+    }
+
+    /// Like [`Self::scan`], with records as for [`Self::get_metadata`].
+    fn scan_metadata(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<MetadataRows, Fault> {
+        self.scan(from, to, at).map(with_nothing_omitted)
+    }
+
+    /// Returns the keys that have proved to have intact metadata, but an unreadable value, since the last call.
+    fn take_damaged_values(&self) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// Sets or deletes the keys that `rows` passes to its sink, in the memtable. A flush includes all of them or none.
     fn write_with(&self, rows: &mut dyn FnMut(&mut RowSink<'_>), at: LogPosition) -> Result<(), Fault>;
 
@@ -88,8 +106,8 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Lets flushes and compactions pause for clients during the next few milliseconds, unless compaction lags.
     fn allow_pauses(&self) {}
 
-    /// Verifies one second's share of the files, and raises an alarm if they are corrupt.
-    fn scrub(&self);
+    /// Verifies one second's share of the files, and raises an alarm if they are corrupt. Passes begin `interval` apart.
+    fn scrub(&self, interval: Duration);
 
     /// Raises an alarm for a failed read between two keys, and has the next start verify the tables.
     fn report_corruption(&self, keys: [&[u8]; 2], fault: &Fault);
@@ -115,4 +133,8 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     fn as_builtin(&self) -> Option<&AnyTree> {
         None
     }
+}
+
+pub(crate) fn with_nothing_omitted(rows: Rows) -> MetadataRows {
+    Box::new(rows.map(|row| row.map(|(key, value)| (key, (value, 0)))))
 }

@@ -26,5 +26,6 @@ pub(crate) mod memory_limit;
 pub(crate) mod metadata_backup;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod rocks;
+pub(crate) mod scrub_pass;
 pub mod sizing;
 pub(crate) mod table_index;

@@ -55,7 +55,10 @@ impl OldValueOracle {
                     self.replay_reads.extend(keys.map(|key| (key, epoch)));
                 }
                 StoreOp::Apply { steps } => steps.iter().for_each(|step| check_screening(check, step)),
-                StoreOp::Read { .. } | StoreOp::Scan { .. } => {}
+                StoreOp::Read { .. }
+                | StoreOp::Scan { .. }
+                | StoreOp::ReadMetadata { .. }
+                | StoreOp::ScanMetadata { .. } => {}
             }
         }
         check.sent().for_each(|(_, body)| self.on_sent(check, body));

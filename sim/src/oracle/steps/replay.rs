@@ -85,7 +85,10 @@ impl ReplayOracle {
                     self.on_scan(check, *range, after.as_deref())
                 }
                 StoreOp::Apply { steps } => self.on_write(check, steps),
-                StoreOp::Scan { .. } | StoreOp::Read { .. } => {}
+                StoreOp::Scan { .. }
+                | StoreOp::Read { .. }
+                | StoreOp::ReadMetadata { .. }
+                | StoreOp::ScanMetadata { .. } => {}
             }
         }
     }

@@ -56,6 +56,8 @@ pub enum ChainMessage {
         request: RequestId,
         /// The key.
         key: Key,
+        /// Whether the value in the answer may be empty. Earlier releases ignore this.
+        is_for_metadata: bool,
     },
     /// The reply to `Order` or `Read`.
     Answer {

@@ -135,6 +135,8 @@ pub enum QueryDetail {
     Record,
     /// Only the version summary, without the values.
     Summary,
+    /// The record, whose values may be empty. Earlier releases return it whole.
+    Metadata,
 }
 
 /// Whether a replica checks a version's timestamp against its own wall clock.

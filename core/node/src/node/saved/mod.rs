@@ -113,6 +113,7 @@ saved_node! {
         backfill: protocol::backfill::IndexBackfill,
         gc: protocol::gc::Gc,
         streams: protocol::stream::Streams,
+        value_repair: protocol::value_repair::ValueRepair,
     }
     later shared {
         lease_guard: state::lease_guard::LeaseGuard,
@@ -132,6 +133,8 @@ saved_node! {
         straggler_deadlines: state::stragglers::StragglerDeadlines,
         one_way_peers: state::one_way_peers::OneWayPeers,
         link_queues: state::link_queues::LinkQueues,
+        damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)>,
+        last_request_at: Option<crate::types::time::Instant>,
     }
 }
 
@@ -142,13 +145,15 @@ pub fn encode(node: &Node, buffer: Vec<u8>) -> Vec<u8> {
 
 /// Returns the node that [`encode`] of this build has saved, or `None` if `bytes` are not its whole output.
 pub fn decode(bytes: &[u8]) -> Option<Node> {
-    Reader::read_all(bytes, Release::Later)
+    Reader::read_all(bytes, Release::Current)
 }
 
 /// Like [`decode`], for a node that this build or a release has saved.
 pub fn decode_recorded(bytes: &[u8]) -> Option<Node> {
-    // A later state is longer than that of 0.2.0, so it leaves bytes over here.
-    let Some(mut node) = Reader::read_all(bytes, Release::UpTo020) else { return decode(bytes) };
+    // A later state is longer than that of an earlier release, so it leaves bytes over when it is read as one.
+    let Some(mut node) = Reader::read_all(bytes, Release::UpTo020) else {
+        return Reader::read_all(bytes, Release::V030).or_else(|| decode(bytes));
+    };
 
     // That release did not record which transfer a record in flight belongs to. The hints remain, and are sent again.
     if let super::Role::Initialized(node) = &mut node.role {

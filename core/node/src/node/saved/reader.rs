@@ -20,8 +20,10 @@ const ZEROS: &[u8] = &[0; 16];
 pub(super) enum Release {
     /// Release 0.2.0, or an earlier one.
     UpTo020,
-    /// Release 0.3.0, or a later one. They differ only in the parts at the end.
-    Later,
+    /// Release 0.3.0.
+    V030,
+    /// This build.
+    Current,
 }
 
 /// What the input holds for a field of today's struct.
@@ -68,10 +70,22 @@ impl<'de> Reader<'de> {
 
     /// Prepares to read a field of one of today's structs, and skips the removed fields that came before it.
     fn begin_field(&mut self, container: &str, name: &str) -> Result<Field, Error> {
-        if self.release == Release::Later {
+        if self.release == Release::Current {
             return Ok(Field::Saved);
         }
         Ok(match (container, name) {
+            ("SavedNode", "outages") => Field::End,
+            ("SavedNode", "value_repair")
+            | ("ChainRequest" | "ReadRequest", "is_for_metadata")
+            | ("Coordinator", "write_order")
+            | ("Expiry", "lags")
+            | ("Gc", "lag")
+            | ("Job", "unwritten")
+            | ("Page", "unread" | "last")
+            | ("Rounds", "abandoned")
+            | ("StreamTarget", "charged_until") => Field::Missing,
+            _ if self.release == Release::V030 => Field::Saved,
+
             ("SavedNode", "recoveries") => Field::End,
             ("Contact", "silence") | ("Flow", "successor_lag") => {
                 self.is_some_implied = true;
@@ -255,7 +269,7 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some(&name) = self.names.next() else { return Ok(None) };
-        let mut zeros = Reader::new(ZEROS, Release::Later);
+        let mut zeros = Reader::new(ZEROS, Release::Current);
         let reader = match self.reader.begin_field(self.container, name)? {
             Field::Saved => &mut *self.reader,
             Field::Missing => &mut zeros,

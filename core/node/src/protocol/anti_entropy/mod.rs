@@ -204,7 +204,7 @@ impl Repair {
             self.pending_reads.values_mut().for_each(|purpose| *purpose = ReadPurpose::Abandoned);
         }
         let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
-        if matches!(op, StoreOp::Scan { after: None, .. }) && may_use_index(cx, partition) {
+        if matches!(op, StoreOp::ScanMetadata { after: None, .. }) && may_use_index(cx, partition) {
             self.read(cx, leaves_scan(partition), ReadPurpose::LoadLeaves(partition));
         } else {
             self.read(cx, op, ReadPurpose::LoadHashes(partition));
@@ -419,5 +419,5 @@ fn comparable_tree<'a>(
 /// Starts a scan of the next chunk of a partition's records.
 fn scan_partition(cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Bytes>) -> StoreToken {
     let range = crate::types::row::RowRange::data(of.group, of.partition);
-    cx.store(Owner::Repair, StoreOp::Scan { range, after, bytes_max: SCAN_CHUNK_BYTES })
+    cx.store(Owner::Repair, StoreOp::ScanMetadata { range, after, bytes_max: SCAN_CHUNK_BYTES })
 }

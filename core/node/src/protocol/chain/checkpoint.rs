@@ -1,5 +1,6 @@
 //! Checkpoints: apply committed updates to the data rows, many in one write.
 
+use super::expiry::{has_expiry_backlog, sweep_now};
 use super::link::{Link, LinkState, PendingCheckpoint};
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::io::message::ChainId;
@@ -58,6 +59,9 @@ impl Chain {
         link.applied_at = cx.instant();
         if failed.is_none() {
             let before = link.unapplied_bytes;
+            if has_expiry_backlog(cx, link, checkpoint.checkpoint.settled) {
+                sweep_now(cx, partition);
+            }
             link.install_checkpoint(checkpoint);
             self.unapplied_bytes -= before - link.unapplied_bytes;
             self.continue_fetch(cx, partition);

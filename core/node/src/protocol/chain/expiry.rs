@@ -11,18 +11,22 @@
 //! State: none of its own. `NextExpiry` holds the time of each partition's next sweep.
 
 use super::Chain;
-use super::link::{LinkState, WriteRequest};
+use super::link::{Link, LinkState, WriteRequest};
+use crate::io::timers::ExpiryTimer;
 use crate::state::context::Context;
 use crate::types::chain_update::Update;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, Incarnation, Key, PartitionRef, RequestId};
 use crate::types::operation::{Environment, KeyState};
+use crate::types::time::Duration;
 use crate::types::transaction::{ChainWrite, Observation};
 use crate::types::version::{Content, Expiry, Hlc, Version, VersionedValue};
 use alloc::vec::Vec;
 
 /// The incarnation in the request ids of expiry. No node has it.
 const EXPIRY_INCARNATION: Incarnation = Incarnation(0);
+/// A sweep that deletes keys of this total size may have left others behind. Its index rows are somewhat larger.
+const BACKLOG_BYTES: usize = 4 << 10;
 
 impl Chain {
     /// Deletes the key's value if it is overdue. Returns the key's resulting state.
@@ -85,6 +89,14 @@ impl Chain {
         }
     }
 
+    /// Applies the deletes of a large sweep once all have committed. Until then the index shows the next sweep the same keys.
+    pub(super) fn apply_expired(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        let link = &self.links[&partition];
+        if link.committed == link.last_sequence() && has_expiry_backlog(cx, link, link.committed) {
+            self.apply_committed(cx, partition);
+        }
+    }
+
     /// Schedules a sweep of each of these partitions of which this node is the head.
     pub(crate) fn sweep_as_head(&self, cx: &mut Context<'_>, partitions: impl Iterator<Item = PartitionRef>) {
         let me = cx.shared.me;
@@ -137,6 +149,20 @@ pub(super) fn schedule_sweep(cx: &mut Context<'_>, partition: PartitionRef, at: 
     if shared.next_expiry.record(partition, recorded.1) && shared.next_expiry.earliest() == Some(recorded) {
         cx.arm_expiry_timer();
     }
+}
+
+/// Returns whether this node is the head, and its unapplied updates up to `up_to` delete many expired values.
+pub(super) fn has_expiry_backlog(cx: &Context<'_>, link: &Link, up_to: u64) -> bool {
+    let updates = link.updates.range(..=up_to).map(|(_, entry)| &entry.update);
+    let deletes = updates.filter(|update| update.request_id.incarnation == EXPIRY_INCARNATION);
+    link.unapplied_bytes >= BACKLOG_BYTES
+        && link.members.head() == Some(cx.shared.me)
+        && deletes.map(Update::bytes).sum::<usize>() >= BACKLOG_BYTES
+}
+
+pub(super) fn sweep_now(cx: &mut Context<'_>, partition: PartitionRef) {
+    schedule_sweep(cx, partition, Hlc::of_wall_clock(cx.now.wall).earlier_by(Duration::from_micros(1)));
+    cx.shared.timers.set(ExpiryTimer::Look, cx.now.monotonic);
 }
 
 fn sweep_again(cx: &mut Context<'_>, partition: PartitionRef) {

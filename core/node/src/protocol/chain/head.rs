@@ -16,7 +16,7 @@ use super::read::stored_state;
 use super::retries::RequestStatus;
 use super::timing::has_version_3;
 use super::watch::version_without_record;
-use super::{Chain, ReplicaInstance, StorePurpose, chain_id};
+use super::{Chain, StorePurpose, chain_id};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
@@ -25,7 +25,7 @@ use crate::state::context::Context;
 use crate::types::chain_update::Update;
 use crate::types::coverage::sometimes;
 use crate::types::dedup::Verdict;
-use crate::types::id::{Key, NodeId, Owner, PartitionRef};
+use crate::types::id::{Key, NodeId, PartitionRef};
 use crate::types::row::Row;
 use crate::types::transaction::{ChainWrite, Transaction, Written};
 use crate::types::version::{Content, Expiry, VersionedValue};
@@ -142,7 +142,25 @@ impl Chain {
         }
         match stored_state(cx, partition, outcome) {
             Ok(current) => self.sequence_queued(cx, partition, key, Some(current)),
-            Err(()) => self.mark_damaged(cx, partition),
+            Err(()) => {
+                // The coordinators resend these. Meanwhile they must not hold up a write that replaces the value.
+                link.awaiting_read.remove(&key);
+                self.check_damage(cx, partition, key);
+            }
+        }
+    }
+
+    /// Like [`Self::on_key_read`], for a read of the metadata. A request that needs the value may have arrived since.
+    pub(super) fn on_metadata_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionRef,
+        key: Key,
+        outcome: StoreOutcome,
+    ) {
+        match needs_value(&self.links[&partition], &key) {
+            true => self.sequence_queued(cx, partition, key, None),
+            false => self.on_key_read(cx, partition, key, outcome),
         }
     }
 
@@ -165,16 +183,18 @@ impl Chain {
                 // The queue is resumed in the next epoch, or once the early updates are deleted.
                 return;
             }
-            let (born, transaction) = (link.instance, order.write.to_transaction());
+            let transaction = order.write.to_transaction();
             // A request for another key may have taken the id while this one waited.
             let mut status = link.client_id_status(order, &key, cx.now.wall);
             let current = link.newest(&key).map(Update::written).or(found.take());
             if (transaction.needs_read() || matches!(status, RequestStatus::Unverified(_))) && current.is_none() {
                 let row = Row::data(partition.group, partition.id, key.clone());
-                let token = cx.store(Owner::Chain, StoreOp::Read { row });
-                self.in_flight
-                    .insert(token, (ReplicaInstance { partition, instance: born }, StorePurpose::ReadForWrite(key)));
-                return;
+                return match needs_value(link, &key) {
+                    true => self.submit(cx, partition, StoreOp::Read { row }, StorePurpose::ReadForWrite(key)),
+                    false => {
+                        self.submit(cx, partition, StoreOp::ReadMetadata { row }, StorePurpose::MetadataForWrite(key))
+                    }
+                };
             }
             let queue = link.awaiting_read.get_mut(&key).expect("checked above");
             let order = queue.pop_front().expect("checked above");
@@ -262,6 +282,12 @@ impl Chain {
             Self::answer(cx, to, request_id, to_answer(verdict, previous));
         }
     }
+}
+
+/// Returns whether a queued request may need the key's value. One with a client's id is compared with it, if it is a retry.
+fn needs_value(link: &Link, key: &Key) -> bool {
+    let mut from_clients = link.awaiting_read[key].iter().filter(|order| !order.is_expiry_check());
+    from_clients.any(|order| order.named.is_some() || order.write.to_transaction().needs_value())
 }
 
 fn to_answer(Verdict { version, is_met }: Verdict, previous: Option<ObservedValue>) -> ChainAnswer {

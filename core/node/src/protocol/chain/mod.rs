@@ -21,7 +21,7 @@
 //! | watch | watches of a missing key across a purge |
 //! | read | reads at any serving member |
 //! | read_queue | reads that wait for a commit or a confirmation |
-//! | read_errors | retries after transient read errors |
+//! | read_errors | transient read errors and damaged values |
 //! | scan | a member's part in a quorum scan |
 //! | requests | requests from this node's clients |
 //! | relay | requests across a cut link |
@@ -170,12 +170,28 @@ enum StorePurpose {
     DeleteEarly,
     /// Writing one WAL record of a fetched page that needs several.
     PagePart(page_write::PageWrite),
+    /// Reading a key's metadata, for writes that do not depend on its value.
+    MetadataForWrite(Key),
+    /// Reading the metadata of a corrupt row, to learn whether only its value is damaged.
+    CheckDamage,
+    /// Reading the stubs up to this sequence number, which name the keys that a joiner has missed.
+    FetchStubs(Page, u64),
+    /// Reading one row for a joining member.
+    FetchRow(Page, Key),
 }
 
 impl StorePurpose {
     fn is_read(&self) -> bool {
         match self {
-            Self::Open | Self::ReadForWrite(_) | Self::Read(_) | Self::Fetch(_) | Self::Cursor => true,
+            Self::Open
+            | Self::ReadForWrite(_)
+            | Self::Read(_)
+            | Self::Fetch(_)
+            | Self::Cursor
+            | Self::MetadataForWrite(_)
+            | Self::CheckDamage
+            | Self::FetchStubs(..)
+            | Self::FetchRow(..) => true,
             Self::Clear { .. }
             | Self::Update { .. }
             | Self::Checkpoint
@@ -268,6 +284,9 @@ impl Chain {
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: ChainMessage) {
+        if matches!(message, ChainMessage::Order { .. } | ChainMessage::Read { .. } | ChainMessage::Append { .. }) {
+            cx.shared.last_request_at = Some(cx.instant());
+        }
         if message.proves_sender_receives() {
             self.on_peer_answered(cx, from);
         }
@@ -295,8 +314,8 @@ impl Chain {
             ChainMessage::Order { request_id, named, key, write, .. } => {
                 self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, write });
             }
-            ChainMessage::Read { request, key, .. } => {
-                self.on_read_request(cx, partition_ref, ReadRequest { from, request, key })
+            ChainMessage::Read { request, key, is_for_metadata, .. } => {
+                self.on_read_request(cx, partition_ref, ReadRequest { from, request, key, is_for_metadata })
             }
             ChainMessage::Answer { request, answer } if request.incarnation != cx.shared.sender.incarnation => {
                 Self::relay_answer(cx, request, answer)
@@ -391,6 +410,10 @@ impl Chain {
             StorePurpose::Discard => unreachable!("an excluded replica has no link"),
             StorePurpose::Checkpoint => self.on_checkpoint_written(cx, partition, failed),
             StorePurpose::ReadForWrite(key) => self.on_key_read(cx, partition, key, outcome),
+            StorePurpose::MetadataForWrite(key) => self.on_metadata_read(cx, partition, key, outcome),
+            StorePurpose::CheckDamage => self.on_damage_checked(cx, partition, outcome),
+            StorePurpose::FetchStubs(page, up_to) => self.on_stubs_read(cx, partition, page, up_to, outcome),
+            StorePurpose::FetchRow(page, key) => self.on_row_read(cx, partition, page, key, outcome),
             StorePurpose::Read(reader) => self.on_read(cx, partition, reader, outcome),
             StorePurpose::Fetch(page) => self.on_fetched(cx, partition, page, outcome),
             StorePurpose::Rows { resume, has_checkpoint } => {

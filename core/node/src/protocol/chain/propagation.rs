@@ -211,5 +211,6 @@ impl Chain {
         }
         self.announce_deletions(cx, partition, from);
         self.wake_readers(cx, partition);
+        self.apply_expired(cx, partition);
     }
 }

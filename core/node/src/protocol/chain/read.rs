@@ -53,7 +53,7 @@ impl Chain {
             None => {
                 let row = Row::data(partition.group, partition.id, reader.key.clone());
                 let instance = ReplicaInstance { partition, instance: link.instance };
-                let token = cx.store(crate::types::id::Owner::Chain, StoreOp::Read { row });
+                let token = cx.store(crate::types::id::Owner::Chain, StoreOp::read(row, !reader.is_for_metadata));
                 self.in_flight.insert(token, (instance, StorePurpose::Read(reader)));
             }
         }
@@ -69,7 +69,7 @@ impl Chain {
         match stored_state(cx, partition, outcome) {
             Ok(current) => self.reply_when_confirmed(cx, partition, reader, current),
             Err(()) => {
-                self.mark_damaged(cx, partition);
+                self.check_damage(cx, partition, reader.key);
                 Self::answer(cx, reader.from, reader.request, ChainAnswer::Elsewhere);
             }
         }

@@ -13,6 +13,8 @@ pub(super) struct ReadRequest {
     pub(super) from: NodeId,
     pub(super) request: RequestId,
     pub(super) key: Key,
+    /// Whether the value in the answer may be empty.
+    pub(super) is_for_metadata: bool,
 }
 
 /// A read result that is valid only if this node is still a chain member.

@@ -62,6 +62,8 @@ pub(super) struct ChainRequest {
     resend_at: Instant,
     /// Number of times that the request has been sent.
     tries: u32,
+    /// Whether this is a read whose client does not use the value.
+    is_for_metadata: bool,
 }
 
 impl Chain {
@@ -73,6 +75,7 @@ impl Chain {
         client_request: KeyRequest,
         allowed: Result<(), Unavailable>,
     ) {
+        let is_for_metadata = matches!(client_request.command, Command::GetMetadata { .. });
         let validated = allowed.map_err(Outcome::Unavailable).and_then(|()| self.validate(cx, client_request));
         let Admitted { key, timeout, write, named } = match validated {
             Ok(admitted) => admitted,
@@ -83,8 +86,17 @@ impl Chain {
         cx.trace_request(|| ChainNotice::Begun { call, request_id });
         let location = cx.shared.cluster.locate(&key).expect("the keyspace was checked during validation");
         let (partition, now) = (PartitionRef::new(location.group, location.partition), cx.instant());
-        let request =
-            ChainRequest { call, partition, key, write, named, deadline: now + timeout, resend_at: now, tries: 0 };
+        let request = ChainRequest {
+            call,
+            partition,
+            key,
+            write,
+            named,
+            deadline: now + timeout,
+            resend_at: now,
+            tries: 0,
+            is_for_metadata,
+        };
         self.request_bytes += request.bytes();
         self.requests.insert(self.request_counter, request);
         // A head of release 0.2.0 would take the request for a retry.
@@ -123,7 +135,7 @@ impl Chain {
         location.keyspace.need(consistency, true).map_err(|level| Outcome::Refused(level.into()))?;
         let partition = PartitionRef::new(location.group, location.partition);
         let write = match command {
-            Command::Get { .. } => None,
+            Command::Get { .. } | Command::GetMetadata { .. } => None,
             // Chains recognize retries by client-chosen id only, not by version.
             Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. } => {
                 return refuse(RequestRefusal::NotRegistered);
@@ -226,6 +238,15 @@ impl Chain {
         let (tries, resend) = (request.tries, cx.shared.config.resend_interval);
         let target = match request.write {
             Some(_) => members.head(),
+            None if tries % 2 == 1
+                && members.serving.len() > 1
+                && cx.shared.damaged_values.contains(&(request.partition, request.key.clone())) =>
+            {
+                // The repair of the local value may have to wait, for example for disk space.
+                let others: Vec<NodeId> =
+                    members.serving.iter().copied().filter(|node| *node != cx.shared.me).collect();
+                self.pick_read_target(cx, &others, counter, tries / 2)
+            }
             None => self.pick_read_target(cx, &members.serving, counter, tries),
         };
         let key = request.key.clone();
@@ -238,7 +259,15 @@ impl Chain {
             }
             None => {
                 let timeout = target.map_or(resend, |member| cx.shared.round_trips.timeout(member, resend));
-                (ChainMessage::Read { of: chain, request: request_id, key }, timeout)
+                (
+                    ChainMessage::Read {
+                        of: chain,
+                        request: request_id,
+                        key,
+                        is_for_metadata: request.is_for_metadata,
+                    },
+                    timeout,
+                )
             }
         };
         let is_write = request.write.is_some();

@@ -88,7 +88,11 @@ pub(crate) fn rejection(outcome: Outcome, earlier_attempt: Option<Version>) -> C
 /// Returns the bytes that a request adds to the waiting writes. Reads add none, so the byte limit never rejects them.
 fn write_bytes(request: &KeyRequest) -> usize {
     match &request.command {
-        Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => 0,
+        Command::Get { .. }
+        | Command::GetMetadata { .. }
+        | Command::Expire { .. }
+        | Command::Attempt(_)
+        | Command::Transaction(_) => 0,
         Command::Put { value, .. } => request.key.bytes().len() + value.len(),
         Command::Delete { .. } => request.key.bytes().len(),
     }
@@ -112,7 +116,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         // The write was forwarded before its key went to a new chain keyspace.
         return refuse(RequestRefusal::LevelFixed);
     }
-    let is_read = matches!(command, Command::Get { .. });
+    let is_read = command.is_read();
     let reads = is_read || matches!(command, Command::Expire { .. });
     let scaling = cx.shared.cluster.scaling(&key, consistency, (reads, !is_read));
     let own_need = keyspace.need(consistency, is_read);
@@ -120,6 +124,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         // An expire is a read followed by a write.
         Command::Expire { .. } => keyspace.need(consistency, true).and_then(|read_need| Ok(read_need.max(own_need?))),
         Command::Get { .. }
+        | Command::GetMetadata { .. }
         | Command::Put { .. }
         | Command::Delete { .. }
         | Command::Attempt(_)
@@ -156,7 +161,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         })
     };
     let (content, lifetime, context, presented) = match command {
-        Command::Get { context, newest_only } => {
+        Command::Get { context, newest_only } | Command::GetMetadata { context, newest_only } => {
             let client_context = context.filter(|context| *context != CausalContext::EMPTY);
             let client_context = client_context.map(|context| Box::new(context.summary().clone()));
             return without_write(RequestKind::Get {

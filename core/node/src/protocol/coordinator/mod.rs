@@ -51,6 +51,7 @@ mod resends;
 mod sloppy;
 mod slots;
 mod write;
+mod write_order;
 
 use crate::cluster::PartitionConfig;
 use crate::cluster::quorum::{Tally, Verdict};
@@ -78,6 +79,7 @@ use phase::Recipients;
 use repair_budget::RepairBudget;
 use serde::{Deserialize, Serialize};
 use slots::Slots;
+use write_order::WriteOrder;
 
 /// Limit on lingering requests for answered reads, each of which keeps its value. Beyond it, a replica that responds
 /// late is left for the next read to repair.
@@ -106,6 +108,7 @@ pub(crate) struct Coordinator {
     future_versions: FutureVersions,
     hedging: LatencyEstimate,
     repair_budget: RepairBudget,
+    write_order: WriteOrder,
 }
 
 /// An epoch mismatch revealed by a replica's reply, for the router to act on.
@@ -150,6 +153,7 @@ impl Coordinator {
 
     fn start(&mut self, cx: &mut Context<'_>, call: Caller, client_request: KeyRequest) {
         let attempted = self.earlier_attempt_version(&client_request);
+        let needs_values = !matches!(client_request.command, Command::GetMetadata { .. });
         let mut admitted = match admission::admit(cx, client_request, attempted, &self.load(cx.shared)) {
             Ok(admitted) => admitted,
             Err(response) => return self.respond(cx, call, response),
@@ -235,7 +239,7 @@ impl Coordinator {
         let is_full = self.in_flight.len() == cx.shared.config.in_flight_max;
         sometimes!(cx, is_full, "coordinator: the in-flight limit is reached");
         match (&mut self.in_flight[slot].goal, attempt) {
-            (RequestKind::Get { .. }, _) => self.begin_read(cx, request),
+            (RequestKind::Get { .. }, _) => self.begin_read(cx, request, needs_values),
             (RequestKind::Expire { .. }, _) => self.begin_query(cx, request, QueryDetail::Record),
             (RequestKind::Write(write), Some(PriorAttempt::Chosen(version))) => {
                 let is_far_future = write.future_bound.is_some_and(|bound| version.hlc > bound);
@@ -256,7 +260,7 @@ impl Coordinator {
                 self.answer(cx, request, admission::rejection(Outcome::Unknown, None));
                 self.finish(cx, request);
             }
-            (RequestKind::Write(_), None) => self.begin_write(cx, request),
+            (RequestKind::Write(_), None) => self.begin_write_in_order(cx, request, call),
         }
     }
 
@@ -265,7 +269,11 @@ impl Coordinator {
     pub(crate) fn earlier_attempt_version(&self, client_request: &KeyRequest) -> Option<Version> {
         let KeyRequest { id, key, command, .. } = client_request;
         let (presented, value, lifetime) = match command {
-            Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
+            Command::Get { .. }
+            | Command::GetMetadata { .. }
+            | Command::Expire { .. }
+            | Command::Attempt(_)
+            | Command::Transaction(_) => {
                 return None;
             }
             Command::Put { presented, value, ttl, .. } => (*presented, Some(&value[..]), *ttl),
@@ -425,6 +433,9 @@ impl Coordinator {
 
     /// Sends the response to every call that waits for the request.
     fn answer(&mut self, cx: &mut Context<'_>, request: RequestId, response: ClientResponse) {
+        let stored = if response.outcome == Outcome::Stored { response.version } else { Version::ABSENT };
+        self.write_order.release(request, stored);
+
         let pending = self.pending(request).expect("only a request in flight can be answered");
         let calls = core::mem::take(&mut pending.callers);
         sometimes!(cx, calls.is_empty(), "coordinator: a request completes with no client waiting");

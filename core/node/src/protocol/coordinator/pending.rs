@@ -96,7 +96,7 @@ pub(super) struct Write {
 /// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// Waiting for a trusted wall clock, or for the end of the restart hold. Nothing has been stored.
+    /// Waiting for a trusted wall clock, the end of the restart hold, or an earlier write's version. Nothing has been stored.
     AwaitTimestamp { floor: Version },
     /// Local storage is recording the put as an event of the key. No other node knows of it, and it cannot be
     /// cancelled.

@@ -29,7 +29,7 @@ impl Coordinator {
     }
 
     /// Starts a read. The nearest replica returns the record and the others return summaries, which usually match it.
-    pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, request: RequestId, needs_values: bool) {
         let pending = self.pending(request).expect("only a request in flight can send");
         let tally = Self::new_tally(cx, pending);
         let (me, cluster, reachability) = (cx.shared.me, &cx.shared.cluster, &cx.shared.reachability);
@@ -40,7 +40,8 @@ impl Coordinator {
         };
         let nearest = tally.targets().iter().map(|target| target.node).min_by_key(|&node| distance(node));
         let value_source = nearest.filter(|_| tally.targets().len() > 1);
-        self.begin_query_with(cx, request, tally, QueryDetail::Record, value_source);
+        let wanted = if needs_values { QueryDetail::Record } else { QueryDetail::Metadata };
+        self.begin_query_with(cx, request, tally, wanted, value_source);
         // The request has already failed if too few replicas are in sync.
         if value_source.is_some() && self.pending(request).is_some() {
             let at = cx.instant() + self.hedging.p95(cx.shared.config.resend_interval);
@@ -129,7 +130,7 @@ impl Coordinator {
         match &mut pending.phase {
             Phase::Query(query) => {
                 let summary = found.summary();
-                let must_return_record = query.wanted == QueryDetail::Record
+                let must_return_record = query.wanted != QueryDetail::Summary
                     && query.value_source.is_none_or(|value_source| value_source == from);
                 if must_return_record && matches!(found, Found::Summary(_)) && !summary.is_absent() {
                     // The replica has a record but sent only its summary, which does not answer this query.
@@ -218,7 +219,8 @@ impl Coordinator {
                 }
                 // A summary is newer than the returned record, or no record was returned.
                 sometimes!(cx, "coordinator: summaries differ and all replicas are asked for values");
-                return self.requery_all(cx, request, QueryDetail::Record);
+                let wanted = query.wanted;
+                return self.requery_all(cx, request, wanted);
             }
             self.hedging.record(elapsed, max_wait);
         }
@@ -269,12 +271,15 @@ impl Coordinator {
             }
             RequestKind::Get { blocking_repair, .. } => {
                 let is_on_quorum = query.tally.is_met_by(query.up_to_date_nodes());
+                let may_lack_values = query.may_lack_values();
                 let blocking_repair = *blocking_repair && pending.may_store_result(cx);
                 if newest.hlc > Hlc::of_wall_clock(cx.now.wall).later_by(cx.shared.config.clock_drift_max) {
                     self.record_future_version(cx, request, newest);
                 }
                 if is_on_quorum || !blocking_repair {
                     self.answer_read(cx, request);
+                } else if may_lack_values {
+                    self.requery_all(cx, request, QueryDetail::Record);
                 } else {
                     self.write_back(cx, request);
                 }
@@ -318,7 +323,7 @@ impl Coordinator {
         let tally = query.tally.clone();
         let found_deleted = response.outcome == Outcome::Missing && record.is_some();
         sometimes!(cx, found_deleted, "coordinator: a read finds a tombstone");
-        let may_repair = pending.may_store_result(cx);
+        let may_repair = pending.may_store_result(cx) && !query.may_lack_values();
         self.answer(cx, request, response);
         match record.filter(|_| may_repair) {
             Some(record) => self.linger(cx, request, record, tally, &laggards),
@@ -392,6 +397,11 @@ pub(super) fn read_response(
 }
 
 impl Query {
+    /// Returns whether a replica may have left out a value. Such a result must not be stored.
+    fn may_lack_values(&self) -> bool {
+        self.wanted == QueryDetail::Metadata && self.record.as_ref().is_some_and(Record::has_empty_value)
+    }
+
     fn add(&mut self, from: NodeId, summary: Summary, found: Found) -> Verdict {
         let existing = self.reported.iter().position(|(replica, _)| *replica == from);
         let is_hedge_response = self.hedge_target == Some(from) && matches!(found, Found::Record(_));

@@ -181,6 +181,7 @@ impl Coordinator {
 
     /// Starts the store phase of a write whose version has been chosen.
     pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
+        self.write_order.release(request, Version::ABSENT);
         let pending = self.pending(request).expect("only a request in flight can store");
         let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes choose versions") };
         if write.versions == Versions::Home {

@@ -27,12 +27,14 @@
 //! | selection | reading batches from the tombstone index |
 //! | round | the collector's side of a round |
 //! | pacing | the size of pages, and the pauses between them |
+//! | lag | how far the passes are behind their schedule |
 //! | participant | the side of the other nodes |
 //! | screening | the deletion of old values by a new generation of a replica |
 //!
 //! State: the pass in progress. A crash abandons it. A tombstone that repair brings back is purged in a later pass.
 
 mod census;
+mod lag;
 mod pacing;
 mod participant;
 mod round;
@@ -50,6 +52,8 @@ use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use census::Census;
+use lag::Lag;
+use pacing::Pace;
 use participant::Participant;
 use round::Rounds;
 use screening::Screening;
@@ -74,6 +78,8 @@ pub struct GcStatus {
     pub blocked_by: Vec<NodeId>,
     /// Whether this node is in a round.
     pub is_collecting: bool,
+    /// How long the collection of a partition that this node collects has been overdue, at the last count.
+    pub lag: Duration,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -87,6 +93,7 @@ pub(crate) struct Gc {
     rounds: Rounds,
     participant: Participant,
     screening: Screening,
+    lag: Lag,
 }
 
 impl Gc {
@@ -97,6 +104,7 @@ impl Gc {
     pub(crate) fn set_delay(&mut self, delay: Duration) {
         (self.delay, self.next_census_at, self.next_pass_at) = (delay, Instant::ZERO, Instant::ZERO);
         self.selection.end_pass();
+        self.lag = Lag::default();
     }
 
     fn is_enabled(&self, shared: &NodeState) -> bool {
@@ -116,11 +124,20 @@ impl Gc {
         Duration::from_micros(self.delay.as_micros() / PASSES_PER_DELAY).max(shared.config.resend_interval)
     }
 
+    fn census_interval(&self, shared: &NodeState) -> Duration {
+        self.pass_interval(shared).min(CENSUS_INTERVAL_MAX)
+    }
+
+    fn pace(&self, shared: &NodeState) -> Pace {
+        let is_behind = self.lag.current > self.pass_interval(shared);
+        if is_behind || shared.config.refill_share == 100 { Pace::Full } else { Pace::Shared }
+    }
+
     /// Does the work that is due. Returns the fence to propose, if any.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) -> Option<Change> {
         self.screening.on_timeout(cx, is_serving);
         if self.is_enabled(cx.shared) && cx.instant() >= self.next_census_at {
-            self.next_census_at = cx.instant() + self.pass_interval(cx.shared).min(CENSUS_INTERVAL_MAX);
+            self.next_census_at = cx.instant() + self.census_interval(cx.shared);
             if is_serving {
                 self.census.begin(cx);
             }
@@ -133,16 +150,21 @@ impl Gc {
     /// Selects the next batches once the last round has ended, and starts their round.
     fn continue_pass(&mut self, cx: &mut Context<'_>) {
         if self.rounds.is_idle()
-            && let Some(batches) = self.selection.advance(cx)
+            && let Some(batches) = self.selection.advance(cx, self.pace(cx.shared))
         {
             self.rounds.begin(cx, batches);
+        }
+
+        self.rounds.abandoned.drain(..).for_each(|partition| self.lag.on_abandoned(partition));
+        if !self.is_collecting() {
+            self.lag.on_pass_ended();
         }
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, hints: &Hints, from: NodeId, message: GcMessage) {
         match message {
             GcMessage::Request(id, request) => self.participant.on_request(cx, hints, from, id, request),
-            GcMessage::Done(id) => self.rounds.on_done(cx, from, id),
+            GcMessage::Done(id) => self.rounds.on_done(cx, from, id, self.pace(cx.shared)),
         }
     }
 
@@ -177,13 +199,31 @@ impl Gc {
             return self.screening.on_stored(cx, token, outcome);
         }
         if self.selection.awaits(token) {
-            self.selection.on_stored(cx, token, outcome);
-        } else if self.census.on_stored(cx, outcome) && self.is_pass_due(cx) {
+            if let Err(partition) = self.selection.on_stored(cx, token, outcome, self.pace(cx.shared)) {
+                self.lag.on_abandoned(partition);
+            }
+        } else if self.census.on_stored(cx, outcome) {
+            self.on_census(cx, chain);
+        }
+        self.continue_pass(cx);
+    }
+
+    /// Updates the lag after a count of the tombstones, and begins a pass if one is due.
+    fn on_census(&mut self, cx: &mut Context<'_>, chain: &Chain) {
+        // A pass begins only after a census.
+        let period = self.pass_interval(cx.shared) + self.census_interval(cx.shared);
+        let is_own = |partition: &PartitionRef| {
+            cx.shared.cluster.is_chain(partition.group) || selection::is_collector(cx.shared, *partition)
+        };
+        self.lag.on_census(cx.instant(), period, self.census.partitions().filter(is_own));
+
+        if self.is_pass_due(cx) {
             self.next_pass_at = cx.instant() + self.pass_interval(cx.shared);
             self.rounds.on_new_pass();
             self.selection.begin_pass(cx, chain, self.delay, self.census.partitions());
+            let is_unblocked = |partition: &PartitionRef| selection::obstacles(cx.shared, *partition).is_empty();
+            self.lag.on_pass_begun(cx.instant(), self.selection.remaining_partitions().filter(is_unblocked));
         }
-        self.continue_pass(cx);
     }
 
     fn is_pass_due(&self, cx: &Context<'_>) -> bool {
@@ -203,6 +243,7 @@ impl Gc {
             purged: self.participant.purged(),
             blocked_by: blocked_by.into_iter().collect(),
             is_collecting: self.is_collecting(),
+            lag: self.lag.current,
         }
     }
 }

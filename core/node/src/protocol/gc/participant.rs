@@ -1,14 +1,18 @@
 //! The participant's side of a GC round: confirms and purges tombstones, and reports that its hints are drained.
 //!
+//! A page is stored in several operations, one after another, so that no commit delays clients for long.
+//!
 //! State: at most one request per collector. The collector repeats a request that gets no reply.
 
+use super::pacing::STEPS_PER_OPERATION;
 use crate::io::message::Body;
 use crate::io::message::gc::{Action, GcMessage, Page, Request};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::protocol::hints::Hints;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
-use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
+use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
+use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::version::Record;
 use alloc::collections::BTreeMap;
@@ -30,6 +34,8 @@ struct Job {
     partition: PartitionRef,
     operations_left: usize,
     has_failed: bool,
+    /// The steps that have not been issued, and the epoch in which they are valid.
+    unwritten: (Epoch, Vec<Step>),
 }
 
 impl Participant {
@@ -54,29 +60,28 @@ impl Participant {
         request: Request,
     ) {
         let Request { partition, epoch, action } = request;
-        let cluster = &cx.shared.cluster;
-        // An epoch that is only learned from a peer is not enough: a forced recovery could give it up.
-        let is_current = cluster.has_partition(partition.group, partition.id)
-            && cluster.partition_epoch(partition.group, partition.id) == epoch
-            && cluster.epoch() >= epoch;
-        let is_usable = || cx.is_screened(partition) && !cx.shared.damaged_partitions.contains_key(&partition);
-        if !is_current || self.jobs.contains_key(&from) || !is_usable() {
+        if self.jobs.contains_key(&from) || !is_usable(cx, partition, epoch) {
             return;
         }
-        let operations = match action {
+
+        let job = Job { id, partition, operations_left: 1, has_failed: false, unwritten: (epoch, Vec::new()) };
+        let steps = match action {
             Action::Confirm(page) => steps(cx.shared, partition, page, |row, record| Step::Merge { row, record }),
             Action::Purge(page) => steps(cx.shared, partition, page, |row, expected| Step::Purge { row, expected }),
             Action::Drain if hints.has_hints_for(partition) => return sometimes!(cx, "gc: a round waits for hints"),
             Action::Drain => {
-                Some([StoreOp::Scan { range: fallback_rows(partition), after: None, bytes_max: 1 }].into())
+                let scan = StoreOp::Scan { range: fallback_rows(partition), after: None, bytes_max: 1 };
+                self.in_flight.insert(cx.store(Owner::Gc, scan), from);
+                self.jobs.insert(from, job);
+                return;
             }
         };
+
         // A malformed request is treated as lost.
-        let Some(operations) = operations.filter(|operations| !operations.is_empty()) else { return };
-        self.jobs.insert(from, Job { id, partition, operations_left: operations.len(), has_failed: false });
-        // The owner decides whether the Merkle hashes follow a write, and chains have none.
-        let owner = if cx.shared.cluster.is_chain(partition.group) { Owner::ChainGc } else { Owner::Gc };
-        self.in_flight.extend(operations.into_iter().map(|operation| (cx.store(owner, operation), from)));
+        let Some(steps) = steps.filter(|steps| !steps.is_empty()) else { return };
+        let mut job = Job { unwritten: (epoch, steps), ..job };
+        self.in_flight.insert(job.write_next(cx), from);
+        self.jobs.insert(from, job);
     }
 
     pub(super) fn awaits(&self, token: StoreToken) -> bool {
@@ -88,10 +93,10 @@ impl Participant {
         let job = self.jobs.get_mut(&from).expect("a job lasts until its last operation completes");
         match outcome {
             StoreOutcome::Applied { done, .. } => {
-                let is_purge =
-                    matches!(&done.first, StepOutcome::Merged { old, new } if new.is_absent() && !old.is_absent());
-                sometimes!(cx, is_purge, "gc: a tombstone is purged");
-                self.purged += u64::from(is_purge);
+                let is_purge = |done: &&StepOutcome| matches!(done, StepOutcome::Merged { old, new } if new.is_absent() && !old.is_absent());
+                let purged = done.iter().filter(is_purge).count();
+                sometimes!(cx, purged > 0, "gc: a tombstone is purged");
+                self.purged += purged as u64;
             }
             StoreOutcome::Scanned { rows, .. } if rows.is_empty() => {}
             // A fallback that became a replica keeps its delivered records, and would send them with a rebuild.
@@ -104,6 +109,16 @@ impl Participant {
             StoreOutcome::Scanned { .. } | StoreOutcome::Failed { .. } => job.has_failed = true,
             StoreOutcome::Found { .. } => unreachable!("a participant issues no single-row reads"),
         }
+
+        let (epoch, unwritten) = &job.unwritten;
+        if !unwritten.is_empty() {
+            job.has_failed |= !is_usable(cx, job.partition, *epoch);
+            if !job.has_failed {
+                self.in_flight.insert(job.write_next(cx), from);
+                return;
+            }
+        }
+
         job.operations_left -= 1;
         if job.operations_left == 0 {
             if !job.has_failed {
@@ -114,23 +129,47 @@ impl Participant {
     }
 }
 
+impl Job {
+    /// Issues the next operation of a page.
+    fn write_next(&mut self, cx: &mut Context<'_>) -> StoreToken {
+        let (_, unwritten) = &mut self.unwritten;
+        // A small limit on log records leaves room for few of the longest keys.
+        let count = (cx.shared.config.record_bytes_max as usize / 8 / Row::KEY_BYTES_MAX).clamp(1, STEPS_PER_OPERATION);
+        let steps = NonEmpty::of(unwritten.split_off(unwritten.len().saturating_sub(count))).expect("a step is left");
+
+        // The owner decides whether the Merkle hashes follow a write, and chains have none.
+        let owner = if cx.shared.cluster.is_chain(self.partition.group) { Owner::ChainGc } else { Owner::Gc };
+        cx.store(owner, StoreOp::Apply { steps })
+    }
+}
+
+/// Returns whether this node may change its rows of a partition for a request of this epoch.
+fn is_usable(cx: &Context<'_>, partition: PartitionRef, epoch: Epoch) -> bool {
+    let cluster = &cx.shared.cluster;
+    // An epoch that is only learned from a peer is not enough: a forced recovery could give it up.
+    let is_current = cluster.has_partition(partition.group, partition.id)
+        && cluster.partition_epoch(partition.group, partition.id) == epoch
+        && cluster.epoch() >= epoch;
+    is_current && cx.is_screened(partition) && !cx.shared.damaged_partitions.contains_key(&partition)
+}
+
 fn fallback_rows(PartitionRef { group, id: partition }: PartitionRef) -> RowRange {
     RowRange { kind: RowKind::Hint, group, partition }
 }
 
-/// Returns one operation per tombstone, or `None` unless all of them are tombstones of this node's replica.
+/// Returns one step per tombstone, or `None` unless all of them are tombstones of this node's replica.
 fn steps(
     NodeState { cluster, me, .. }: &NodeState,
     PartitionRef { group, id: partition }: PartitionRef,
     page: Page,
     step: impl Fn(Row, Record) -> Step,
-) -> Option<Vec<StoreOp>> {
+) -> Option<Vec<Step>> {
     cluster.replicas(group, partition).replica_on(*me)?;
-    let operation = |(key, encoded): (Key, Bytes)| {
+    let to_step = |(key, encoded): (Key, Bytes)| {
         let record = Record::decode(encoded).filter(Record::is_deleted)?;
         cluster
             .is_record_of(PartitionRef::new(group, partition), &key, &record)
-            .then(|| StoreOp::step(step(Row::data(group, partition, key), record)))
+            .then(|| step(Row::data(group, partition, key), record))
     };
-    page.into_iter().map(operation).collect()
+    page.into_iter().map(to_step).collect()
 }

@@ -3,7 +3,7 @@
 //! The partitions of a round share its fences. A partition leaves the round if a member does not answer in time, or if
 //! its epoch changes other than by a fence.
 
-use super::pacing;
+use super::pacing::{Pace, STEPS_PER_OPERATION};
 use super::selection::{Batch, is_sloppy};
 use crate::cluster::{Change, Fence, ReplicaSlot};
 use crate::io::message::Body;
@@ -27,6 +27,8 @@ pub(super) struct Rounds {
     request_counter: u64,
     /// The members that let a task time out, in this pass and in the one before.
     silent: [BTreeSet<NodeId>; 2],
+    /// The partitions that have left a round before its end. The owner takes them.
+    pub(super) abandoned: Vec<PartitionRef>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -122,7 +124,7 @@ impl Rounds {
         let now = cx.instant();
         self.wake_at.take_if(|at| *at <= now)?;
         if !is_serving {
-            self.partitions.clear();
+            self.abandoned.extend(core::mem::take(&mut self.partitions).into_keys());
         }
         // The list of members is complete only once the log has reached a partition's epoch.
         if self.partitions.values().any(|progress| progress.epoch > cx.shared.cluster.epoch()) {
@@ -142,7 +144,7 @@ impl Rounds {
         };
         let resend = cx.shared.config.resend_interval;
         let replies = attempt.awaited.iter().map(|node| cx.shared.round_trips.timeout(*node, resend));
-        self.wake_at = Some(now + replies.fold(resend, Duration::max));
+        self.wake_at = Some(now + replies.fold(resend, Duration::max) + write_allowance(cx, &self.partitions, task));
         match task {
             Task::Ask(partition, question) => {
                 let Progress { batch, epoch, .. } = &self.partitions[partition];
@@ -180,6 +182,7 @@ impl Rounds {
             };
             let awaited = recipients(cx.shared, task);
             let timeout = awaited.iter().map(|node| cx.link(*node).timeout()).fold(timeout, Duration::max);
+            let timeout = timeout + write_allowance(cx, &self.partitions, task);
             Attempt { id, awaited, started_at: cx.instant(), deadline: cx.instant() + timeout + timeout }
         });
         match task {
@@ -198,17 +201,25 @@ impl Rounds {
                 sometimes!(cx, "gc: a member does not answer in time");
                 self.silent[0].extend(&attempt.awaited);
                 self.partitions.remove(partition);
+                self.abandoned.push(*partition);
             }
-            (Task::Fence(partitions), _) => self.partitions.retain(|partition, _| !partitions.contains(partition)),
+            (Task::Fence(partitions), _) => {
+                self.partitions.retain(|partition, _| !partitions.contains(partition));
+                self.abandoned.extend(partitions);
+            }
         }
     }
 
-    pub(super) fn on_done(&mut self, cx: &Context<'_>, from: NodeId, id: RequestId) {
+    pub(super) fn on_done(&mut self, cx: &Context<'_>, from: NodeId, id: RequestId, pace: Pace) {
         // A reply to an earlier task needs no action.
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.id == id) else { return };
         if attempt.awaited.remove(&from) && attempt.awaited.is_empty() {
-            let is_backlog = self.partitions.values().any(|progress| progress.batch.pages.len() > 1);
-            self.wake_at = Some(if is_backlog { pacing::end_of_pause(cx, attempt.started_at) } else { cx.instant() });
+            let is_large =
+                |Progress { batch, .. }: &Progress| batch.pages.len() > 1 || batch.pages[0].len() > STEPS_PER_OPERATION;
+            let pace = if self.partitions.values().any(is_large) { pace } else { Pace::Full };
+            // Nobody works while the messages cross regions.
+            let transit = if cx.shared.is_in_region(from) { Duration::ZERO } else { cx.shared.round_trips.to(from) };
+            self.wake_at = Some(pace.end_of_pause(cx, attempt.started_at + transit));
         }
     }
 
@@ -229,9 +240,20 @@ impl Rounds {
             (progress.epoch, self.wake_at) = (replicas.epoch, Some(cx.instant()));
             sometimes!(cx, is_fence, "gc: a fence takes effect");
             sometimes!(cx, !is_fence, "gc: a partition changes during its round");
+            self.abandoned.extend((!is_fence).then_some(*partition));
             is_fence
         });
     }
+}
+
+/// Returns the time that a task gets for the storage operations after its first, each of which waits for a sync.
+fn write_allowance(cx: &Context<'_>, partitions: &BTreeMap<PartitionRef, Progress>, task: &Task) -> Duration {
+    let Task::Ask(partition, Question::Confirm(page) | Question::PurgeOthers(page) | Question::PurgeOwn(page)) = task
+    else {
+        return Duration::ZERO;
+    };
+    let tombstones = partitions.get(partition).map_or(0, |progress| progress.batch.pages[*page].len());
+    Duration::from_micros(cx.shared.config.resend_interval.as_micros() * (tombstones / STEPS_PER_OPERATION) as u64)
 }
 
 fn recipients(NodeState { cluster, me, .. }: &NodeState, task: &Task) -> BTreeSet<NodeId> {

@@ -110,7 +110,7 @@ impl Screening {
             let operation;
             (operation, job.next) = match job.next {
                 Next::Barrier => (StoreOp::step(Step::Delete { row }), Next::Scan(None)),
-                Next::Scan(after) => (StoreOp::Scan { range, after, bytes_max: CHUNK_BYTES }, Next::Retry),
+                Next::Scan(after) => (StoreOp::ScanMetadata { range, after, bytes_max: CHUNK_BYTES }, Next::Retry),
                 Next::Record => (StoreOp::step(Step::Put { row, value: marker }), Next::Finish),
                 Next::Finish => {
                     sometimes!(cx, "gc: a new generation of a replica is screened");

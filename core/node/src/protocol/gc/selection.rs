@@ -2,7 +2,7 @@
 //!
 //! The pass pauses whenever it has enough tombstones for a round, so memory does not grow with the backlog.
 
-use super::pacing;
+use super::pacing::{self, Pace};
 use crate::io::message::gc::Page;
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
@@ -80,7 +80,7 @@ impl Selection {
         let is_trusted = cx.may_remove_by_wall_clock();
         for partition in partitions {
             let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
-            let can_fence = replicas.old_replicas().next().is_some_and(|first| first.node == cx.shared.me)
+            let can_fence = is_collector(cx.shared, partition)
                 && replicas.is_collectable()
                 && obstacles(cx.shared, partition).is_empty();
             let cutoff = match cx.shared.cluster.is_chain(partition.group) {
@@ -92,6 +92,10 @@ impl Selection {
             };
             self.remaining.extend(cutoff.map(|cutoff| Cursor { partition, cutoff, after: None }));
         }
+    }
+
+    pub(super) fn remaining_partitions(&self) -> impl Iterator<Item = PartitionRef> + '_ {
+        self.remaining.iter().map(|cursor| cursor.partition)
     }
 
     pub(super) fn end_pass(&mut self) {
@@ -108,14 +112,14 @@ impl Selection {
     }
 
     /// Continues the pass. Returns the batches of a round once there are enough, or the pass has ended.
-    pub(super) fn advance(&mut self, cx: &mut Context<'_>) -> Option<BTreeMap<PartitionRef, Batch>> {
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>, pace: Pace) -> Option<BTreeMap<PartitionRef, Batch>> {
         self.paused_until.take_if(|until| *until <= cx.instant());
         if self.scan.is_some() || !self.reads.is_empty() || self.paused_until.is_some() {
             return None;
         }
         let has_room = self.batches.len() < ROUND_PARTITIONS_MAX && self.bytes < ROUND_BYTES_MAX;
         if let Some(cursor) = self.remaining.pop_if(|_| has_room) {
-            let bytes_max = pacing::page_bytes(cx);
+            let bytes_max = pace.scan_bytes(cx);
             self.page_started_at = cx.instant();
             let token = cx.store(Owner::Gc, tombstone_scan(cursor.partition, cursor.after.clone(), bytes_max));
             self.scan = Some((token, cursor));
@@ -129,35 +133,47 @@ impl Selection {
         self.scan.as_ref().is_some_and(|(issued, _)| *issued == token) || self.reads.contains_key(&token)
     }
 
-    /// Handles a scan of the index or a read of a tombstone. Rows that cannot be read are left to the next pass.
-    pub(super) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
+    /// Handles a scan of the index or a read of a tombstone.
+    ///
+    /// # Errors
+    /// Returns the partition if its rows cannot be read. They are left to the next pass.
+    pub(super) fn on_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: StoreToken,
+        outcome: StoreOutcome,
+        pace: Pace,
+    ) -> Result<(), PartitionRef> {
         if let Some((cursor, key)) = self.reads.remove(&token) {
-            let value = match outcome {
-                StoreOutcome::Found { value } => value,
-                StoreOutcome::Failed { .. } => None,
+            let read = match outcome {
+                StoreOutcome::Found { value } => Ok(value.and_then(RowValue::into_record)),
+                StoreOutcome::Failed { .. } => Err(cursor.partition),
                 StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
                     unreachable!("a read returns one row or fails")
                 }
             };
-            if self.reads.is_empty() && self.remaining.last().is_some_and(|next| next.after.is_some()) {
-                self.paused_until = Some(pacing::end_of_pause(cx, self.page_started_at));
+            let result = read.map(|record| self.on_read(&cursor, key, record));
+            if self.reads.is_empty() {
+                self.on_tombstones_read(cx, cursor.partition, pace);
             }
-            return self.on_read(&cursor, key, value.and_then(RowValue::into_record));
+            return result;
         }
+
         let (_, cursor) = self.scan.take().expect("the caller has checked the token");
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
-            StoreOutcome::Failed { .. } => return,
+            StoreOutcome::Failed { .. } => return Err(cursor.partition),
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         for (timestamp, key) in rows.iter().filter_map(|(index_key, _)| decode_tombstone_entry(index_key)) {
             if timestamp > cursor.cutoff {
-                return;
+                return Ok(());
             }
             let row = Row::data(cursor.partition.group, cursor.partition.id, key.clone());
-            self.reads.insert(cx.store(Owner::Gc, StoreOp::Read { row }), (cursor.clone(), key));
+            self.reads.insert(cx.store(Owner::Gc, StoreOp::ReadMetadata { row }), (cursor.clone(), key));
         }
         self.remaining.extend(resume.map(|after| Cursor { after: Some(after), ..cursor }));
+        Ok(())
     }
 
     fn on_read(&mut self, cursor: &Cursor, key: Key, record: Option<Record>) {
@@ -171,10 +187,29 @@ impl Selection {
             self.bytes += TOMBSTONE_OVERHEAD_BYTES + key.bytes().len() + tombstone.encoded_bytes();
             self.page.push((key, tombstone.encode()));
         }
-        if self.reads.is_empty() && !self.page.is_empty() {
-            self.batches.entry(cursor.partition).or_default().pages.push(core::mem::take(&mut self.page));
+    }
+
+    /// Adds the tombstones of one scan to the partition's last page, or to a new one.
+    fn on_tombstones_read(&mut self, cx: &Context<'_>, partition: PartitionRef, pace: Pace) {
+        if pace == Pace::Shared && self.remaining.last().is_some_and(|next| next.after.is_some()) {
+            self.paused_until = Some(pace.end_of_pause(cx, self.page_started_at));
+        }
+        if self.page.is_empty() {
+            return;
+        }
+
+        let bytes = |page: &Page| page.iter().map(|(key, record)| key.bytes().len() + record.len()).sum::<usize>();
+        let pages = &mut self.batches.entry(partition).or_default().pages;
+        match pages.last_mut().filter(|last| bytes(last) + bytes(&self.page) <= pacing::page_bytes(cx)) {
+            Some(last) => last.append(&mut self.page),
+            None => pages.push(core::mem::take(&mut self.page)),
         }
     }
+}
+
+/// Returns whether this node is the first replica of a partition.
+pub(super) fn is_collector(shared: &NodeState, PartitionRef { group, id }: PartitionRef) -> bool {
+    shared.cluster.replicas(group, id).old_replicas().next().is_some_and(|first| first.node == shared.me)
 }
 
 /// Returns whether members other than a partition's replicas may hold its records.

@@ -135,10 +135,15 @@ fn send_reply(cx: &mut Context<'_>, to: NodeId, id: RequestId, reply: RowsReply)
 
 /// Returns the storage operation that reads the rows.
 fn store_op(request: &RowsRequest) -> StoreOp {
-    let Selection { after, prefix, limit, .. } = &request.selection;
+    let Selection { after, prefix, limit, has_values } = &request.selection;
     let after = after.clone().map(Key::into_bytes).max(key_before(prefix));
     let range = RowRange::data(request.of.group, request.of.partition);
-    StoreOp::Scan { range, after, bytes_max: chunk_bytes(*limit).max(1) as u32 }
+    let bytes_max = chunk_bytes(*limit).max(1) as u32;
+    if *has_values {
+        StoreOp::Scan { range, after, bytes_max }
+    } else {
+        StoreOp::ScanMetadata { range, after, bytes_max }
+    }
 }
 
 fn partition_of(request: &RowsRequest) -> PartitionRef {

@@ -18,6 +18,8 @@ pub(super) const STREAMS_MAX: usize = 32;
 /// The batch size of a node that keeps time for its clients, whose requests wait while a batch is applied. It is also
 /// the smallest batch from a distant source.
 const SHARED_BATCH_BYTES: u32 = 32 << 10;
+/// A node counts as idle once it has seen no client's request for this long.
+const IDLE_AFTER: Duration = Duration::from_millis(500);
 
 /// A pull that has not been answered.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -66,6 +68,12 @@ impl SentPull {
     }
 }
 
+/// Returns the percentage of its time that this node gives to streams. An idle one has nobody to keep time for.
+pub(super) fn time_share(cx: &Context<'_>) -> u64 {
+    let has_clients = cx.shared.last_request_at.is_some_and(|at| cx.instant() < at + IDLE_AFTER);
+    if has_clients { cx.shared.config.refill_share.into() } else { 100 }
+}
+
 /// Returns the number of partitions that may be streamed at once when another one starts from `source`.
 pub(super) fn streams_max(cx: &Context<'_>, source: NodeId) -> usize {
     cx.link(source).limit(BASE_STREAMS).min(STREAMS_MAX)
@@ -79,7 +87,7 @@ pub(super) fn batch_bytes(cx: &Context<'_>, source: NodeId, load: SourceLoad) ->
     let base = config.hint_window_bytes.min(largest);
     let smallest = base.min(SHARED_BATCH_BYTES);
     if !link.is_distant() {
-        return Some(if config.refill_share < 100 { smallest } else { base });
+        return Some(if time_share(cx) < 100 { smallest } else { base });
     }
     let window = cx.shared.stream_windows.get(&source).cloned().unwrap_or_default();
     let mut bytes = window.bytes.size(link, config.hint_window_bytes as usize) as u64;

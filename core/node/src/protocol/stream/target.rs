@@ -2,7 +2,7 @@
 //!
 //! State: one cursor row per partition, valid for one generation of the replica.
 
-use super::pulls::{STREAMS_MAX, SentPull, SourceLoad, batch_bytes, streams_max};
+use super::pulls::{STREAMS_MAX, SentPull, SourceLoad, batch_bytes, streams_max, time_share};
 use crate::cluster::ClusterVersion;
 use crate::io::message::Body;
 use crate::io::message::stream::{Batch, Pull, StreamMessage};
@@ -34,6 +34,8 @@ pub(crate) struct StreamTarget {
     time_owed: Duration,
     /// Bytes of keys and values since the node started.
     pub(crate) received_bytes: u64,
+    /// When the last batch was stored. Batches that wait for the same sync pay for it once.
+    charged_until: Instant,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -283,8 +285,9 @@ impl StreamTarget {
             (State::Storing { since, cursor, .. }, StoreOutcome::Applied { .. }) => {
                 sometimes!(cx, "stream: a batch is stored");
                 stream.cursor = cursor;
-                let share = u64::from(cx.shared.config.refill_share);
-                let period = if share < 100 { now.since(since).as_micros() * 100 / share } else { 0 };
+                let busy = now.since(since.max(core::mem::replace(&mut self.charged_until, now)));
+                let share = time_share(cx);
+                let period = if share < 100 { busy.as_micros() * 100 / share } else { 0 };
                 // Cap the pause: a stalled disk has already been idle.
                 self.time_owed = self.time_owed + Duration::from_micros(period).min(resend);
             }

@@ -114,6 +114,14 @@ impl<T: Tree> Tree for CachedTree<T> {
         self.inner.scan(range, after, bytes_max)
     }
 
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        if row.range.kind == RowKind::Data { self.inner.get_metadata(row) } else { self.get(row) }
+    }
+
+    fn scan_metadata(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.inner.scan_metadata(range, after, bytes_max)
+    }
+
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         self.on_written(&batch.rows);
         self.inner.apply(batch)

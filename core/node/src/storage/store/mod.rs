@@ -55,7 +55,7 @@ use crate::types::chain_update::Update;
 use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::{LogPosition, StoreToken};
 use crate::types::non_empty::NonEmpty;
-use crate::types::row::{Row, RowKind, RowRange, RowValue};
+use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::Content;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -172,15 +172,12 @@ impl<T: Tree> Store<T> {
     /// Panics if the steps of an operation span two partitions, or do not match the kinds of their rows.
     pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let steps = match op {
-            StoreOp::Read { row } => return Some(read(&self.tree.inner, &row)),
-            StoreOp::Scan { range, after, bytes_max } => {
-                return Some(scan(&self.tree, range, after.as_ref(), bytes_max, self.applied()));
-            }
             // The log has stopped, and the host is about to recover this node.
             StoreOp::Apply { .. } if self.log.is_stopped() => {
                 return Some(StoreOutcome::Failed { error: StoreError::Io });
             }
             StoreOp::Apply { steps } => steps,
+            op => return Some(read(&self.tree.inner, &op, self.applied)),
         };
         if self.failed.conflicts_with(&steps) {
             sometimes!(self.reached, "store: a write waits for a flush after a failed one");
@@ -483,11 +480,7 @@ pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
         Ok(applied) => applied,
         Err(error) => return StoreOutcome::Failed { error },
     };
-    let steps = match op {
-        StoreOp::Apply { steps } => steps,
-        StoreOp::Read { row } => return read(tree, &row),
-        StoreOp::Scan { range, after, bytes_max } => return scan(tree, range, after.as_ref(), bytes_max, applied),
-    };
+    let StoreOp::Apply { steps } = op else { return read(tree, &op, applied) };
     let mut changes = Changes::default();
     let at = applied.next();
     if let Err(error) = step::write_off(tree, &mut changes, &steps, [applied, at]) {
@@ -503,22 +496,21 @@ pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
     }
 }
 
-fn read<T: Tree + ?Sized>(tree: &T, row: &Row) -> StoreOutcome {
-    match tree.get(row) {
-        Ok(value) => StoreOutcome::Found { value },
-        Err(error) => StoreOutcome::Failed { error },
-    }
-}
-
-fn scan<T: Tree + ?Sized>(
-    tree: &T,
-    range: RowRange,
-    after: Option<&Bytes>,
-    bytes_max: u32,
-    at: LogPosition,
-) -> StoreOutcome {
-    match tree.scan(range, after, bytes_max.min(SCAN_BYTES_MAX)) {
-        Ok(Piece { rows, resume, .. }) => StoreOutcome::Scanned { rows, resume, at },
-        Err(error) => StoreOutcome::Failed { error },
-    }
+/// Executes a read or a scan on a tree that has reached position `at`.
+#[inline]
+fn read<T: Tree + ?Sized>(tree: &T, op: &StoreOp, at: LogPosition) -> StoreOutcome {
+    let found = |value| StoreOutcome::Found { value };
+    let scanned = |Piece { rows, resume, .. }| StoreOutcome::Scanned { rows, resume, at };
+    let outcome = match op {
+        StoreOp::Read { row } => tree.get(row).map(found),
+        StoreOp::ReadMetadata { row } => tree.get_metadata(row).map(found),
+        StoreOp::Scan { range, after, bytes_max } => {
+            tree.scan(*range, after.as_ref(), SCAN_BYTES_MAX.min(*bytes_max)).map(scanned)
+        }
+        StoreOp::ScanMetadata { range, after, bytes_max } => {
+            tree.scan_metadata(*range, after.as_ref(), SCAN_BYTES_MAX.min(*bytes_max)).map(scanned)
+        }
+        StoreOp::Apply { .. } => unreachable!("the caller executes writes"),
+    };
+    outcome.unwrap_or_else(|error| StoreOutcome::Failed { error })
 }

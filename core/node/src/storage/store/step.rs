@@ -4,6 +4,9 @@
 //! Normal execution, WAL replay, the in-memory store, the simulator and the exhaustive search all use this code, so
 //! they cannot disagree about a merge.
 //!
+//! A step reads only the metadata of a record, unless its result keeps a value that the step does not bring along. An
+//! overwrite therefore reads no blob, and succeeds if that is damaged.
+//!
 //! Operations are atomic: if a step fails, the earlier steps of that operation are rolled back. Only replay, which must
 //! assume that an operation succeeded, works around unreadable rows: see [`apply_readable`].
 
@@ -123,17 +126,18 @@ impl Changes {
         self.unindexed = unindexed;
     }
 
+    /// Reads a row. The values of a record may be empty.
     fn get<T: Tree + ?Sized>(&mut self, tree: &T, row: &Row) -> Result<Option<RowValue>, StoreError> {
         match self.rows.get(row) {
             Some(value) => {
                 sometimes!(self.reached, "store: one batch writes a key twice");
                 Ok(value.clone())
             }
-            None => tree.get(row),
+            None => tree.get_metadata(row),
         }
     }
 
-    /// Scans a range, overlaying the buffer on the tree. Only [`Piece::push`] decides where the page ends: replay may
+    /// Scans a range's metadata, with the buffer over the tree. Only [`Piece::push`] decides where the page ends: replay may
     /// split the same rows differently between tree and buffer, and must end the page at the same row.
     fn scan<T: Tree + ?Sized>(
         &self,
@@ -145,7 +149,7 @@ impl Changes {
         let mut page = Piece::default();
         let mut after = after.cloned();
         loop {
-            let part = tree.scan(range, after.as_ref(), bytes_max)?;
+            let mut part = tree.scan_metadata(range, after.as_ref(), bytes_max)?;
             let until = part.resume;
             let mut rows: BTreeMap<Bytes, Option<RowValue>> =
                 part.rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
@@ -154,11 +158,14 @@ impl Changes {
                     && after.as_ref().is_none_or(|start| row.key > *start)
                     && until.as_ref().is_none_or(|end| row.key <= *end)
             };
-            let changed = self.rows.rows().iter().filter(is_in_part);
-            rows.extend(changed.map(|(row, value)| (row.key.clone(), value.clone())));
+            for (row, value) in self.rows.rows().iter().filter(is_in_part) {
+                rows.insert(row.key.clone(), value.clone());
+                part.omitted_bytes.remove(&row.key);
+            }
             for (key, value) in rows {
+                let omitted_bytes = part.omitted_bytes.get(&key).copied().unwrap_or(0);
                 if let Some(value) = value
-                    && page.push(key, value, bytes_max)
+                    && page.push_metadata(key, value, omitted_bytes, bytes_max)
                 {
                     return Ok(page);
                 }
@@ -344,7 +351,9 @@ fn expire<T: Tree + ?Sized>(
     let index_range = RowRange { kind: RowKind::Expiry, ..range };
     let piece = changes.scan(tree, index_range, None, bytes_max.min(SCAN_BYTES_MAX))?;
     // If the page is full, more expired entries may follow.
-    let (mut expired, mut next, mut bytes_left) = (Vec::new(), piece.resume.map(|_| by), SCAN_BYTES_MAX as usize);
+    let mut next = piece.resume.and_then(|last| decode_expiry_time(&last));
+    let mut expired = Vec::new();
+    let mut bytes_left = SCAN_BYTES_MAX as usize;
     for (index_key, _) in piece.rows {
         let expires_at = decode_expiry_time(&index_key).ok_or(StoreError::Corrupt)?;
         if expires_at > by || bytes_left == 0 {
@@ -352,7 +361,13 @@ fn expire<T: Tree + ?Sized>(
             break;
         }
         let row = range.row(index_key.slice(EXPIRY_PREFIX_BYTES..));
-        let stored = match stored_record(tree, changes, &row) {
+        let stored = stored_metadata(tree, changes, &row).and_then(|stored| match stored {
+            Some(stored) if stored.has_empty_value() && !stored.clone().without_expired(by).is_deleted() => {
+                stored_record(tree, changes, &row)
+            }
+            stored => Ok(stored),
+        });
+        let stored = match stored {
             Err(StoreError::Corrupt) if changes.unreadable.is_some() => continue,
             stored => stored?,
         };
@@ -460,7 +475,23 @@ fn overwrite<T: Tree + ?Sized>(
 
 /// Reads the record in a row of a kind that holds records.
 fn stored_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
-    match changes.get(tree, row) {
+    let read = Overlay { tree, changes }.get(row);
+    to_record(changes, row, read)
+}
+
+/// Like [`stored_record`], but the values may be empty.
+fn stored_metadata<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
+    let read = changes.get(tree, row);
+    to_record(changes, row, read)
+}
+
+#[inline]
+fn to_record(
+    changes: &mut Changes,
+    row: &Row,
+    read: Result<Option<RowValue>, StoreError>,
+) -> Result<Option<Record>, StoreError> {
+    match read {
         Ok(Some(RowValue::Record(record))) => Ok(Some(record)),
         Ok(None) => Ok(None),
         // Quorate never writes anything but a record to a row of this kind.
@@ -478,7 +509,11 @@ fn assign_dot<T: Tree + ?Sized>(
     row: Row,
     put: &Put,
 ) -> Result<StepOutcome, StoreError> {
-    let stored = match stored_record(tree, changes, &row)? {
+    let mut stored = stored_metadata(tree, changes, &row)?;
+    if stored.as_ref().is_some_and(|stored| stored.has_empty_value() && keeps_value(stored, put)) {
+        stored = stored_record(tree, changes, &row)?;
+    }
+    let stored = match stored {
         Some(Record::Siblings(siblings)) => Some(*siblings),
         // A key never changes its consistency mode.
         Some(Record::Stamped(_)) => return Err(StoreError::Corrupt),
@@ -501,15 +536,38 @@ fn assign_dot<T: Tree + ?Sized>(
     Ok(StepOutcome::Minted(Box::new(minted)))
 }
 
+/// Returns whether one of the stored siblings survives a put.
+fn keeps_value(stored: &Record, put: &Put) -> bool {
+    let Record::Siblings(siblings) = stored else { return false };
+    let is_stored = |version| stored.value_versions().any(|stored| stored == version);
+    let result = Siblings::apply_put(Some((**siblings).clone()), put);
+    result.is_some_and(|result| result.record.values().iter().any(|sibling| is_stored(sibling.version)))
+}
+
 fn merge<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
     row: Row,
     incoming: Record,
 ) -> Result<StepOutcome, StoreError> {
-    let stored = stored_record(tree, changes, &row)?;
+    let mut stored = stored_metadata(tree, changes, &row)?;
     let old = stored.as_ref().map_or(Summary::ABSENT, Record::summary);
     let before = IndexedState::of(stored.as_ref());
+
+    if let Some(metadata) = stored.as_ref().filter(|stored| stored.has_empty_value()) {
+        let merged = metadata.clone().join(incoming.clone());
+        let is_changed = merged != *metadata;
+        // This writes even a record that the row already holds, which is how a damaged value is replaced.
+        if let Some(merged) = merged.with_values_of(&incoming) {
+            let new = merged.summary();
+            changes.replace(tree, row, before, Some(merged));
+            return Ok(StepOutcome::Merged { old, new });
+        }
+        if is_changed {
+            stored = stored_record(tree, changes, &row)?;
+        }
+    }
+
     let value_count = stored.as_ref().map_or(0, |stored| stored.value_versions().count());
     let merged = Record::joined(stored, incoming);
     let new = merged.summary();
@@ -530,7 +588,7 @@ fn purge<T: Tree + ?Sized>(
     row: Row,
     expected: Record,
 ) -> Result<StepOutcome, StoreError> {
-    let stored = stored_record(tree, changes, &row)?;
+    let stored = stored_metadata(tree, changes, &row)?;
     let (old, before) = (stored.as_ref().map_or(Summary::ABSENT, Record::summary), IndexedState::of(stored.as_ref()));
     if stored.is_none_or(|stored| stored.with_empty_values() != expected.with_empty_values()) {
         return Ok(StepOutcome::Merged { new: old.clone(), old });

@@ -3,6 +3,7 @@
 use crate::io::storage_op::{LostRows, StoreError, WrittenOff};
 use crate::types::id::LogPosition;
 use crate::types::row::{Row, RowRange, RowValue};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::RangeInclusive;
@@ -21,6 +22,24 @@ pub trait Tree {
     /// # Errors
     /// As for [`Tree::get`]. A partial page is never returned.
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError>;
+
+    /// Like [`Tree::get`], but a tree that keeps a record's values elsewhere returns all of them empty.
+    ///
+    /// # Errors
+    /// As for [`Tree::get`], except that the values need not be readable.
+    #[inline]
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        self.get(row)
+    }
+
+    /// Like [`Tree::scan`], with records as for [`Tree::get_metadata`]. The page must end at the same row, because that is
+    /// part of what a logged step means: see [`Piece::push_metadata`].
+    ///
+    /// # Errors
+    /// As for [`Tree::get_metadata`].
+    fn scan_metadata(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        self.scan(range, after, bytes_max)
+    }
 
     /// Applies one batch atomically: after a crash, either all of it is present or none.
     ///
@@ -86,9 +105,21 @@ pub struct Piece {
     /// The key to resume after, if the page is full. `None` at the end of the range.
     pub resume: Option<Bytes>,
     bytes: u64,
+    /// The size of the values that were left out of each row, if any.
+    pub(super) omitted_bytes: BTreeMap<Bytes, u64>,
 }
 
 impl Piece {
+    /// Like [`Self::push`], for a record from which this many bytes of values were left out. They count toward the page.
+    #[doc(hidden)]
+    pub fn push_metadata(&mut self, key: Bytes, value: RowValue, omitted_bytes: u64, bytes_max: u32) -> bool {
+        if omitted_bytes > 0 {
+            self.bytes += omitted_bytes;
+            self.omitted_bytes.insert(key.clone(), omitted_bytes);
+        }
+        self.push(key, value, bytes_max)
+    }
+
     /// Adds the next row and returns whether the page is full. A page ends with the row that brings its keys and values
     /// to `bytes_max` bytes, so it has at least one row unless the range is exhausted.
     ///

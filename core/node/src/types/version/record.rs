@@ -200,13 +200,38 @@ impl Record {
 
     /// Replaces every value with an empty one. The record still joins as before, but must never be stored.
     #[must_use]
-    pub(crate) fn with_empty_values(self) -> Self {
+    #[doc(hidden)]
+    pub fn with_empty_values(self) -> Self {
         match self {
             Self::Siblings(siblings) => siblings.with_empty_values().into(),
             Self::Stamped(versioned @ VersionedValue { content: Content::Value(_), .. }) => {
                 Self::Stamped(VersionedValue { content: Content::Value(Bytes::new()), ..versioned })
             }
             Self::Stamped(_) => self,
+        }
+    }
+
+    /// Returns whether a value is empty. If the record was read as metadata, that value may have been left out.
+    #[doc(hidden)]
+    pub fn has_empty_value(&self) -> bool {
+        match self {
+            Self::Stamped(VersionedValue { content, .. }) => {
+                matches!(content, Content::Value(value) if value.is_empty())
+            }
+            Self::Siblings(siblings) => siblings.values().iter().any(|sibling| sibling.value.is_empty()),
+        }
+    }
+
+    /// Takes each value from the same version in `source`. Returns `None` if that lacks one of them.
+    pub(crate) fn with_values_of(self, source: &Self) -> Option<Self> {
+        match (self, source) {
+            (record, _) if record.is_deleted() => Some(record),
+            (Self::Stamped(own), Self::Stamped(other)) => {
+                let has_value = own.version == other.version && !source.is_deleted();
+                has_value.then(|| Self::Stamped(VersionedValue { content: other.content.clone(), ..own }))
+            }
+            (Self::Siblings(own), Self::Siblings(other)) => own.with_values_of(other).map(Self::from),
+            (Self::Stamped(_), Self::Siblings(_)) | (Self::Siblings(_), Self::Stamped(_)) => None,
         }
     }
 

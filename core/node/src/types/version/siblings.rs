@@ -198,6 +198,14 @@ impl Siblings {
         self
     }
 
+    /// See [`super::Record::with_values_of`].
+    pub(super) fn with_values_of(mut self, source: &Self) -> Option<Self> {
+        for sibling in &mut self.values {
+            sibling.value = source.values.iter().find(|other| other.version == sibling.version)?.value.clone();
+        }
+        Some(self)
+    }
+
     /// Returns the earliest expiry time of any value.
     pub fn earliest_expiry(&self) -> Option<Hlc> {
         self.values.iter().filter_map(|value| value.ends).min()

@@ -1,4 +1,4 @@
-//! The status of tombstone GC and of incoming rebuilds, for the metrics and for `/v1/status`.
+//! The status of tombstone GC, expiry, value repair and incoming rebuilds, for the metrics and for `/v1/status`.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -8,10 +8,16 @@ use quorate_console::format::{format_elapsed, grouped, size};
 use super::Metrics;
 use super::labels::PeerLabel;
 
+/// A shorter lag is not worth a line of the status.
+const NOTED_LAG: Duration = Duration::from_secs(60);
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MaintenanceStatus {
     pub(crate) tombstones: u64,
     pub(crate) purged: u64,
+    pub(crate) gc_lag: Duration,
+    pub(crate) expiry_lag: Duration,
+    pub(crate) damaged_values: usize,
     /// The names of the members that GC waits for.
     pub(crate) gc_blocked_by: Vec<String>,
     pub(crate) rebuild: Option<RebuildStatus>,
@@ -29,6 +35,8 @@ impl Metrics {
     pub(crate) fn set_maintenance(&self, status: MaintenanceStatus) {
         self.gc_tombstones.set(status.tombstones as i64);
         self.gc_purged.inc_by(status.purged.saturating_sub(self.gc_purged.get()));
+        self.gc_lag_seconds.set(status.gc_lag.as_secs() as i64);
+        self.expiry_lag_seconds.set(status.expiry_lag.as_secs() as i64);
         self.gc_blocked.clear();
         for peer in &status.gc_blocked_by {
             self.gc_blocked.get_or_create(&PeerLabel { peer: peer.clone() }).set(1);
@@ -56,6 +64,32 @@ impl MaintenanceStatus {
                 time_left.map_or("no estimate yet".to_owned(), |time| format!("about {} left", format_elapsed(time)));
             format!("receiving replicas at {}/s: {replicas_left} to come, {estimate}", size(bytes_per_second))
         });
-        gc.into_iter().chain(rebuild)
+        let lags = [("tombstone GC", self.gc_lag), ("the removal of expired values", self.expiry_lag)];
+        let lags = lags
+            .into_iter()
+            .filter(|(_, lag)| *lag >= NOTED_LAG)
+            .map(|(work, lag)| format!("{work} is {} behind", format_elapsed(lag)));
+        let damage = (self.damaged_values > 0).then(|| {
+            format!("damaged values that wait for an intact replica: {}", grouped(self.damaged_values as u64))
+        });
+        gc.into_iter().chain(lags).chain(damage).chain(rebuild)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lags_and_damaged_values_are_noted() {
+        let short = MaintenanceStatus { gc_lag: NOTED_LAG / 2, expiry_lag: NOTED_LAG / 2, ..Default::default() };
+        assert_eq!(short.notes().count(), 0);
+
+        let long = MaintenanceStatus { gc_lag: NOTED_LAG, expiry_lag: NOTED_LAG, damaged_values: 3, ..short };
+        let notes: Vec<String> = long.notes().collect();
+        assert!(
+            notes[0].starts_with("tombstone GC is") && notes[1].contains("expired") && notes[2].ends_with(": 3"),
+            "{notes:?}"
+        );
     }
 }

@@ -83,7 +83,11 @@ fn q_read(
     let mut options = parse_options(exchange, request, 2, true)?;
     let shape = if options.meta { ReplyShape::ReadMeta } else { shape };
     let newest_only = shape == ReplyShape::Read(Projection::Value) && !exchange.endpoint.buries_siblings;
-    let command = Command::Get { context: options.context.take(), newest_only };
+    let context = options.context.take();
+    let command = match shape {
+        ReplyShape::Version => Command::GetMetadata { context, newest_only },
+        _ => Command::Get { context, newest_only },
+    };
     let single = SingleKeyCommand { op: Op::Get, shape, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, options);
     Ok(())

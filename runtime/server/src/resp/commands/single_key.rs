@@ -5,6 +5,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::Options;
 use crate::resp::pipeline::ReplyShape;
+use crate::resp::projection::Projection;
 use crate::service::checks::key;
 use crate::service::outcome::RequestContext;
 use crate::service::{ServiceError, client_ids};
@@ -73,12 +74,13 @@ pub(super) fn read(
     request: &Request<'_>,
 ) -> Result<(), String> {
     let newest_only = !exchange.endpoint.buries_siblings;
-    let single = SingleKeyCommand {
-        op: Op::Get,
-        shape,
-        key: key(request.own(1))?,
-        command: Command::Get { context: None, newest_only },
+    let command = match shape {
+        ReplyShape::Read(Projection::Count(_) | Projection::Type | Projection::Ttl { .. }) => {
+            Command::GetMetadata { context: None, newest_only }
+        }
+        _ => Command::Get { context: None, newest_only },
     };
+    let single = SingleKeyCommand { op: Op::Get, shape, key: key(request.own(1))?, command };
     single.send(exchange, turn, request, Options::default());
     Ok(())
 }

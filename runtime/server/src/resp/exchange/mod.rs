@@ -307,8 +307,7 @@ impl Exchange {
                 self.new_marks.push(KeyMarks::mark(key, false));
             }
             if is_write && !self.marks.is_empty() && self.marks.has_write(KeyMarks::mark(key, true)) {
-                // One coordinator's writes to a key are ordered by their timestamps. They must be serialized here if
-                // the timestamp is chosen after a query, or if the second write depends on the outcome of the first.
+                // The coordinator orders a connection's `lww` writes to a key. In other modes they are serialized here.
                 let view = self.endpoint.cluster.view();
                 if view.keyspace(key).is_some_and(|(_, keyspace)| keyspace.rules().versions != Versions::Clock) {
                     return false;
@@ -417,8 +416,11 @@ impl Exchange {
             Command::Put { context, .. } | Command::Delete { context, .. } if context.is_none() && !has_siblings => {
                 *context = self.contexts.get(&request.key);
             }
-            Command::Get { context, .. } if context.is_none() => *context = self.contexts.get(&request.key),
+            Command::Get { context, .. } | Command::GetMetadata { context, .. } if context.is_none() => {
+                *context = self.contexts.get(&request.key)
+            }
             Command::Get { .. }
+            | Command::GetMetadata { .. }
             | Command::Put { .. }
             | Command::Delete { .. }
             | Command::Expire { .. }
@@ -428,7 +430,7 @@ impl Exchange {
     }
 
     fn call(&mut self, slot: u64, part: usize, mut request: KeyRequest, calls: &mut Vec<HostCall>) {
-        let is_read = matches!(request.command, Command::Get { .. });
+        let is_read = request.command.is_read();
         request.consistency = self.level(&request.key, request.consistency, is_read);
         self.calls_in_flight += 1;
         let sequence = pipeline::sequence(slot, part);

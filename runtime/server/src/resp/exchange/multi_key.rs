@@ -92,8 +92,9 @@ impl Exchange {
             JoinKind::Delete if self.is_chain(key.bytes()) => {
                 Command::Attempt(Attempt { when: Condition::Present, then: Edit::Delete, tells: false })
             }
-            JoinKind::Delete => Command::Get { context: None, newest_only: false },
-            JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => {
+            JoinKind::Delete => Command::GetMetadata { context: None, newest_only: false },
+            JoinKind::Count => Command::GetMetadata { context: None, newest_only: !self.endpoint.buries_siblings },
+            JoinKind::Values | JoinKind::Expire(_) => {
                 Command::Get { context: None, newest_only: !self.endpoint.buries_siblings }
             }
         }

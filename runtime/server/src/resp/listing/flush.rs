@@ -43,7 +43,7 @@ impl Flush {
                 // the context of a read to supersede siblings, and values from a clock that is ahead.
                 let command = match view.keyspace(key.bytes()).map(|(_, keyspace)| keyspace.rules().levels) {
                     Some(Levels::Majority) => Command::Delete { context: None, presented: None },
-                    Some(Levels::PerRequest) | None => Command::Get { context: None, newest_only: false },
+                    Some(Levels::PerRequest) | None => Command::GetMetadata { context: None, newest_only: false },
                 };
                 self.pending.push((key, command));
             }
@@ -73,7 +73,7 @@ impl Flush {
         let wanted = KEYS_MAX.min(8 + self.deleted).min(READ_BYTES_MAX / self.largest_value_bytes);
         let round = self.pending.split_off(self.pending.len().saturating_sub(round_size(exchange, wanted)));
         let request = |(key, command): (Key, Command)| {
-            self.in_flight.push((key.clone(), matches!(command, Command::Get { .. })));
+            self.in_flight.push((key.clone(), command.is_read()));
             HostRequest::Node(Request::Key(KeyRequest {
                 id: None,
                 key,

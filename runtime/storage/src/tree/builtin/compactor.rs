@@ -8,17 +8,21 @@
 //! table is both created and replaced during one operation, which its cleanup would take for partial output.
 
 use quorate_node::types::id::LogPosition;
+use std::cell::{Cell, RefCell};
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use lsm_tree::{AbstractTree, AnyTree, KeyRange, SeqNo, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, SeqNo, SequenceNumberCounter};
 use quorate_console::debug;
 
 use super::blobs::{BlobFiles, BlobReclaimer, BlobWriter};
-use super::garbage::{self, Visible};
+use super::garbage::{self, Finding};
 use super::incremental_sync::with_incremental_sync;
-use super::merge_control::MergeControl;
+use super::pacing::PausePermits;
+use super::rewrite::{Rewrite, Runs};
 use super::scrub::{report_corruption, table_path, tables};
 use super::tables::Tables;
 use super::unflushed::Unflushed;
@@ -28,10 +32,10 @@ use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::metadata_backup::MetadataBackup;
 use crate::tree::table_index::TableIndex;
 
-/// The size of the tables that a merge writes, as in leveled compaction.
-const TABLE_BYTES: u64 = 64 << 20;
-/// The most dead tables that one step verifies and drops, because leveled compaction waits meanwhile.
-const DROPS_MAX: usize = 8;
+/// A rewrite checks this often whether a flush has made it useless.
+const ROWS_PER_CHECK: u64 = 256;
+/// A rewrite must free at least a block, or the fixed size of a table would pass for garbage.
+const FREED_BYTES_MIN: u64 = 4 << 10;
 
 /// The places that hold the rows of a tree. A clone shares them.
 #[derive(Clone)]
@@ -57,17 +61,19 @@ pub(crate) struct Compactor {
     /// Held shared while tables are written, and exclusively to wait until none are.
     writers: RwLock<()>,
     version_counter: SequenceNumberCounter,
-    control: MergeControl,
+    pub(super) pauses: PausePermits,
+    /// Whether a rewrite should end early.
+    pub(super) is_interrupted: AtomicBool,
 }
 
 impl Compactor {
-    /// `version_counter` numbers the tree's versions, and `control` is its compaction filter.
+    /// `version_counter` numbers the tree's versions, and `pauses` is its compaction filter.
     pub(crate) fn new(
         TreeParts { tree, tables, unflushed, blobs }: TreeParts,
         folder: &Path,
         alarms: &Alarms,
         version_counter: SequenceNumberCounter,
-        control: MergeControl,
+        pauses: PausePermits,
     ) -> Self {
         Self {
             tree,
@@ -80,7 +86,8 @@ impl Compactor {
             table_index: Mutex::new(TableIndex::read(folder)),
             writers: RwLock::default(),
             version_counter,
-            control,
+            pauses,
+            is_interrupted: AtomicBool::new(false),
         }
     }
 
@@ -100,14 +107,13 @@ impl Compactor {
         mut blobs: BlobWriter<'_>,
     ) -> Result<(), Fault> {
         if catch_faults(|| Ok(self.tree.l0_run_count()))? >= OVERLAPPING_TABLES_MAX {
-            self.control.interrupt();
             drop(self.writers.write());
         }
         backup.write(&self.folder)?;
         let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
         let flushed = self.with_cleanup_on_failure(|tree| {
             tree.flush(&tree.get_flush_lock(), gc_watermark)?;
-            self.unflushed.flush_to(tree, &*self.tables, gc_watermark, &self.control.pauses, &mut blobs)
+            self.unflushed.flush_to(tree, &*self.tables, gc_watermark, &self.pauses, &mut blobs)
         });
         // A version that failed after it was made current on the disk needs the file at the next start.
         if let Some(file) = blobs.finished().filter(|_| flushed.is_ok() || self.is_version_current()) {
@@ -154,9 +160,7 @@ impl Compactor {
             return Progress::Unchanged;
         }
         let result = match job {
-            CompactionJob::Level => {
-                self.rewrite(|tree| tree.compact(Arc::new(lsm_tree::compaction::Leveled::default()), gc_watermark))
-            }
+            CompactionJob::Level => self.level(gc_watermark),
             CompactionJob::Survey { spare_bytes } => catch_faults(|| self.survey(spare_bytes)),
             CompactionJob::Reclaim { spare_bytes } => self.reclaim(spare_bytes, gc_watermark),
         };
@@ -180,66 +184,86 @@ impl Compactor {
             return Ok(Progress::GarbageFound);
         }
 
-        let visible = Visible { unflushed: &self.unflushed, below: SeqNo::MAX };
-        Ok(match garbage::worthwhile_merge_bytes(&self.tree, visible)? {
-            Some(bytes) if fits(bytes, spare_bytes) => Progress::GarbageFound,
-            _ if !garbage::dead_tables(&self.tree, visible, 1)?.is_empty() => Progress::GarbageFound,
-            // The merge lacks space, which the blobs may provide.
-            Some(_) if blob_bytes.is_some() => Progress::GarbageFound,
-            Some(_) => Progress::Postponed,
-            None if self.blob_reclaimer().is_pass_due()? => Progress::FlushedGarbageFound,
-            None => Progress::Unchanged,
+        let runs = Runs::of(&self.tree);
+        let worth_a_flush = garbage::bytes_worth_a_flush(&self.tree).min(spare_bytes.max(FREED_BYTES_MIN));
+        let flushed = garbage::find(&runs, &Unflushed::default(), spare_bytes, FREED_BYTES_MIN)?;
+        if matches!(flushed, Finding::Rewrite(_)) {
+            return Ok(Progress::FlushedGarbageFound);
+        }
+        Ok(match (garbage::find(&runs, &self.unflushed, spare_bytes, worth_a_flush)?, flushed) {
+            (Finding::Rewrite(_), _) => Progress::GarbageFound,
+            // The blobs may provide the space.
+            (Finding::NoSpace, _) if blob_bytes.is_some() => Progress::GarbageFound,
+            _ if self.blob_reclaimer().is_pass_due()? => Progress::FlushedGarbageFound,
+            (Finding::NoSpace, _) | (_, Finding::NoSpace) => Progress::Postponed,
+            (Finding::Nothing, _) => Progress::Unchanged,
         })
     }
 
-    /// Frees dead blobs or drops dead tables, which needs no space. Otherwise merges all tables if that is worthwhile.
+    /// Frees dead blobs, which needs no space. Otherwise rewrites a table if that is worthwhile.
     fn reclaim(&self, spare_bytes: u64, gc_watermark: SeqNo) -> Result<Progress, Fault> {
         match catch_faults(|| self.blob_reclaimer().step())? {
             Progress::Unchanged => {}
             progress => return Ok(progress),
         }
-        // Deletions in the memtable do not count: the tables must stay a snapshot of the position that they record.
-        let Some(flushed) = catch_faults(|| Ok(self.tree.get_highest_persisted_seqno()))? else {
-            return Ok(Progress::Unchanged);
+
+        let runs = catch_faults(|| Ok(Runs::of(&self.tree)))?;
+        match catch_faults(|| garbage::find(&runs, &Unflushed::default(), spare_bytes, FREED_BYTES_MIN))? {
+            Finding::Rewrite(rewrite) => self.rewrite(&rewrite, runs.version, gc_watermark),
+            Finding::NoSpace => Ok(Progress::Postponed),
+            Finding::Nothing => Ok(Progress::Unchanged),
+        }
+    }
+
+    /// Replaces tables with a copy of their visible rows, unless the tree changes from `version` meanwhile.
+    fn rewrite(&self, rewrite: &Rewrite<'_>, version: u64, gc_watermark: SeqNo) -> Result<Progress, Fault> {
+        let is_outdated = || self.is_interrupted.load(Relaxed) || self.tree.current_version().id() != version;
+        let is_abandoned = Cell::new(false);
+        let abandon = || {
+            is_abandoned.set(true);
+            Err(io::Error::from(io::ErrorKind::Interrupted).into())
         };
-        let visible = Visible { unflushed: &Unflushed::default(), below: flushed + 1 };
-        let dead = catch_faults(|| garbage::dead_tables(&self.tree, visible, DROPS_MAX))?;
-        if !dead.is_empty() {
-            return dead.iter().try_for_each(|keys| self.drop_table(keys, gc_watermark)).map(|()| Progress::Changed);
-        }
-        match catch_faults(|| garbage::worthwhile_merge_bytes(&self.tree, visible))? {
-            Some(bytes) if fits(bytes, spare_bytes) => {
-                let merge = || self.rewrite(|tree| tree.major_compact(TABLE_BYTES, gc_watermark));
-                match self.control.interruptible(merge) {
-                    // If the error had another cause, the next attempt reports it.
-                    Err(_) if self.control.is_interrupted() => Ok(Progress::Postponed),
-                    merged => merged,
-                }
+        let pacer = RefCell::new(self.pauses.pacer());
+        let on_row = || {
+            let rows = pacer.borrow_mut().on_row();
+            if rows.is_multiple_of(ROWS_PER_CHECK) && is_outdated() { abandon() } else { Ok(()) }
+        };
+
+        let mut copied_bytes = 0;
+        let result = self.with_cleanup_on_failure(|tree| {
+            let copy = rewrite.copy(tree, &self.folder, &on_row)?;
+            // A flush holds this lock throughout. Waiting for one would be useless, and could block its cleanup.
+            let Some(mut table_index) = self.table_index.try_lock().ok().filter(|_| !is_outdated()) else {
+                return abandon();
+            };
+
+            if let Some(copy) = copy {
+                copied_bytes = copy.metadata.file_size;
+                tree.register_tables(&[copy], None, None, &[], gc_watermark)?;
+                self.version_counter.set(0);
             }
-            Some(_) => Ok(Progress::Postponed),
-            None => Ok(Progress::Unchanged),
+            let dropped = tree.drop_range(rewrite.keys.min().clone()..=rewrite.keys.max().clone());
+            self.refresh_table_index(&mut table_index);
+            // Unlike a compaction, a drop keeps the earlier versions of the tree, and with them the files.
+            dropped.and_then(|()| tree.get_version_history_lock().maintenance(&self.folder, gc_watermark))
+        });
+
+        match result {
+            Err(_) if is_abandoned.get() => Ok(Progress::Postponed),
+            Err(fault) => Err(fault),
+            // A wrong estimate must not lead to the same rewrite again at once.
+            Ok(()) if copied_bytes + FREED_BYTES_MIN / 2 > rewrite.input_bytes() => Ok(Progress::Unchanged),
+            Ok(()) => Ok(Progress::Changed),
         }
     }
 
-    fn drop_table(&self, keys: &KeyRange, gc_watermark: SeqNo) -> Result<(), Fault> {
-        // The lock keeps a flush from adding a table within the range, which would be dropped too.
-        let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
-        self.with_cleanup_on_failure(|tree| {
-            if garbage::has_one_table(tree, keys) {
-                tree.drop_range(keys.min().clone()..=keys.max().clone())?;
-            }
-            // Unlike a compaction, a drop keeps the earlier versions of the tree, and with them the file.
-            tree.get_version_history_lock().maintenance(&self.folder, gc_watermark)
-        })?;
-        self.refresh_table_index(&mut table_index);
-        Ok(())
-    }
-
-    /// Runs a compaction, and records its tables in the table index.
-    fn rewrite(&self, compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<Progress, Fault> {
+    /// Runs a step of leveled compaction, and records its tables in the table index.
+    fn level(&self, gc_watermark: SeqNo) -> Result<Progress, Fault> {
         let version = || catch_faults(|| Ok(self.tree.current_version().id()));
         let before = version()?;
-        self.with_cleanup_on_failure(compact)?;
+        self.with_cleanup_on_failure(|tree| {
+            tree.compact(Arc::new(lsm_tree::compaction::Leveled::default()), gc_watermark)
+        })?;
         if version()? == before {
             return Ok(Progress::Unchanged);
         }
@@ -283,11 +307,6 @@ impl Compactor {
             }
         })
     }
-}
-
-/// Returns whether there is space for the output of a merge, with a margin for the error of the estimate.
-fn fits(estimated_bytes: u64, spare_bytes: u64) -> bool {
-    estimated_bytes + estimated_bytes / 4 <= spare_bytes
 }
 
 #[cfg(test)]
@@ -337,7 +356,7 @@ mod tests {
             folder.path(),
             &alarms,
             SequenceNumberCounter::default(),
-            MergeControl::default(),
+            PausePermits::default(),
         );
         let result = compactor.with_cleanup_on_failure(|tree| {
             fs::write(table_path(folder.path(), tree.get_next_table_id()), "partial").unwrap();

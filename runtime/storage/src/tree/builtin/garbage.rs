@@ -1,23 +1,27 @@
-//! Finds the garbage in an LSM tree: deleted rows and their deletion markers.
+//! Finds the garbage in an LSM tree: rows that were deleted or overwritten, and deletion markers that hide nothing.
 //!
 //! The library's leveled compaction looks only at the sizes of levels, so without further writes it keeps garbage
-//! forever. Nor can it compact a chosen key range, because its strategy trait names private types. It can only drop
-//! whole tables or merge all of them, and this module determines when either is worthwhile.
+//! forever. A sample of the whole tree nominates tables, and a sample of each decides whether its rewrite is worthwhile.
 //!
 //! Everything is derived from the tables, so a restart forgets nothing.
 
 use std::fs::File;
 
-use bytes::Bytes;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{AbstractTree, AnyTree, Error, KeyRange, Result, SeqNo, Slice, Table};
-use quorate_node::types::id::LogPosition;
+use lsm_tree::{AbstractTree, AnyTree, Error, Result, Slice, Table};
 
+use super::rewrite::{GUARD_SEQNO, Rewrite, Runs};
 use super::unflushed::Unflushed;
 
-/// The number of rows that an estimate reads, whatever the size of the tree.
+/// The number of rows that an estimate reads, whatever the size of its tables.
 const SAMPLES: u64 = 128;
+/// The share of garbage from which a rewrite is worthwhile. Tables at rest thus take less than 1.5 times their live rows.
+const GARBAGE_PERCENT_MIN: u64 = 30;
+/// The lower share that applies to deleted rows, which no later write may push out, and to all garbage if space is short.
+const URGENT_PERCENT_MIN: u64 = 12;
+/// The most that one rewrite reads. A table that spans more than this is a small part of its key range.
+const INPUT_BYTES_MAX: u64 = 320 << 20;
 /// A merge may read this many bytes for each one that it frees, which is about the cost of leveled compaction.
 const MERGED_BYTES_PER_FREED_BYTE: u64 = 8;
 /// Less garbage than this is not worth a flush.
@@ -27,22 +31,23 @@ const FLUSHES_PER_MERGE: u64 = 4;
 /// The size to which leveled compaction limits that next level.
 const BASE_LEVEL_BYTES: u64 = 256 << 20;
 
-/// The rows that count: those in `unflushed`, and the tree's with a sequence number below `below`.
-#[derive(Clone, Copy)]
-pub(crate) struct Visible<'a> {
-    pub(crate) unflushed: &'a Unflushed,
-    pub(crate) below: SeqNo,
+/// The result of a search for garbage.
+pub(super) enum Finding<'a> {
+    Nothing,
+    /// A rewrite is worthwhile, but its copy would not fit.
+    NoSpace,
+    Rewrite(Rewrite<'a>),
 }
 
-impl Visible<'_> {
-    fn get(self, tree: &AnyTree, key: &[u8]) -> Result<Option<Bytes>> {
-        self.unflushed.get_over(tree, key, self.below)
-    }
-
-    /// Returns whether there is a row from the first key up to but excluding the second.
-    fn has_rows(self, tree: &AnyTree, keys: [&[u8]; 2]) -> Result<bool> {
-        Ok(self.unflushed.scan_over(tree, keys, LogPosition(self.below - 1)).next().transpose()?.is_some())
-    }
+/// The state of a sampled row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RowState {
+    Live,
+    Overwritten,
+    /// Deleted, or replaced by a much smaller row such as a tombstone record.
+    Deleted,
+    /// A deletion marker that nothing hides.
+    Marker,
 }
 
 /// Returns how much garbage an early flush must free to pay for its share of the merge that follows.
@@ -51,62 +56,98 @@ pub(crate) fn bytes_worth_a_flush(tree: &AnyTree) -> u64 {
     GARBAGE_BYTES_MIN.max(merged_bytes / MERGED_BYTES_PER_FREED_BYTE)
 }
 
-/// Returns the estimated output size of a merge of all tables, if that merge would free enough.
-pub(crate) fn worthwhile_merge_bytes(tree: &AnyTree, visible: Visible<'_>) -> Result<Option<u64>> {
-    let version = tree.current_version();
-    let total_bytes: u64 = version.iter_tables().map(|table| table.metadata.file_size).sum();
-    if total_bytes < GARBAGE_BYTES_MIN {
-        return Ok(None);
+/// Returns the smallest rewrite that would be worthwhile after a flush of `unflushed`, and would free `freed_bytes_min`.
+pub(super) fn find<'a>(
+    runs: &'a Runs,
+    unflushed: &Unflushed,
+    spare_bytes: u64,
+    freed_bytes_min: u64,
+) -> Result<Finding<'a>> {
+    let mut nominated: Vec<&Table> = Vec::new();
+    for (run, table, key) in sample(&runs.tables().collect::<Vec<_>>())? {
+        if nominated.last().is_none_or(|last| last.id() != table.id())
+            && state_of(runs, unflushed, (run, table), &key)? != RowState::Live
+        {
+            nominated.push(table);
+        }
     }
-    // Sample by bytes rather than by rows, so that a few large values count for what they occupy.
-    let stride = total_bytes / SAMPLES;
-    let (mut offset, mut garbage_bytes) = (stride / 2, 0);
-    for table in version.iter_tables() {
+    let mut rewrites: Vec<Rewrite<'a>> = nominated.into_iter().map(|table| Rewrite::of(runs, table)).collect();
+    rewrites.retain(|rewrite| (freed_bytes_min..=INPUT_BYTES_MAX).contains(&rewrite.input_bytes()));
+    rewrites.sort_by_key(Rewrite::input_bytes);
+
+    let mut finding = Finding::Nothing;
+    for rewrite in rewrites {
+        let (deleted, overwritten) = count_garbage(runs, unflushed, &rewrite)?;
+        let garbage = deleted + overwritten;
+        let urgent = if spare_bytes < INPUT_BYTES_MAX { garbage } else { deleted };
+        let freed_bytes = rewrite.input_bytes() * garbage / SAMPLES;
+        let is_worthwhile =
+            garbage * 100 >= GARBAGE_PERCENT_MIN * SAMPLES || urgent * 100 >= URGENT_PERCENT_MIN * SAMPLES;
+        if !is_worthwhile || freed_bytes < freed_bytes_min {
+            continue;
+        }
+
+        // The margin is for the error of the estimate.
+        if (rewrite.input_bytes() - freed_bytes) / 8 * 9 <= spare_bytes {
+            return Ok(Finding::Rewrite(rewrite));
+        }
+        finding = Finding::NoSpace;
+    }
+    Ok(finding)
+}
+
+/// Returns how many of the samples of a rewrite it would drop as deleted, and as overwritten.
+fn count_garbage(runs: &Runs, unflushed: &Unflushed, rewrite: &Rewrite<'_>) -> Result<(u64, u64)> {
+    let mut deleted = 0;
+    let mut overwritten = 0;
+    for (run, table, key) in sample(&rewrite.tables)? {
+        match state_of(runs, unflushed, (run, table), &key)? {
+            RowState::Live => {}
+            RowState::Overwritten => overwritten += 1,
+            RowState::Deleted => deleted += 1,
+            RowState::Marker => deleted += u64::from(!rewrite.is_in_other_table(&key)?),
+        }
+    }
+    Ok((deleted, overwritten))
+}
+
+/// Picks keys evenly by bytes rather than by rows, so that a few large values count for what they occupy.
+fn sample<'a>(tables: &[(usize, &'a Table)]) -> Result<Vec<(usize, &'a Table, Slice)>> {
+    let total_bytes: u64 = tables.iter().map(|(_, table)| table.metadata.file_size).sum();
+    let mut offsets = (0..SAMPLES).map(|number| total_bytes * (2 * number + 1) / (2 * SAMPLES)).peekable();
+    let mut samples = Vec::new();
+    let mut start = 0;
+    for &(run, table) in tables {
         let size = table.metadata.file_size;
-        if offset < size {
+        if offsets.peek().is_some_and(|offset| *offset < start + size) {
             let index = BlockIndex::read(table)?;
-            while offset < size {
-                garbage_bytes += stride * u64::from(is_garbage(tree, table, index.key_near(offset)?, visible)?);
-                offset += stride;
+            while let Some(offset) = offsets.next_if(|offset| *offset < start + size) {
+                samples.push((run, table, index.key_near(offset - start)?));
             }
         }
-        offset -= size;
+        start += size;
     }
-    let is_worthwhile = garbage_bytes >= GARBAGE_BYTES_MIN.max(total_bytes / MERGED_BYTES_PER_FREED_BYTE);
-    Ok(is_worthwhile.then(|| total_bytes.saturating_sub(garbage_bytes)))
+    Ok(samples)
 }
 
-/// Returns the key ranges of at most `limit` dead tables. All rows of such a table are hidden by deletion markers in
-/// other tables, so dropping it changes no read.
-pub(crate) fn dead_tables(tree: &AnyTree, visible: Visible<'_>, limit: usize) -> Result<Vec<KeyRange>> {
-    let mut dead = Vec::new();
-    // A table with deletion markers must stay, because they may hide rows in other tables.
-    for table in tree.current_version().iter_tables().filter(|table| table.tombstone_count() == 0) {
-        let keys = &table.metadata.key_range;
-        if dead.len() < limit
-            && table.get_highest_seqno() < visible.below
-            && visible.get(tree, keys.min())?.is_none()
-            && visible.get(tree, keys.max())?.is_none()
-            && has_one_table(tree, keys)
-            && !visible.has_rows(tree, [keys.min(), keys.max()])?
-        {
-            dead.push(keys.clone());
-        }
+fn state_of(runs: &Runs, unflushed: &Unflushed, (run, table): (usize, &Table), key: &Slice) -> Result<RowState> {
+    // The sampled key ends a block. If it is a guard, the row before it stands for that block.
+    let is_guard = |row: &lsm_tree::InternalValue| row.is_tombstone() && row.key.seqno == GUARD_SEQNO;
+    let stored = table.range(..=key.clone()).rev().find(|row| !row.as_ref().is_ok_and(is_guard)).transpose()?;
+    let Some(stored) = stored else { return Ok(RowState::Live) };
+
+    let key = &stored.key.user_key;
+    let is_deleted_by = |newer: Option<usize>| newer.is_none_or(|bytes| bytes < stored.value.len() / 2);
+    // An unflushed overwrite does not count, because its flush would take the space that it frees.
+    if unflushed.get(key).is_some_and(|newer| is_deleted_by(newer.map(|value| value.len()))) {
+        return Ok(RowState::Deleted);
     }
-    Ok(dead)
-}
-
-/// Returns whether exactly one table lies within `keys`. The library drops tables by key range, not by id.
-pub(crate) fn has_one_table(tree: &AnyTree, keys: &KeyRange) -> bool {
-    tree.current_version().iter_tables().filter(|table| keys.contains_range(&table.metadata.key_range)).count() == 1
-}
-
-/// Returns whether a row of `table` was deleted, or replaced by a much smaller one such as a tombstone record. Other
-/// overwrites fill the upper levels, so leveled compaction keeps up with them.
-fn is_garbage(tree: &AnyTree, table: &Table, key: Slice, visible: Visible<'_>) -> Result<bool> {
-    let Some(newest) = visible.get(tree, &key)? else { return Ok(true) };
-    let stored = table.range(key.clone()..=key).next().transpose()?;
-    Ok(stored.is_some_and(|stored| newest.len() < stored.value.len() / 2))
+    Ok(match runs.row_above(run, key)? {
+        Some(newer) if is_deleted_by((!newer.is_tombstone()).then(|| newer.value.len())) => RowState::Deleted,
+        Some(_) => RowState::Overwritten,
+        None if stored.is_tombstone() => RowState::Marker,
+        None => RowState::Live,
+    })
 }
 
 /// The block index of a table. Its top level lists either the data blocks, or partitions that list them.

@@ -13,9 +13,9 @@
 //! | `blobs`            | the files for large values                                                |
 //! | `compactor`        | flushes and compactions                                                   |
 //! | `pacing`           | the pauses between the slices of a flush or a compaction                  |
-//! | `merge_control`    | stops a merge of all tables                                               |
+//! | `rewrite`          | copies the visible rows of a table, so that it can be dropped             |
 //! | `incremental_sync` | syncs tables while they are written                                       |
-//! | `garbage`          | estimates the space of deleted rows, and finds tables that hold no others |
+//! | `garbage`          | finds the tables whose rewrite is worthwhile                              |
 //! | `gradual_deletion` | frees the space of replaced tables in small steps                         |
 //! | `scrub`            | verifies the checksums of tables and blob files                           |
 //! | `direct_io`        | reads that bypass the page cache                                          |
@@ -28,8 +28,8 @@ pub(crate) mod gradual_deletion;
 mod incremental_sync;
 mod index_log;
 mod memtable;
-mod merge_control;
 mod pacing;
+mod rewrite;
 pub(crate) mod scrub;
 mod tables;
 mod unflushed;
@@ -37,18 +37,19 @@ mod unflushed;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo, SequenceNumberCounter, Table, TableId};
 use quorate_node::types::id::LogPosition;
 
-use super::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};
+use super::backend::{Backend, CompactionJob, MetadataRows, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};
 use super::fault::{Fault, catch_faults};
 use super::metadata_backup::MetadataBackup;
 use crate::alarms::Alarms;
 use blobs::{BlobFiles, BlobScrub, BlobWriter, is_blob_fault};
 use compactor::{Compactor, TreeParts};
-use merge_control::MergeControl;
+use pacing::PausePermits;
 use scrub::{Scrub, report_corruption};
 use tables::{PinnedTables, Tables};
 use unflushed::Unflushed;
@@ -74,7 +75,6 @@ pub(crate) struct Builtin {
     folder: PathBuf,
     alarms: Alarms,
     compactor: Compactor,
-    control: MergeControl,
     scrub: Mutex<Scrub>,
 }
 
@@ -87,8 +87,9 @@ impl Builtin {
         compresses_blobs: bool,
         alarms: &Alarms,
     ) -> Result<Self, Fault> {
-        let (versions, control) = (SequenceNumberCounter::default(), MergeControl::default());
-        let filter = Arc::new(control.clone());
+        let versions = SequenceNumberCounter::default();
+        let pauses = PausePermits::default();
+        let filter = Arc::new(pauses.clone());
         let tree = catch_faults(|| config(versions.clone()).with_compaction_filter_factory(Some(filter)).open())?;
         let tables: Arc<dyn Tables> = match memtable {
             MemtableKind::Own => Arc::new(catch_faults(|| Ok(PinnedTables::new(tree.clone())))?),
@@ -97,7 +98,7 @@ impl Builtin {
         let blobs = Arc::new(BlobFiles::open(folder, alarms)?);
         let blob_scrub = BlobScrub::new(Arc::clone(&blobs), Arc::clone(&tables));
         let parts = TreeParts { tree, tables, unflushed: Arc::default(), blobs };
-        let compactor = Compactor::new(parts.clone(), folder, alarms, versions, control.clone());
+        let compactor = Compactor::new(parts.clone(), folder, alarms, versions, pauses);
         let TreeParts { tree, tables, unflushed, blobs } = parts;
         let scrub = Mutex::new(Scrub::new(tree.clone(), blob_scrub, folder, alarms));
         Ok(Self {
@@ -111,17 +112,45 @@ impl Builtin {
             folder: folder.to_owned(),
             alarms: alarms.clone(),
             compactor,
-            control,
             scrub,
         })
+    }
+
+    /// Scans the rows as the tables hold them, and passes each through `resolve`.
+    fn scan_with<T: 'static>(
+        &self,
+        keys: [&[u8]; 2],
+        at: LogPosition,
+        resolve: fn(&BlobFiles, &[u8], Bytes) -> Result<T, Fault>,
+    ) -> Result<Rows<T>, Fault> {
+        let reading = self.blobs.begin_read();
+        let blobs = Arc::clone(&self.blobs);
+        let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&*self.tables, keys, at)))?;
+        let next = move || {
+            // The scan owns the guard, so that its blobs outlast it.
+            let _reading = &reading;
+            let with_value = |(key, stored): (Bytes, Bytes)| resolve(&blobs, &key, stored).map(|value| (key, value));
+            Some(catch_faults(|| rows.next().transpose()).transpose()?.and_then(with_value))
+        };
+        Ok(Box::new(std::iter::from_fn(next)))
+    }
+
+    /// Returns the newest row of a key as the tables hold it.
+    fn get_stored(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        catch_faults(|| self.unflushed.get_over(&*self.tables, key, SeqNo::MAX))
     }
 }
 
 impl Backend for Builtin {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let _reading = self.blobs.begin_read();
-        let stored = catch_faults(|| self.unflushed.get_over(&*self.tables, key, SeqNo::MAX))?;
-        stored.map(|stored| self.blobs.resolve(key, stored)).transpose()
+        self.get_stored(key)?.map(|stored| self.blobs.resolve(key, stored)).transpose()
+    }
+
+    fn get_metadata(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let _reading = self.blobs.begin_read();
+        let metadata = self.get_stored(key)?.map(|stored| self.blobs.resolve_metadata(key, stored)).transpose()?;
+        Ok(metadata.map(|(record, _)| record))
     }
 
     fn get_unflushed(&self, key: &[u8]) -> Option<Option<Bytes>> {
@@ -129,15 +158,15 @@ impl Backend for Builtin {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault> {
-        let (reading, blobs) = (self.blobs.begin_read(), Arc::clone(&self.blobs));
-        let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&*self.tables, [from, to], at)))?;
-        let next = move || {
-            // The scan owns the guard, so that its blobs outlast it.
-            let _reading = &reading;
-            let resolve = |(key, stored): (Bytes, Bytes)| blobs.resolve(&key, stored).map(|value| (key, value));
-            Some(catch_faults(|| rows.next().transpose()).transpose()?.and_then(resolve))
-        };
-        Ok(Box::new(std::iter::from_fn(next)))
+        self.scan_with([from, to], at, BlobFiles::resolve)
+    }
+
+    fn scan_metadata(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<MetadataRows, Fault> {
+        self.scan_with([from, to], at, BlobFiles::resolve_metadata)
+    }
+
+    fn take_damaged_values(&self) -> Vec<Bytes> {
+        self.blobs.damage.take_unreported()
     }
 
     fn write_with(&self, rows: &mut dyn FnMut(&mut RowSink<'_>), at: LogPosition) -> Result<(), Fault> {
@@ -178,17 +207,18 @@ impl Backend for Builtin {
     }
 
     fn set_interrupted(&self, is_interrupted: bool) {
-        if is_interrupted { self.control.interrupt() } else { self.control.reset() }
+        self.compactor.is_interrupted.store(is_interrupted, Relaxed);
     }
 
     fn allow_pauses(&self) {
         if self.overlapping_tables() < OVERLAPPING_TABLES_MAX / 2 {
-            self.control.pauses.renew();
+            self.compactor.pauses.renew();
         }
     }
 
-    fn scrub(&self) {
-        self.scrub.lock().unwrap_or_else(PoisonError::into_inner).advance();
+    fn scrub(&self, interval: Duration) {
+        self.blobs.damage.forget_repaired(|key| self.get_stored(key));
+        self.scrub.lock().unwrap_or_else(PoisonError::into_inner).advance(interval, self.table_bytes());
     }
 
     fn report_corruption(&self, [from, to]: [&[u8]; 2], fault: &Fault) {

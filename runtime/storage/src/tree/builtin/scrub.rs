@@ -3,28 +3,29 @@
 //!
 //! It reads a few megabytes per second, so that corruption is found before a read needs the row. The LSM library stores a
 //! whole-file checksum for every table, but never verifies it.
+//!
+//! A pass takes the files in the order of their numbers. Until the next one is due, it also verifies each new file once.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lsm_tree::{AbstractTree, AnyTree, TableId};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blobs::BlobScrub;
 use super::direct_io;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
+use crate::tree::scrub_pass::{BYTES_PER_SECOND, ScrubPass};
 use crate::tree::table_index;
 
 /// Maximum bytes read per scrub step. `SCRUB_STEPS` steps run each second.
 const SCRUB_BYTES: usize = 1 << 20;
-const SCRUB_STEPS: usize = SCRUB_BYTES_PER_SECOND / SCRUB_BYTES;
-pub(crate) const SCRUB_BYTES_PER_SECOND: usize = 8 << 20;
-/// Minimum interval between the starts of two scrub passes.
-pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(30);
+const SCRUB_STEPS: usize = BYTES_PER_SECOND / SCRUB_BYTES;
 
 /// The progress of the scrub.
 pub(crate) struct Scrub {
@@ -32,9 +33,36 @@ pub(crate) struct Scrub {
     folder: PathBuf,
     alarms: Alarms,
     current: Option<TableScan>,
-    pending: VecDeque<TableId>,
     blobs: BlobScrub,
-    pass_started_at: Option<Instant>,
+    pass: ScrubPass<Position>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Position {
+    tables: Cursor,
+    blob_files: Cursor,
+}
+
+/// The progress through files whose numbers rise with time.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Cursor {
+    next: u64,
+    /// The files from this number on are newer than the pass.
+    end: u64,
+}
+
+impl Position {
+    fn start(tree: &AnyTree, blobs: &BlobScrub) -> Self {
+        let cursor = |files: Vec<u64>| Cursor { next: 0, end: files.into_iter().max().map_or(0, |last| last + 1) };
+        Self { tables: cursor(tables(tree)), blob_files: cursor(blobs.files()) }
+    }
+}
+
+impl Cursor {
+    /// Returns the next of these files, and whether it is newer than the pass.
+    fn next_of(self, files: Vec<u64>) -> Option<(u64, bool)> {
+        files.into_iter().filter(|number| *number >= self.next).min().map(|number| (number, number >= self.end))
+    }
 }
 
 struct TableScan {
@@ -46,48 +74,62 @@ struct TableScan {
 
 impl Scrub {
     pub(crate) fn new(tree: AnyTree, blobs: BlobScrub, folder: &Path, alarms: &Alarms) -> Self {
-        let (folder, alarms) = (folder.to_owned(), alarms.clone());
-        Self { tree, folder, alarms, current: None, pending: VecDeque::new(), blobs, pass_started_at: None }
+        let pass = ScrubPass::resume(folder, b"QSCRUBL1", Position::start(&tree, &blobs));
+        Self { tree, folder: folder.to_owned(), alarms: alarms.clone(), current: None, blobs, pass }
     }
 
     /// Does one second's share of the work.
-    pub(crate) fn advance(&mut self) {
-        (0..SCRUB_STEPS).for_each(|_| self.step());
+    pub(crate) fn advance(&mut self, interval: Duration, tree_bytes: u64) {
+        if self.next_files().iter().flatten().all(|(_, is_new)| *is_new) {
+            self.pass.restart_if_due(interval, || Position::start(&self.tree, &self.blobs));
+        }
+
+        for _ in 0..SCRUB_STEPS {
+            // Compactions can write tables faster than they are verified, so new ones come last.
+            match self.next_files() {
+                [Some((table, false)), _] | [Some((table, true)), None] => self.step_table(table),
+                [_, Some((file, _))] => {
+                    self.pass.position.blob_files.next = file + u64::from(self.blobs.step(file, SCRUB_BYTES))
+                }
+                [None, None] => {
+                    // The table that was being verified may have been replaced, and its file must not stay open.
+                    self.current = None;
+                    break;
+                }
+            }
+        }
+        self.pass.save(tree_bytes, &self.alarms);
     }
 
-    /// Runs one scrub step.
-    fn step(&mut self) {
-        if self.current.is_none() {
-            if self.pending.is_empty() {
-                if self.blobs.step(SCRUB_BYTES)
-                    || self.pass_started_at.is_some_and(|started| started.elapsed() < SCRUB_INTERVAL)
-                {
-                    return;
-                }
-                self.pass_started_at = Some(Instant::now());
-                self.pending = tables(&self.tree).into();
-                self.blobs.begin_pass();
-            }
-            let Some(table) = self.pending.pop_front() else { return };
-            match direct_io::open(&table_path(&self.folder, table)) {
-                Ok(file) => self.current = Some(TableScan { table, file, offset: 0, hasher: Xxh3::new() }),
-                Err(error) => return self.check_table(table, Err(error)),
-            }
+    /// Returns the next table and the next blob file.
+    fn next_files(&self) -> [Option<(u64, bool)>; 2] {
+        let position = &self.pass.position;
+        [position.tables.next_of(tables(&self.tree)), position.blob_files.next_of(self.blobs.files())]
+    }
+
+    fn step_table(&mut self, table: TableId) {
+        if let Some(checksum) = self.hash_next_chunk(table).transpose() {
+            self.check_table(table, checksum);
+            self.pass.position.tables.next = table + 1;
         }
-        let Some(scan) = &mut self.current else { return };
-        match hash_chunk(&scan.file, &mut scan.offset, &mut scan.hasher) {
-            Ok(false) => {}
-            Ok(true) => {
-                let (table, sum) = (scan.table, scan.hasher.digest128());
-                self.current = None;
-                self.check_table(table, Ok(sum));
-            }
-            Err(error) => {
-                let table = scan.table;
-                self.current = None;
-                self.check_table(table, Err(error));
-            }
+    }
+
+    /// Returns the checksum of a table once all of it has been read.
+    fn hash_next_chunk(&mut self, table: TableId) -> io::Result<Option<u128>> {
+        let mut scan = match self.current.take().filter(|scan| scan.table == table) {
+            Some(scan) => scan,
+            None => TableScan {
+                table,
+                file: direct_io::open(&table_path(&self.folder, table))?,
+                offset: 0,
+                hasher: Xxh3::new(),
+            },
+        };
+        if hash_chunk(&scan.file, &mut scan.offset, &mut scan.hasher)? {
+            return Ok(Some(scan.hasher.digest128()));
         }
+        self.current = Some(scan);
+        Ok(None)
     }
 
     fn check_table(&self, table: TableId, read: io::Result<u128>) {

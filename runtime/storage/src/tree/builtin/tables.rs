@@ -10,7 +10,7 @@ use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use lsm_tree::table::filter::standard_bloom;
-use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, Table, Tree};
+use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, Result, SeqNo, Slice, Table, TableId, Tree};
 
 use super::gradual_deletion::GradualDeletion;
 
@@ -61,12 +61,8 @@ impl PinnedTables {
 impl Tables for PinnedTables {
     fn value(&self, key: &[u8], below: SeqNo) -> Result<Option<Slice>> {
         let (set, hash) = (self.set(), standard_bloom::Builder::get_hash(key));
-        let lookup = |run: &Vec<Table>| {
-            let table = run.get(run.partition_point(|table| table.metadata.key_range.max().as_ref() < key))?;
-            table.metadata.key_range.contains_key(key).then(|| table.get(key, below, hash))?.transpose()
-        };
-        let newest = set.runs.iter().find_map(lookup).transpose()?;
-        Ok(newest.filter(|row| !row.is_tombstone()).map(|row| row.value))
+        let newest = set.runs.iter().find_map(|run| row_in_run(run, key, below, hash).transpose()).transpose()?;
+        Ok(newest.filter(|(_, row)| !row.is_tombstone()).map(|(_, row)| row.value))
     }
 
     fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> TableRows {
@@ -121,4 +117,16 @@ impl Tables for AnyTree {
     fn file_bytes(&self) -> u64 {
         self.disk_space()
     }
+}
+
+/// Returns the newest row of a key in a sorted run, and its table. `hash` is the key's hash for Bloom filters.
+pub(super) fn row_in_run(
+    run: &[Table],
+    key: &[u8],
+    below: SeqNo,
+    hash: u64,
+) -> Result<Option<(TableId, InternalValue)>> {
+    let table = run.get(run.partition_point(|table| table.metadata.key_range.max().as_ref() < key));
+    let Some(table) = table.filter(|table| table.metadata.key_range.contains_key(key)) else { return Ok(None) };
+    Ok(table.get(key, below, hash)?.map(|row| (table.id(), row)))
 }

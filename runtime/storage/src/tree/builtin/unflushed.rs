@@ -108,7 +108,7 @@ impl Unflushed {
             Ok(InternalValue::from_components(key, stored, position.0, kind))
         };
         let mut pacer = pauses.pacer();
-        let rows = versions.inspect(|_| pacer.on_row()).map(to_library);
+        let rows = versions.inspect(|_| _ = pacer.on_row()).map(to_library);
         if let Some((written, _)) = tree.flush_to_tables(rows)? {
             blobs.finish()?;
             tree.register_tables(&written, None, None, &[], gc_watermark)?;

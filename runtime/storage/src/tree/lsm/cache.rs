@@ -32,7 +32,22 @@ pub(super) struct RowCache {
     prefetched: Prefetched,
 }
 
-/// Rows and pages that were read ahead of the batch that needs them.
+/// What a read needs of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Detail {
+    Values,
+    /// The values may be empty.
+    Metadata,
+}
+
+impl Detail {
+    /// Returns whether a record that was read in this detail is sure to have its values.
+    pub(crate) fn is_whole(self, record: &Record) -> bool {
+        self == Self::Values || !record.has_empty_value()
+    }
+}
+
+/// Rows and pages that were read ahead of the batch that needs them. The values of their records may be empty.
 #[derive(Default)]
 pub(crate) struct Prefetched {
     /// The rows by their encoded key, with `None` for those that do not exist.
@@ -62,12 +77,17 @@ impl RowCache {
     }
 
     /// Returns the row, or `None` if only the tree knows whether it exists.
-    pub(super) fn get(&self, name: &[u8]) -> Option<Option<RowValue>> {
+    pub(super) fn get(&self, name: &[u8], detail: Detail) -> Option<Option<RowValue>> {
         match self.records.get(name) {
             Some(record) => Some(Some(record.unpack())),
             None => {
                 let is_in_span = || self.prefetched.spans.iter().any(|span| span.start() <= name && span.end() >= name);
-                self.prefetched.rows.get(name).cloned().or_else(|| is_in_span().then_some(None))
+                match self.prefetched.rows.get(name) {
+                    Some(Some(RowValue::Record(record))) if detail == Detail::Values && record.has_empty_value() => {
+                        None
+                    }
+                    found => found.cloned().or_else(|| is_in_span().then_some(None)),
+                }
             }
         }
     }

@@ -24,6 +24,7 @@
 //! This module never syncs. Between flushes, the WAL provides durability.
 
 mod cache;
+mod expiry_front;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -54,9 +55,10 @@ use super::metadata_backup::{MetadataBackup, POSITION_MAX};
 use crate::alarms::{AlarmKind, Alarms};
 use crate::expiring::ExpiringKeys;
 use crate::packed::{encode_in, pack_key};
-pub(crate) use cache::Prefetched;
 use cache::RowCache;
-pub(crate) use snapshot::{Cursor, TreeSnapshot};
+pub(crate) use cache::{Detail, Prefetched};
+use expiry_front::ExpiryFronts;
+pub(crate) use snapshot::{Cursor, ScanDetail, TreeSnapshot};
 
 const APPLIED: &[u8] = b"\0applied";
 pub(crate) const FORMAT_ROW: &[u8] = b"\0format";
@@ -112,6 +114,7 @@ pub struct LsmTree {
     keys: u64,
     expiring: ExpiringKeys,
     cache: RefCell<RowCache>,
+    expiry_fronts: RefCell<ExpiryFronts>,
     /// Whether the tree is known to have a table.
     has_tables: Cell<bool>,
     /// The number of rows and pages that were read through [`Tree`], and may have needed the disk.
@@ -159,6 +162,7 @@ impl LsmTree {
             keys: keys.unwrap_or(0),
             expiring: expiring.unwrap_or_default(),
             cache: RefCell::new(RowCache::new(options.record_cache_bytes)),
+            expiry_fronts: RefCell::default(),
             has_tables: Cell::new(false),
             blocking_reads: Cell::new(0),
             applied,
@@ -186,7 +190,8 @@ impl LsmTree {
 
     /// Returns the rows of a kind up to the first fault, for a count. A read of the same rows reports that fault.
     fn readable_rows(&self, kind: RowKind) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.rows_with_prefix(&[kind as u8]).into_iter().flatten().map_while(Result::ok)
+        let rows = self.backend.scan_metadata(&[kind as u8], &[kind as u8 + 1], LogPosition(u64::MAX));
+        rows.into_iter().flatten().map_while(Result::ok).map(|(name, (value, _))| (name, value))
     }
 
     fn read_lost(&self) -> Result<BTreeMap<u32, LostRange>, Fault> {
@@ -260,13 +265,21 @@ impl LsmTree {
     /// unreadable row only makes the count inexact.
     fn has_expiry_row(&self, Row { range, key }: &Row) -> bool {
         let Some((ticks, _)) = key.split_first_chunk() else { return false };
-        let stored = self.get(&RowRange { kind: RowKind::Data, ..*range }.row(key.slice(ticks.len()..)));
+        let stored = self.get_metadata(&RowRange { kind: RowKind::Data, ..*range }.row(key.slice(ticks.len()..)));
         let expires_at = stored.ok().flatten().and_then(|stored| stored.record()?.earliest_expiry());
         expires_at.is_some_and(|expires_at| expires_at.as_ticks() == u64::from_be_bytes(*ticks))
     }
 
+    /// Reads a row, from the disk if necessary.
+    pub(crate) fn get_blocking(&self, row: &Row, detail: Detail) -> Result<Option<RowValue>, StoreError> {
+        self.get_from_memory(row, detail).unwrap_or_else(|| {
+            self.blocking_reads.update(|reads| reads + 1);
+            self.get_from_library(row.range.kind, &row.encode(), detail)
+        })
+    }
+
     /// Like [`Tree::get`], but returns `None` if the row may have to be read from the disk.
-    pub(crate) fn get_from_memory(&self, row: &Row) -> Option<Result<Option<RowValue>, StoreError>> {
+    pub(crate) fn get_from_memory(&self, row: &Row, detail: Detail) -> Option<Result<Option<RowValue>, StoreError>> {
         if row.range.kind.is_own() {
             return Some(Ok(self.metadata_rows.get(row).cloned().map(RowValue::Bytes)));
         }
@@ -274,8 +287,8 @@ impl LsmTree {
         if self.lost.values().any(|loss| loss.affects(row.range, &name, &name)) {
             return Some(Err(StoreError::Corrupt));
         }
-        let cached = self.cache.borrow().get(&name);
-        cached.map(Ok).or_else(|| (!self.has_tables()).then(|| self.get_from_library(row.range.kind, &name)))
+        let cached = self.cache.borrow().get(&name, detail);
+        cached.map(Ok).or_else(|| (!self.has_tables()).then(|| self.get_from_library(row.range.kind, &name, detail)))
     }
 
     /// Returns whether the record cache has this row.
@@ -290,8 +303,13 @@ impl LsmTree {
         names.iter().for_each(|name| cache.warm_cpu_cache(name));
     }
 
-    fn get_from_library(&self, kind: RowKind, name: &[u8]) -> Result<Option<RowValue>, StoreError> {
-        snapshot::get_newest(&*self.backend, kind, name).inspect(|value| self.cache_record(name, value.as_ref()))
+    fn get_from_library(&self, kind: RowKind, name: &[u8], detail: Detail) -> Result<Option<RowValue>, StoreError> {
+        let value = snapshot::get_newest(&*self.backend, kind, name, detail)?;
+        self.cache_record(
+            name,
+            value.as_ref().filter(|value| value.record().is_some_and(|record| detail.is_whole(record))),
+        );
+        Ok(value)
     }
 
     /// Returns a row that was written since the last flush. Call it only after [`Self::get_from_memory`] has missed.
@@ -342,7 +360,34 @@ impl LsmTree {
 
     /// Returns a snapshot of the tree. Until it is dropped, flushes and compactions must keep all shadowed rows.
     pub fn snapshot(&self) -> TreeSnapshot {
-        TreeSnapshot { backend: self.backend(), lost: Arc::clone(&self.lost), position: self.applied }
+        TreeSnapshot {
+            backend: self.backend(),
+            lost: Arc::clone(&self.lost),
+            position: self.applied,
+            expiry_front: None,
+        }
+    }
+
+    /// Like [`Self::snapshot`], for work in the partition of `range`. It scans that partition's expiry index faster.
+    pub(crate) fn snapshot_for(&self, range: RowRange) -> TreeSnapshot {
+        let index = RowRange { kind: RowKind::Expiry, ..range };
+        TreeSnapshot {
+            expiry_front: self.expiry_fronts.borrow().get(index).map(|front| (index, front)),
+            ..self.snapshot()
+        }
+    }
+
+    /// Reports the first page of a range, which a snapshot of position `at` has returned.
+    pub(crate) fn on_first_page(&self, range: RowRange, page: &Piece, at: LogPosition) {
+        self.expiry_fronts.borrow_mut().on_scanned(range, &page.rows, page.resume.as_ref(), at);
+    }
+
+    /// Returns the data rows whose value has proved unreadable since the last call.
+    pub(crate) fn take_damaged_values(&mut self) -> Vec<Row> {
+        let names = self.backend.take_damaged_values();
+        // A cached copy would hide the damage from the repair.
+        names.iter().for_each(|name| self.cache.get_mut().remove(name));
+        names.iter().filter_map(Row::decode).collect()
     }
 
     /// Returns a handle to the backend, for the threads that flush, compact and scrub.
@@ -479,18 +524,31 @@ fn check_format(backend: &dyn Backend) -> Result<(LogPosition, Option<u64>, Opti
 
 impl Tree for LsmTree {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        self.get_from_memory(row).unwrap_or_else(|| {
-            self.blocking_reads.update(|reads| reads + 1);
-            self.get_from_library(row.range.kind, &row.encode())
-        })
+        self.get_blocking(row, Detail::Values)
+    }
+
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        self.get_blocking(row, Detail::Metadata)
+    }
+
+    fn scan_metadata(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        if range.kind.is_own() {
+            return self.scan(range, after, bytes_max);
+        }
+        let page = self.cache.borrow().page(&(range, after.cloned(), bytes_max)).map(Ok).unwrap_or_else(|| {
+            self.blocking_reads.update(|reads| reads + u64::from(self.has_tables()));
+            self.snapshot_for(range).scan_metadata(range, after, bytes_max)
+        })?;
+        if after.is_none() {
+            self.on_first_page(range, &page, self.applied);
+        }
+        Ok(page)
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         if !range.kind.is_own() {
-            return self.cache.borrow().page(&(range, after.cloned(), bytes_max)).map(Ok).unwrap_or_else(|| {
-                self.blocking_reads.update(|reads| reads + u64::from(self.has_tables()));
-                self.snapshot().scan(range, after, bytes_max)
-            });
+            self.blocking_reads.update(|reads| reads + u64::from(self.has_tables()));
+            return self.snapshot().scan(range, after, bytes_max);
         }
         let mut piece = Piece::default();
         let from = after.map_or(Bound::Included(Bytes::new()), |after| Bound::Excluded(after.clone()));
@@ -509,6 +567,7 @@ impl Tree for LsmTree {
         let mut expiring = self.expiring;
         for (row, value) in &rows {
             expiring.update(row, value.is_some(), || self.has_expiry_row(row));
+            self.expiry_fronts.get_mut().on_written(row, value.as_ref(), applied);
             self.deletions +=
                 u64::from(value.as_ref().is_none_or(|value| value.record().is_some_and(Record::is_deleted)));
         }

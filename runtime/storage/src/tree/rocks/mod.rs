@@ -17,7 +17,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_node::types::id::LogPosition;
@@ -30,7 +30,7 @@ use super::metadata_backup::MetadataBackup;
 use super::table_index;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::tree::builtin::garbage::GARBAGE_BYTES_MIN;
-use crate::tree::builtin::scrub::{SCRUB_BYTES_PER_SECOND, SCRUB_INTERVAL};
+use crate::tree::scrub_pass::{BYTES_PER_SECOND, ScrubPass};
 use errors::to_fault;
 
 /// The approximate memory of a row in the memtable, beyond its key and value.
@@ -48,13 +48,8 @@ pub(crate) struct Rocks {
     is_read_only: bool,
     is_interrupted: AtomicBool,
     memtable_bytes: AtomicU64,
-    scrub: Mutex<ScrubPass>,
-}
-
-struct ScrubPass {
-    started_at: Instant,
-    /// The key at which it continues, or `None` once it has ended.
-    next_key: Option<Bytes>,
+    /// Its position is the key at which it continues, or `None` once it has ended.
+    scrub: Mutex<ScrubPass<Option<Bytes>>>,
 }
 
 self_cell::self_cell!(
@@ -102,7 +97,7 @@ impl Rocks {
             is_read_only: false,
             is_interrupted: AtomicBool::new(false),
             memtable_bytes: AtomicU64::new(0),
-            scrub: Mutex::new(ScrubPass { started_at: Instant::now(), next_key: Some(Bytes::new()) }),
+            scrub: Mutex::new(ScrubPass::resume(folder, b"QSCRUBR1", Some(Bytes::new()))),
         }
     }
 
@@ -209,17 +204,19 @@ impl Backend for Rocks {
         self.is_interrupted.store(is_interrupted, Relaxed);
     }
 
-    fn scrub(&self) {
+    fn scrub(&self, interval: Duration) {
         let mut pass = self.scrub.lock().unwrap_or_else(PoisonError::into_inner);
-        if pass.next_key.is_none() && pass.started_at.elapsed() >= SCRUB_INTERVAL {
-            *pass = ScrubPass { started_at: Instant::now(), next_key: Some(Bytes::new()) };
+        if pass.position.is_none() {
+            pass.restart_if_due(interval, || Some(Bytes::new()));
         }
-        let Some(from) = pass.next_key.take() else { return };
-        match self.verify(&from, SCRUB_BYTES_PER_SECOND) {
-            Ok(next_key) => pass.next_key = next_key,
-            Err(fault) if fault.kind == FaultKind::Passing => pass.next_key = Some(from),
-            Err(fault) => self.on_corruption(&fault),
+        if let Some(from) = pass.position.take() {
+            match self.verify(&from, BYTES_PER_SECOND) {
+                Ok(next_key) => pass.position = next_key,
+                Err(fault) if fault.kind == FaultKind::Passing => pass.position = Some(from),
+                Err(fault) => self.on_corruption(&fault),
+            }
         }
+        pass.save(self.table_bytes(), &self.alarms);
     }
 
     fn report_corruption(&self, _: [&[u8]; 2], fault: &Fault) {

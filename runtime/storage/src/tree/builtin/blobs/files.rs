@@ -15,23 +15,21 @@ use lsm_tree::SeqNo;
 use quorate_console::debug;
 use quorate_node::types::row::RowKind;
 
-use super::format::{Index, Pointer, read_index};
-use crate::alarms::{Alarm, AlarmKind, Alarms};
+use super::damage::BlobDamage;
+use super::format::{FOLDER, Index, Pointer, path_in, read_index};
+use crate::alarms::{Alarm, Alarms};
 use crate::atomic_file::{self, Magic};
 use crate::log::disk::is_transient;
 use crate::tree::builtin::tables::Tables;
 use crate::tree::fault::{Fault, FaultKind};
-use crate::tree::table_index;
 
-/// The directory of the blob files in that of a tree. The library cleans up `blobs`, and names that start with `v`.
-pub(crate) const FOLDER: &str = "large";
 pub(crate) const LIST: &str = "large.list";
 const LIST_MAGIC: &Magic = b"QVALUES1";
 
 /// See the module documentation.
 pub(crate) struct BlobFiles {
     tree: PathBuf,
-    alarms: Alarms,
+    pub(crate) damage: BlobDamage,
     /// The disk space of each file. A flush adds its file only once its tables are in use.
     files: Mutex<BTreeMap<u64, u64>>,
     disk_bytes: AtomicU64,
@@ -60,7 +58,7 @@ impl BlobFiles {
         let files: BTreeMap<u64, u64> = listed.into_iter().chain(present.map(u64::from)).map(with_bytes).collect();
         Ok(Self {
             tree: tree.to_owned(),
-            alarms: alarms.clone(),
+            damage: BlobDamage::new(tree, alarms),
             disk_bytes: files.values().sum::<u64>().into(),
             next_number: files.keys().last().map_or(0, |last| last + 1).into(),
             files: Mutex::new(files),
@@ -125,15 +123,22 @@ impl BlobFiles {
         let Some(pointer) = Pointer::of_row(key, &stored) else { return Ok(stored) };
         let mut blob = vec![0; pointer.blob_bytes as usize];
         let read = File::open(self.path(pointer.file)).and_then(|file| file.read_exact_at(&mut blob, pointer.offset));
-        read.and_then(|()| pointer.record_of(blob)).map_err(|error| self.report(pointer, error))
+        read.and_then(|()| pointer.record_of(blob)).map_err(|error| self.report(key, pointer, error))
     }
 
-    /// Raises an alarm for a blob that cannot be read, and has the next start repair the tree, unless a retry may help.
-    pub(super) fn report(&self, pointer: Pointer, error: io::Error) -> Fault {
+    /// Like [`Self::resolve`], but prefers a pointer's metadata. Also returns the number of bytes that this leaves out.
+    pub(crate) fn resolve_metadata(&self, key: &[u8], stored: Bytes) -> Result<(Bytes, u64), Fault> {
+        match Pointer::of_row(key, &stored).and_then(|pointer| pointer.metadata(&stored)) {
+            Some(metadata) => Ok(metadata),
+            None => Ok((self.resolve(key, stored)?, 0)),
+        }
+    }
+
+    /// Records a blob that cannot be read, unless a retry may help.
+    pub(super) fn report(&self, key: &[u8], pointer: Pointer, error: io::Error) -> Fault {
         let fault = unreadable(error);
         if fault.kind != FaultKind::Passing {
-            self.alarms.raise(AlarmKind::Damaged, &self.path(pointer.file), Some(pointer.offset), &fault.reason);
-            table_index::mark_corrupt(&self.tree);
+            self.damage.insert(key, pointer, &fault);
         }
         fault
     }
@@ -158,7 +163,7 @@ impl BlobFiles {
             }
         };
         let mut live = LiveBlobs { rows: Vec::new(), end: index.last().map(|(_, extent)| extent.end) };
-        for (key, _) in index {
+        for (key, _) in index.into_iter().filter(|(key, _)| !key.is_empty()) {
             live.rows.extend(pointer_into(number, tables, &key)?.map(|pointer| (key, pointer)));
         }
         Ok(live)
@@ -191,10 +196,6 @@ pub(super) fn pointers(tables: &dyn Tables) -> impl Iterator<Item = lsm_tree::Re
         row.map(|(key, value)| Pointer::of_row(&key, &value).map(|pointer| (Bytes::copy_from_slice(&key), pointer)))
             .transpose()
     })
-}
-
-pub(crate) fn path_in(tree: &Path, number: u64) -> PathBuf {
-    tree.join(FOLDER).join(number.to_string())
 }
 
 fn disk_bytes(path: &Path) -> u64 {

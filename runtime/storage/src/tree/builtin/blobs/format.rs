@@ -3,8 +3,10 @@
 //! ```text
 //! file      blob ... | index | offset of the index u64 | XXH3 of the index u64
 //! blob      an encoded record, or its LZ4 block if that is shorter
-//! index     the key and the length of each blob, in order; postcard
+//! index     the key and the length of each blob, in order; postcard. A stretch of dead blobs may have one entry, without a key.
 //! pointer   0xff | file u64 | offset u64 | length of the blob u32 | length of the record u32 | XXH3 of the blob u64
+//!           | metadata
+//! metadata  the encoded record with empty values. Release 0.3.0 does not write it, and ignores it.
 //! ```
 //!
 //! No record starts with 0xff. A read needs only the pointer; the index spares reclaiming and scrubbing a scan of the tree.
@@ -13,12 +15,18 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_node::types::row::RowKind;
+use quorate_node::types::version::Record;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The directory of the blob files in that of a tree. The library cleans up `blobs`, and names that start with `v`.
+pub(crate) const FOLDER: &str = "large";
 const POINTER_TAG: u8 = 0xff;
+/// The size of a pointer before its metadata.
+const POINTER_BYTES: usize = 33;
 const TRAILER_BYTES: u64 = 16;
 
 /// What a table holds in place of a record.
@@ -29,10 +37,15 @@ pub(crate) struct Pointer {
     pub(super) blob_bytes: u32,
     record_bytes: u32,
     checksum: u64,
+    pub(super) has_metadata: bool,
 }
 
 /// The key of each blob in a file, and its place.
 pub(super) type Index = Vec<(Bytes, Range<u64>)>;
+
+pub(crate) fn path_in(tree: &Path, number: u64) -> PathBuf {
+    tree.join(FOLDER).join(number.to_string())
+}
 
 /// Returns whether the row with this encoded key may be kept in a blob file.
 pub(super) fn is_data_row(key: &[u8]) -> bool {
@@ -47,7 +60,14 @@ pub(super) fn to_blob(record: &Bytes, may_compress: bool) -> Bytes {
 
 impl Pointer {
     pub(super) fn new(file: u64, offset: u64, blob: &[u8], record: &[u8]) -> Self {
-        Self { file, offset, blob_bytes: blob.len() as u32, record_bytes: record.len() as u32, checksum: xxh3_64(blob) }
+        Self {
+            file,
+            offset,
+            blob_bytes: blob.len() as u32,
+            record_bytes: record.len() as u32,
+            checksum: xxh3_64(blob),
+            has_metadata: true,
+        }
     }
 
     /// Returns `None` if the row holds its value itself.
@@ -59,16 +79,27 @@ impl Pointer {
             blob_bytes: fields.try_get_u32_le().ok()?,
             record_bytes: fields.try_get_u32_le().ok()?,
             checksum: fields.try_get_u64_le().ok()?,
+            has_metadata: !fields.is_empty(),
         })
     }
 
-    pub(super) fn encode(self) -> Bytes {
+    /// Returns the metadata in the row that this pointer was read from, and the number of bytes that it leaves out.
+    pub(super) fn metadata(self, row: &Bytes) -> Option<(Bytes, u64)> {
+        let metadata = self.has_metadata.then(|| row.slice(POINTER_BYTES..))?;
+        let omitted_bytes = u64::from(self.record_bytes).checked_sub(metadata.len() as u64)?;
+        Some((metadata, omitted_bytes))
+    }
+
+    /// Encodes the pointer to this encoded record.
+    pub(super) fn encode(self, record: Bytes) -> Bytes {
         let mut out = vec![POINTER_TAG];
         out.put_u64_le(self.file);
         out.put_u64_le(self.offset);
         out.put_u32_le(self.blob_bytes);
         out.put_u32_le(self.record_bytes);
         out.put_u64_le(self.checksum);
+        // An invalid record gets no metadata, so that its reads fail as they do without a blob.
+        out.put(Record::decode(record).map(|record| record.with_empty_values().encode()).unwrap_or_default());
         out.into()
     }
 

@@ -3,6 +3,9 @@
 //! A blob is dead once the flushed tables no longer point to it, which no crash undoes. It is freed when the reads that
 //! may have seen the pointer have ended. Nothing is copied, so this needs no free space and writes no row.
 //!
+//! The index of a file shrinks with its blobs: a shorter one is appended, and the old one is freed like a dead blob. A crash
+//! in between leaves the file without a readable index, which loses nothing, and the next pass appends another.
+//!
 //! A sample estimates the garbage. If there is enough, a *pass* looks up every blob, a few files per step.
 //!
 //! State: the progress of the pass, and the earlier readers. A restart loses nothing but that progress.
@@ -10,7 +13,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::{Arc, Weak};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -19,7 +22,7 @@ use bytes::Bytes;
 use quorate_console::debug;
 
 use super::files::{BlobFiles, LiveBlobs, pointer_into};
-use super::format::{Index, read_index};
+use super::format::{Index, encode_index, read_index};
 use super::holes;
 use crate::tree::backend::Progress;
 use crate::tree::builtin::gradual_deletion::{READER_WAIT, STEP_BYTES};
@@ -107,14 +110,18 @@ impl BlobReclaimer {
 
     /// Frees the dead blobs of a file. Returns whether that gained space, or `None` if a read may still need them.
     pub(crate) fn reclaim_file(&mut self, number: u64) -> lsm_tree::Result<Option<bool>> {
-        let live = self.files.live_blobs(number, &*self.tables)?;
+        let mut live = self.files.live_blobs(number, &*self.tables)?;
         if !self.wait_for_readers() {
             return Ok(None);
         }
         let path = self.files.path(number);
         let blocks = || fs::metadata(&path).map_or(0, |metadata| metadata.blocks());
         let before = blocks();
-        let mut freed = File::options().write(true).open(&path).and_then(|file| free_dead_blobs(&file, &live));
+        let mut freed = File::options().write(true).open(&path).and_then(|file| {
+            // This comes first, because the new index needs space.
+            free_dead_blobs(&file, &live)?;
+            if shrink_index(&file, &mut live)? { free_dead_blobs(&file, &live) } else { Ok(()) }
+        });
         if live.rows.is_empty() {
             self.files.forget(number);
             freed = fs::remove_file(&path);
@@ -163,6 +170,39 @@ impl SampledFile {
         let first = self.index.partition_point(|(_, extent)| extent.end <= start);
         can_be_freed.then(|| &self.index[first..self.index.partition_point(|(_, extent)| extent.start < end)])
     }
+}
+
+/// Appends an index of the live blobs if that is much shorter than the file's, or the file has none. Returns whether it has.
+fn shrink_index(file: &File, live: &mut LiveBlobs) -> io::Result<bool> {
+    let metadata = file.metadata()?;
+    let size = metadata.len();
+    let Some(index) = index_of(live, size).filter(|_| metadata.nlink() == 1 && !live.rows.is_empty()) else {
+        return Ok(false);
+    };
+    if live.end.is_some_and(|end| size.saturating_sub(end) < 2 * (index.len() as u64 + metadata.blksize())) {
+        return Ok(false);
+    }
+
+    if let Err(error) = file.write_all_at(&index, size) {
+        return file.set_len(size).and(Err(error));
+    }
+    file.sync_all()?;
+    live.end = Some(size);
+    Ok(true)
+}
+
+/// Encodes an index that starts at offset `end`. Returns `None` if a blob lies beyond that, or a gap has no valid length.
+fn index_of(live: &LiveBlobs, end: u64) -> Option<Vec<u8>> {
+    let gap = |from: u64, to: u64| Some((Bytes::new(), u32::try_from(to.checked_sub(from)?).ok()?));
+    let mut entries = Vec::new();
+    let mut offset = 0;
+    for (key, pointer) in &live.rows {
+        entries.extend([gap(offset, pointer.offset)?, (key.clone(), pointer.blob_bytes)]);
+        offset = pointer.extent().end;
+    }
+    entries.push(gap(offset, end)?);
+    entries.retain(|(_, bytes)| *bytes > 0);
+    Some(encode_index(&entries))
 }
 
 /// Frees the blocks between the live blobs, in steps, because WAL syncs can wait for each.

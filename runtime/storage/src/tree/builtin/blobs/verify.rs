@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::files::{BlobFiles, path_in, pointer_into, pointers, unreadable};
-use super::format::Pointer;
+use super::files::{BlobFiles, pointer_into, pointers, unreadable};
+use super::format::{Pointer, path_in};
 use crate::tree::builtin::direct_io;
 use crate::tree::builtin::tables::Tables;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
@@ -16,7 +16,8 @@ use crate::tree::fault::{Fault, FaultKind, catch_faults};
 pub(crate) struct BlobScrub {
     files: Arc<BlobFiles>,
     tables: Arc<dyn Tables>,
-    pending_files: Vec<u64>,
+    /// The file being verified.
+    current: u64,
     /// The remaining blobs of one file, last first.
     pending_blobs: Vec<(Bytes, Pointer)>,
 }
@@ -30,17 +31,18 @@ pub(crate) struct DamagedBlob {
 
 impl BlobScrub {
     pub(crate) fn new(files: Arc<BlobFiles>, tables: Arc<dyn Tables>) -> Self {
-        Self { files, tables, pending_files: Vec::new(), pending_blobs: Vec::new() }
+        Self { files, tables, current: 0, pending_blobs: Vec::new() }
     }
 
-    pub(crate) fn begin_pass(&mut self) {
-        self.pending_files = self.files.list().into_iter().map(|(number, _)| number).collect();
+    /// Returns the numbers of the files, in order.
+    pub(crate) fn files(&self) -> Vec<u64> {
+        self.files.list().into_iter().map(|(number, _)| number).collect()
     }
 
-    /// Verifies about `bytes`. Returns false if the pass is complete.
-    pub(crate) fn step(&mut self, mut bytes: usize) -> bool {
-        if self.pending_blobs.is_empty() {
-            let Some(number) = self.pending_files.pop() else { return false };
+    /// Verifies about `bytes` of a file, from where the last step ended. Returns whether the file is complete.
+    pub(crate) fn step(&mut self, number: u64, mut bytes: usize) -> bool {
+        if std::mem::replace(&mut self.current, number) != number || self.pending_blobs.is_empty() {
+            self.pending_blobs.clear();
             // The scrub of the tables reports those that cannot be read.
             let Ok(live) = catch_faults(|| self.files.live_blobs(number, &*self.tables)) else { return true };
             if live.rows.is_empty() && self.files.path(number).try_exists().is_ok_and(|exists| !exists) {
@@ -56,11 +58,10 @@ impl BlobScrub {
             if let Err(error) = verify(&self.files.path(pointer.file), pointer)
                 && catch_faults(|| pointer_into(pointer.file, &*self.tables, &key)) == Ok(Some(pointer))
             {
-                self.files.report(pointer, error);
-                self.pending_blobs.clear();
+                self.files.report(&key, pointer, error);
             }
         }
-        true
+        self.pending_blobs.is_empty()
     }
 }
 

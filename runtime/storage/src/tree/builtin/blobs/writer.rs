@@ -61,7 +61,7 @@ impl<'a> BlobWriter<'a> {
             open.file.sync_data()?;
             open.synced_bytes = open.written_bytes;
         }
-        Ok(pointer.encode())
+        Ok(pointer.encode(value))
     }
 
     /// Makes the file durable under its name.

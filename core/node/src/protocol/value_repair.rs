@@ -1,0 +1,210 @@
+//! Value repair: replaces a damaged value with the copy of another replica, while the node keeps serving.
+//!
+//! The host reports a key whose value is unreadable, but whose metadata is intact. The node asks one in-sync replica after
+//! another for that row, as a scan does, and merges the first record that has the missing values. The metadata says which
+//! versions those are, so the replica never goes back, and needs no rebuild.
+//!
+//! An attempt belongs to one epoch of its partition, as tombstone GC requires of an old value. A chain member takes only
+//! the version that it has, because it must apply later ones in the order of the chain.
+//!
+//! State: the damaged keys, and the one attempt in progress. After a restart the host reports the keys again.
+
+use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
+use crate::io::message::{Body, ChainId, Sender};
+use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
+use crate::protocol::chain::Chain;
+use crate::state::context::Context;
+use crate::state::round_trips::remote_transfer_time;
+use crate::types::config::Config;
+use crate::types::coverage::sometimes;
+use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
+use crate::types::row::{Row, RowValue};
+use crate::types::time::Instant;
+use crate::types::version::Record;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// Distinguishes the ids of these requests from those of clients' scans.
+const REQUEST_SLOT: u32 = 1;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ValueRepair {
+    /// The keys of `NodeState::damaged_values`, except that of the attempt, by the time of their next attempt.
+    waiting: BTreeSet<(Instant, PartitionRef, Key)>,
+    attempt: Option<(Attempt, Stage)>,
+    request_counter: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Attempt {
+    partition: PartitionRef,
+    key: Key,
+    epoch: Epoch,
+    /// The replicas that have not been asked, nearest last.
+    sources: Vec<NodeId>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Stage {
+    /// Reading the value, which may have been overwritten since the report.
+    Verifying(StoreToken),
+    Asking {
+        id: RequestId,
+        deadline: Instant,
+    },
+    /// Reading the local metadata, to compare it with a replica's record.
+    Comparing(StoreToken, Record),
+    Storing(StoreToken),
+}
+
+impl ValueRepair {
+    pub(crate) fn on_damaged(&mut self, cx: &mut Context<'_>, partition: PartitionRef, key: Key) {
+        let is_known = cx.shared.cluster.has_partition(partition.group, partition.id);
+        if is_known && cx.shared.damaged_values.insert((partition, key.clone())) {
+            self.waiting.insert((cx.instant(), partition, key));
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match &self.attempt {
+            Some((_, Stage::Asking { deadline, .. })) => Some(*deadline),
+            Some((_, Stage::Verifying(_) | Stage::Comparing(..) | Stage::Storing(_))) => None,
+            None => self.waiting.first().map(|(at, ..)| *at),
+        }
+    }
+
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) {
+        if self.deadline().is_none_or(|at| at > cx.instant()) {
+            return;
+        }
+        if let Some((attempt, _)) = self.attempt.take() {
+            return self.ask_next(cx, attempt, is_serving);
+        }
+
+        let (_, partition, key) = self.waiting.pop_first().expect("the deadline is that of a waiting key");
+        let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
+        let in_sync = replicas.old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
+        let mut sources: Vec<NodeId> =
+            in_sync.filter(|node| *node != cx.shared.me && cx.shared.reachability.is_reachable(*node)).collect();
+        sources.sort_by_key(|node| cx.shared.is_in_region(*node));
+
+        let attempt = Attempt { partition, key, epoch: replicas.epoch, sources };
+        if !is_serving {
+            return self.retry_later(cx, attempt);
+        }
+        let token = attempt.submit(cx, StoreOp::Read { row: attempt.row() });
+        self.attempt = Some((attempt, Stage::Verifying(token)));
+    }
+
+    pub(crate) fn is_own_request(id: RequestId) -> bool {
+        id.slot == REQUEST_SLOT
+    }
+
+    pub(crate) fn on_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        reply_to: RequestId,
+        reply: RowsReply,
+        is_serving: bool,
+    ) {
+        let awaited = self.attempt.take_if(|(_, stage)| matches!(stage, Stage::Asking { id, .. } if *id == reply_to));
+        // A late reply needs no action: another replica has been asked.
+        let Some((attempt, _)) = awaited else { return };
+        let RowsReply::Rows(_, Rows { rows, last }) = reply else { return self.ask_next(cx, attempt, is_serving) };
+
+        // A scan can begin shortly before its prefix.
+        if is_serving && last.as_ref().is_some_and(|last| *last < attempt.key) {
+            return self.ask(cx, attempt, from, last);
+        }
+
+        let found =
+            rows.into_iter().find(|(key, _)| key == attempt.key.bytes()).and_then(|(_, record)| Record::decode(record));
+        let Some(record) = found else { return self.ask_next(cx, attempt, is_serving) };
+        let token = attempt.submit(cx, StoreOp::ReadMetadata { row: attempt.row() });
+        self.attempt = Some((attempt, Stage::Comparing(token, record)));
+    }
+
+    pub(crate) fn awaits(&self, token: StoreToken) -> bool {
+        matches!(self.attempt, Some((_, Stage::Verifying(issued) | Stage::Comparing(issued, _) | Stage::Storing(issued))) if issued == token)
+    }
+
+    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, chain: &Chain, outcome: StoreOutcome, is_serving: bool) {
+        let (attempt, stage) = self.attempt.take().expect("an attempt lasts until its storage operation completes");
+        match (stage, outcome) {
+            (Stage::Verifying(_), StoreOutcome::Found { .. }) => {
+                cx.shared.damaged_values.remove(&(attempt.partition, attempt.key));
+            }
+            (Stage::Storing(_), StoreOutcome::Applied { .. }) => {
+                sometimes!(cx, "value repair: a damaged value is replaced");
+                // The row may have changed since the comparison, so only a read ends the repair.
+                self.waiting.insert((Instant::ZERO, attempt.partition, attempt.key));
+            }
+            _ if !is_serving || !attempt.may_write(cx, chain) => self.retry_later(cx, attempt),
+            (Stage::Verifying(_), StoreOutcome::Failed { .. }) => self.ask_next(cx, attempt, is_serving),
+            (Stage::Comparing(_, remote), StoreOutcome::Found { value: Some(RowValue::Record(local)) }) => {
+                let is_chain = cx.shared.cluster.is_chain(attempt.partition.group);
+                let wanted = if is_chain { local } else { local.join(remote.clone()) };
+                let Some(record) = wanted.with_values_of(&remote) else {
+                    return self.ask_next(cx, attempt, is_serving);
+                };
+
+                let token = attempt.submit(cx, StoreOp::step(Step::Merge { row: attempt.row(), record }));
+                self.attempt = Some((attempt, Stage::Storing(token)));
+            }
+            (Stage::Comparing(..), StoreOutcome::Found { .. })
+            | (Stage::Comparing(..) | Stage::Storing(_), StoreOutcome::Failed { .. }) => self.retry_later(cx, attempt),
+            (stage, outcome) => unreachable!("{stage:?} cannot have the outcome {outcome:?}"),
+        }
+    }
+
+    fn ask_next(&mut self, cx: &mut Context<'_>, mut attempt: Attempt, is_serving: bool) {
+        match attempt.sources.pop().filter(|_| is_serving) {
+            Some(source) => self.ask(cx, attempt, source, None),
+            None => self.retry_later(cx, attempt),
+        }
+    }
+
+    fn ask(&mut self, cx: &mut Context<'_>, attempt: Attempt, source: NodeId, after: Option<Key>) {
+        self.request_counter += 1;
+        let Sender { incarnation, boot, .. } = cx.shared.sender;
+        let id = RequestId { incarnation, boot, counter: self.request_counter, slot: REQUEST_SLOT };
+        let mut within = cx.link(source).timeout();
+        if !cx.shared.is_in_region(source) {
+            within = within + remote_transfer_time(Config::VALUE_BYTES_LIMIT);
+        }
+
+        let of = ChainId { group: attempt.partition.group, partition: attempt.partition.id, epoch: attempt.epoch };
+        let selection = Selection { after, prefix: attempt.key.bytes().clone(), limit: 1, has_values: true };
+        cx.send(source, Body::Scan(ScanMessage::Request(RowsRequest { id, of, within, selection })));
+        self.attempt = Some((attempt, Stage::Asking { id, deadline: cx.instant() + within }));
+    }
+
+    /// Queues a key behind all others, so that the values without an intact copy cost one attempt per resend interval.
+    fn retry_later(&mut self, cx: &Context<'_>, Attempt { partition, key, .. }: Attempt) {
+        let last = self.waiting.last().map_or(Instant::ZERO, |(at, ..)| *at);
+        self.waiting.insert((last.max(cx.instant()) + cx.shared.config.resend_interval, partition, key));
+    }
+}
+
+impl Attempt {
+    fn row(&self) -> Row {
+        Row::data(self.partition.group, self.partition.id, self.key.clone())
+    }
+
+    fn submit(&self, cx: &mut Context<'_>, op: StoreOp) -> StoreToken {
+        let is_chain = cx.shared.cluster.is_chain(self.partition.group);
+        cx.store(if is_chain { Owner::ChainValueRepair } else { Owner::ValueRepair }, op)
+    }
+
+    /// Returns whether the epoch is unchanged, and the local replica is in use. Other rows may be being deleted.
+    fn may_write(&self, cx: &Context<'_>, chain: &Chain) -> bool {
+        let replicas = cx.shared.cluster.replicas(self.partition.group, self.partition.id);
+        let is_in_use = match cx.shared.cluster.is_chain(self.partition.group) {
+            true => chain.progress(cx, self.partition).is_some(),
+            false => replicas.replica_on(cx.shared.me).is_some() && cx.is_screened(self.partition),
+        };
+        replicas.epoch == self.epoch && is_in_use
+    }
+}
