@@ -20,7 +20,7 @@ from .load import Load, repeating
 from .node import Node
 from .packages import use_npm_packages, use_packages
 from .resp import Client, ErrorReply
-from .servers import Demo, redis_server
+from .servers import Demo, kvrocks_server, redis_server
 from .supervisor import supervise
 
 supervise()

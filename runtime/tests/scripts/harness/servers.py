@@ -1,4 +1,4 @@
-"""Servers that need no configuration files: `quorate demo` and Redis. Each stops when its `with` block ends."""
+"""Servers without configuration files: `quorate demo`, Redis and Kvrocks. Each stops when its `with` block ends."""
 
 import contextlib
 import re
@@ -11,6 +11,7 @@ from pathlib import Path
 from .checks import TIMEOUT_SECONDS, expect, wait_until
 from .commands import require, spawn
 from .network import Address, Endpoint, reserve
+from .resp import Client
 
 
 class Demo:
@@ -64,3 +65,22 @@ def redis_server(*flags: str) -> Iterator[tuple[int, int]]:
         wait_until("Redis is ready", lambda: server.poll() is not None or "Ready to accept" in log.read_text())
         expect(server.poll() is None, f"redis-server did not start:\n{log.read_text()}")
         yield port, server.pid
+
+
+@contextlib.contextmanager
+def kvrocks_server(binary: str | Path, *flags: object) -> Iterator[tuple[Address, int, Path]]:
+    """Yields the address, the process id and the directory of an empty Kvrocks."""
+
+    def is_ready() -> bool:
+        expect(server.poll() is None, f"Kvrocks did not start:\n{log.read_text()}")
+        with Client(address) as client:
+            return client.call("PING") == "PONG"
+
+    with contextlib.ExitStack() as stack:
+        folder, address = stack.enter_context(tempfile.TemporaryDirectory()), reserve(stack)
+        command = [binary, "--bind", address.host, "--port", address.port, "--dir", folder, *flags]
+        with open(log := Path(folder, "log"), "w") as output:
+            server = stack.enter_context(spawn(*command, stdout=output))
+        stack.callback(server.kill)
+        wait_until("Kvrocks is ready", is_ready)
+        yield address, server.pid, Path(folder)
