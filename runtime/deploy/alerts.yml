@@ -58,6 +58,22 @@ groups:
           summary: "{{ $labels.instance }} has a disk alarm: {{ $labels.kind }}"
           description: See /readyz?verbose on its admin port for the affected file, the impact and the next step.
 
+      - alert: QuorateGcBehind
+        expr: quorate_gc_lag_seconds > 3600
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tombstone GC on {{ $labels.instance }} is over an hour behind"
+          description: Deleted keys keep their tombstones. If `quorate cluster status` names a member that GC waits for, start or replace it. Otherwise delete more slowly, or add nodes.
+
+      - alert: QuorateExpiryBehind
+        expr: quorate_expiry_lag_seconds > 600
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} removes expired values over ten minutes late"
+          description: Reads do not return them, but they take disk space. Write fewer values with a TTL, or add nodes.
+
       - alert: QuorateDiskLow
         expr: quorate_disk_bytes{kind="free"} / on (job, instance) quorate_disk_bytes{kind="total"} < 0.1
         for: 10m

@@ -308,7 +308,7 @@ sections! {
         hints_age: Span = Span::millis(3 * 3_600_000), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
         /// Maximum share of its time that this node spends on data streamed to it, on deleting partitions that have
         /// moved away, and on a backlog of tombstones. With a larger share each ends sooner, but client latency is higher
-        /// meanwhile; `1%` to `100%`.
+        /// meanwhile. It does not limit streams to an idle node, or GC that is behind; `1%` to `100%`.
         refill: Share = Share(25), Share(1)..=Share(100);
         /// Maximum bytes per second that this node pulls for rebuilds and partition moves; 0 means no limit.
         rebuild_rate: Size = Size(0);

@@ -347,11 +347,11 @@ mod tests {
         let row = Row::data(GroupId(0), PartitionId(0), Key::new("k".into()).unwrap());
         let token = |number| StoreToken { owner: Owner::Host, number };
         let mut queue = Queue::default();
-        assert!(queue.add_read(token(1), &row) && !queue.add_read(token(2), &row));
+        assert!(queue.add_read(token(1), &row, Detail::Values) && !queue.add_read(token(2), &row, Detail::Values));
         queue.prefetches.push_back(Job::Prefetch(Vec::new()));
         assert!(matches!(queue.take(), Some(Job::Prefetch(_))));
-        assert!(matches!(queue.take(), Some(Job::Read(tokens, _)) if tokens == [token(1), token(2)]));
-        assert!(queue.take().is_none() && queue.add_read(token(3), &row));
+        assert!(matches!(queue.take(), Some(Job::Read(tokens, _, _)) if tokens == [token(1), token(2)]));
+        assert!(queue.take().is_none() && queue.add_read(token(3), &row, Detail::Values));
     }
 
     #[test]
@@ -361,10 +361,10 @@ mod tests {
         let token = |number| StoreToken { owner: Owner::Host, number };
         let mut queue = Queue::default();
         for (number, row) in [(1, &first), (2, &first), (3, &second)] {
-            queue.add_read(token(number), row);
+            queue.add_read(token(number), row, Detail::Values);
         }
         assert_eq!(queue.remove_reads(&[token(1), token(3)].into()), [(second, vec![token(3)])]);
-        assert!(matches!(queue.take(), Some(Job::Read(tokens, _)) if tokens == [token(1), token(2)]));
+        assert!(matches!(queue.take(), Some(Job::Read(tokens, _, _)) if tokens == [token(1), token(2)]));
         assert!(queue.take().is_none());
     }
 }

@@ -182,7 +182,7 @@ fn open_with_repair<D: Disk>(
     open_without_repair(engine, disk, folder, options, alarms).map(|(_, store, opened)| (store, opened))
 }
 
-fn open_tree(
+pub(crate) fn open_tree(
     engine: DiskEngine,
     folder: &Path,
     options: &DiskOptions,

@@ -20,7 +20,8 @@ use crate::directory::read_only::TreeView;
 use crate::tests::TestStore;
 use crate::tree::backend::{CompactionJob, Progress};
 use crate::tree::builtin::MemtableKind;
-use crate::tree::lsm::{LsmOptions, LsmTree};
+use crate::tree::lsm::{LsmOptions, LsmTree, ScanDetail};
+use crate::tree::table_index;
 
 const KEYS: u64 = 100;
 const VALUE_BYTES: u64 = 40_000;
@@ -177,7 +178,7 @@ fn space_of_dead_blobs_returns_after_a_flush_without_free_space() {
     tree.flush();
     tree.reclaim();
     assert_eq!((blob_files(tree.folder.path()), tree.tree.table_bytes()), (vec![], tree.tree.inner().disk_space()));
-    tree.tree.backend().scrub();
+    tree.tree.backend().scrub(Duration::ZERO);
     assert_eq!(tree.alarms.active(), []);
 }
 
@@ -212,7 +213,7 @@ fn few_dead_blobs_beside_large_tables_cause_no_flush() {
 fn open_scan_keeps_its_blobs() {
     let mut tree = ManualTree::filled();
     let snapshot = tree.tree.snapshot();
-    let cursor = snapshot.open(range(0), None);
+    let cursor = snapshot.open(range(0), None, ScanDetail::Values);
     tree.write((0..KEYS).map(|key| (key, None)));
     tree.flush();
     assert_eq!([RECLAIM; 2].map(|job| tree.step(job)), [Progress::Postponed; 2]);
@@ -244,7 +245,7 @@ fn damaged_index_loses_no_value_and_its_file_is_still_freed() {
     tree.write((0..KEYS).filter(|key| *key != 80).map(|key| (key, None)));
     tree.flush();
     tree.reclaim();
-    tree.tree.backend().scrub();
+    tree.tree.backend().scrub(Duration::ZERO);
     assert!(tree.bytes() < 2 * VALUE_BYTES && tree.get(80) == Some(record(80, 1)));
     assert_eq!(tree.alarms.active(), []);
 }
@@ -313,7 +314,7 @@ fn write_off_everything(rig: &mut TestStore) {
 
 #[test]
 #[ignore = "slow"]
-fn scrub_finds_damaged_blobs_and_a_restart_gives_up_only_their_keys() {
+fn restart_gives_up_only_the_keys_of_blobs_that_stay_damaged() {
     let corruptions: [fn(&Path); 4] = [
         |file| flip(file, 100),
         |file| fs::remove_file(file).unwrap(),
@@ -330,6 +331,7 @@ fn scrub_finds_damaged_blobs_and_a_restart_gives_up_only_their_keys() {
         assert!((1..KEYS / 4).contains(&(lost.len() as u64)) && (number > 0 || lost.len() == 1), "{number}: {lost:?}");
         assert_eq!(rig.alarms.active().iter().map(|alarm| &alarm.path).collect::<Vec<_>>(), [file], "{number}");
         drop(rig);
+        table_index::mark_corrupt(&folder.path().join("tree"));
         let mut rig = open_store(folder.path());
         assert_eq!(failing_keys(&mut rig, |_| Some(1)), lost, "{number}");
         write_off_everything(&mut rig);
@@ -381,4 +383,89 @@ fn idle_store_frees_overwritten_blobs() {
     write_and_flush(&mut rig, 0..KEYS / 2, 3);
     poll_until(&mut rig, "the space has returned", |_| blob_bytes(folder.path()) < before * 9 / 8);
     assert_eq!(failing_keys(&mut rig, |key| Some(if key < KEYS / 2 { 3 } else { 2 })), []);
+}
+
+#[test]
+fn damaged_values_are_reported_and_a_merge_replaces_them_without_a_restart() {
+    let folder = filled_replica();
+    fs::remove_file(&blob_files(folder.path())[1]).unwrap();
+    let mut rig = open_store(folder.path());
+    let damaged = failing_keys(&mut rig, |_| Some(1));
+    assert!(damaged.len() >= 2 && rig.alarms.has(AlarmKind::Damaged));
+    assert_eq!(rig.store.take_damaged_values(), Vec::from_iter(damaged.iter().copied().map(row)));
+
+    // An older version changes nothing. The same one restores the value, and a newer one supersedes it.
+    apply(&mut rig, [Step::Merge { row: row(damaged[0]), record: record(damaged[0], 0) }]);
+    assert_eq!(failing_keys(&mut rig, |_| Some(1)), damaged);
+    let round = |key| if key == damaged[0] { 2 } else { 1 };
+    damaged.iter().for_each(|&key| apply(&mut rig, [Step::Merge { row: row(key), record: record(key, round(key)) }]));
+    poll_until(&mut rig, "the alarm is cleared", |rig| !rig.alarms.has(AlarmKind::Damaged));
+    assert!(!table_index::is_marked_corrupt(&folder.path().join("tree")));
+
+    drop(rig);
+    assert_eq!(failing_keys(&mut open_store(folder.path()), |key| Some(round(key))), []);
+}
+
+#[test]
+fn metadata_needs_no_blob_and_the_page_of_a_step_ends_where_it_would_with_values() {
+    let tree = ManualTree::filled();
+    let bytes_max = 3 * VALUE_BYTES as u32;
+    let whole = tree.tree.scan(range(0), None, bytes_max).unwrap();
+    blob_files(tree.folder.path()).iter().for_each(|file| fs::remove_file(file).unwrap());
+
+    assert_eq!(tree.tree.get_metadata(&row(0)), Ok(Some(RowValue::Record(record_of(1, Vec::new())))));
+    assert_eq!(tree.tree.scan_metadata(range(0), None, bytes_max).unwrap().resume, whole.resume);
+    let snapshot = tree.tree.snapshot();
+    assert_eq!(
+        snapshot.read_page(snapshot.open(range(0), None, ScanDetail::Metadata), bytes_max).unwrap().rows.len(),
+        10
+    );
+    assert_eq!(tree.alarms.active(), []);
+    assert_eq!(tree.tree.get(&row(0)), Err(StoreError::Corrupt));
+}
+
+#[test]
+fn read_of_metadata_leaves_no_empty_value_in_a_cache() {
+    let folder = filled_replica();
+    let mut rig = open_store(folder.path());
+    (0..KEYS).for_each(|key| drop(rig.submit(StoreOp::ReadMetadata { row: row(key) })));
+    apply(&mut rig, [Step::Merge { row: row(0), record: record(0, 0) }]);
+    assert_eq!(failing_keys(&mut rig, |_| Some(1)), []);
+}
+
+#[test]
+fn pointer_without_metadata_is_resolved_and_its_damage_is_left_to_a_restart() {
+    let mut tree = ManualTree::filled();
+    let pointer = tree.tree.inner().get(row(0).encode(), SeqNo::MAX).unwrap().unwrap();
+    let released = (row(0).encode(), Some(pointer[..33].to_vec().into()));
+    tree.tree.backend().write(&mut [released].into_iter(), tree.tree.cut().unwrap()).unwrap();
+    tree.flush();
+    assert_eq!(tree.tree.get_metadata(&row(0)), Ok(Some(RowValue::Record(record(0, 1)))));
+
+    flip(&blob_files(tree.folder.path())[0], 100);
+    assert_eq!(tree.tree.get_metadata(&row(0)), Err(StoreError::Corrupt));
+    assert!(
+        tree.tree.take_damaged_values().is_empty() && table_index::is_marked_corrupt(&tree.folder.path().join("tree"))
+    );
+}
+
+#[test]
+fn index_of_a_file_shrinks_with_its_blobs() {
+    let long_row = |key: u64| range(0).row(format!("{key:02000}").into());
+    let mut tree = ManualTree::open(tempfile::tempdir().unwrap());
+    tree.tree.backend().allow_blob_files();
+    for (applied, is_deleted) in [(1, false), (2, true)] {
+        let keys = (0..KEYS).filter(|key| !is_deleted || *key != 50);
+        let rows = keys.map(|key| (long_row(key), (!is_deleted).then(|| RowValue::Record(record(key, 1))))).collect();
+        tree.tree.apply(TreeBatch { rows, applied: LogPosition(applied), keys_more: 0 }).unwrap();
+        tree.flush();
+    }
+
+    tree.reclaim();
+    assert!(tree.bytes() < 2 * VALUE_BYTES, "{} bytes", tree.bytes());
+    let mut tree = tree.reopen();
+    assert_eq!(tree.tree.get(&long_row(50)), Ok(Some(RowValue::Record(record(50, 1)))));
+    flip(&blob_files(tree.folder.path())[0], 50 * VALUE_BYTES + VALUE_BYTES / 2);
+    tree.tree.backend().scrub(Duration::ZERO);
+    assert_eq!(tree.tree.take_damaged_values(), [long_row(50)]);
 }

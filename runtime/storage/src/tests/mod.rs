@@ -7,11 +7,13 @@ mod blobs;
 mod conformance;
 mod corruption;
 mod disk_full;
+mod expiry_index;
 mod read_pool;
 mod reclaim;
 mod replay;
 #[cfg(feature = "rocksdb")]
 mod rocks;
+mod scrub;
 mod small_files;
 
 use super::*;
@@ -160,6 +162,18 @@ impl TestStore {
             std::thread::sleep(Duration::from_micros(100));
         }
     }
+}
+
+/// Opens a tree without a store, whose background work the test runs itself.
+fn open_tree(engine: DiskEngine, folder: &Path, alarms: &Alarms) -> crate::LsmTree {
+    let options = DiskOptions {
+        log: wal::Options::default(),
+        tree: LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: false },
+        memtable_bytes: 64 << 20,
+        log_bytes_max: u64::MAX,
+        full_percent: 100,
+    };
+    crate::repair::recovery::open_tree(engine, &folder.join("tree"), &options, alarms).unwrap()
 }
 
 pub(super) fn row(name: u64) -> Row {

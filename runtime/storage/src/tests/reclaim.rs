@@ -1,5 +1,6 @@
-//! Tests that the space of deleted rows returns, and that reclaiming it changes no read.
+//! Tests that the space of deleted and overwritten rows returns, and that reclaiming it changes no read.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -134,17 +135,25 @@ struct ManualTree {
 }
 
 impl ManualTree {
+    fn open(folder: TempDir) -> Self {
+        let alarms = Alarms::default();
+        let options = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
+        let tree = LsmTree::open_builtin(&folder.path().join("tree"), &options, MemtableKind::Own, &alarms).unwrap();
+        Self { tree, alarms, folder }
+    }
+
+    fn reopen(self) -> Self {
+        drop(self.tree);
+        Self::open(self.folder)
+    }
+
     /// Creates a tree with `KEYS` values in tables of about `table_bytes`.
     fn filled(table_bytes: u64) -> Self {
-        let (folder, alarms) = (tempfile::tempdir().unwrap(), Alarms::default());
-        let options = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
-        let path = folder.path().join("tree");
-        let tree = LsmTree::open_builtin(&path, &options, MemtableKind::Own, &alarms).unwrap();
-        let mut filled = Self { tree, alarms, folder };
+        let mut filled = Self::open(tempfile::tempdir().unwrap());
         filled.write(0..KEYS, Some(400));
         filled.flush();
         filled.tree.inner().major_compact(table_bytes, SeqNo::MAX).unwrap();
-        filled
+        filled.reopen()
     }
 
     fn write(&mut self, keys: impl Iterator<Item = u64>, bytes: Option<u64>) {
@@ -191,9 +200,123 @@ fn reads_and_writes_do_not_wait_while_the_library_installs_tables() {
 }
 
 #[test]
-fn overwrites_and_few_deletions_cause_no_work() {
+fn overwritten_rows_are_freed_once_they_are_flushed() {
     let mut tree = ManualTree::filled(u64::MAX);
+    let before = tree.bytes();
     tree.write(0..KEYS, Some(400));
+    assert_eq!(tree.step(SURVEY), Progress::Unchanged);
+
+    tree.flush();
+    assert_eq!(
+        [SURVEY, RECLAIM, RECLAIM].map(|job| tree.step(job)),
+        [Progress::FlushedGarbageFound, Progress::Changed, Progress::Unchanged]
+    );
+    assert!(tree.bytes() < before * 11 / 10);
+    assert_eq!(tree.missing_keys(), []);
+}
+
+#[test]
+fn scattered_deletions_need_the_space_of_one_table() {
+    let mut tree = ManualTree::filled(128 << 10);
+    let before = tree.bytes();
+    let deleted = (0..KEYS).filter(|key| xxh3_64(&key.to_le_bytes()).is_multiple_of(2));
+    tree.write(deleted.clone(), None);
+    tree.flush();
+
+    while tree.step(CompactionJob::Reclaim { spare_bytes: 128 << 10 }) == Progress::Changed {}
+    assert!(tree.bytes() < before * 65 / 100, "{} of {before} bytes are left", tree.bytes());
+    assert_eq!(tree.missing_keys(), deleted.collect::<Vec<_>>());
+}
+
+#[test]
+fn repeated_rewrites_do_not_lengthen_the_keys_of_a_table() {
+    let mut tree = ManualTree::filled(u64::MAX);
+    for left in [2_000, 1_000, 500, 250, 125, 60] {
+        tree.write(0..KEYS - left, None);
+        tree.flush();
+        while tree.step(RECLAIM) == Progress::Changed {}
+        assert!(tree.bytes() < left * 600);
+    }
+    let version = tree.tree.inner().current_version();
+    assert!(version.iter_tables().all(|table| table.metadata.key_range.max().len() <= row(0).encode().len() + 1));
+}
+
+#[test]
+fn rewrites_between_flushes_compactions_and_restarts_change_no_read() {
+    let mut tree = ManualTree::filled(64 << 10);
+    let mut model: BTreeMap<u64, u64> = (0..KEYS).map(|key| (key, 400)).collect();
+    let mut rewrites = 0;
+    for round in 0..24u64 {
+        let random = |purpose: u64| xxh3_64(&(round << 32 | purpose).to_le_bytes());
+        let first = random(0) % KEYS;
+        let keys: Vec<u64> =
+            (first..KEYS.min(first + random(1) % 1_500)).filter(|key| random(key + 9) % 4 > 0).collect();
+        let bytes = (random(2) % 3 > 0).then_some(200 + 8 * round);
+        model.retain(|key, _| keys.binary_search(key).is_err());
+        model.extend(keys.iter().filter_map(|key| Some((*key, bytes?))));
+        tree.write(keys.into_iter(), bytes);
+        tree.flush();
+
+        rewrites += (0..random(3) % 5).filter(|_| tree.step(RECLAIM) == Progress::Changed).count();
+        match random(4) % 6 {
+            0 => _ = tree.step(CompactionJob::Level),
+            1 => tree = tree.reopen(),
+            _ => {}
+        }
+
+        let read = |key: u64| Some((key, tree.tree.get(&row(key)).unwrap()?.record()?.value_bytes() as u64));
+        assert_eq!((0..KEYS).filter_map(read).collect::<BTreeMap<_, _>>(), model, "round {round}");
+        let scanned =
+            (0..4).flat_map(|at| tree.tree.scan(row(at * KEYS_PER_PARTITION).range, None, u32::MAX).unwrap().rows);
+        assert!(
+            scanned.map(|(_, value)| value.record().unwrap().value_bytes() as u64).eq(model.values().copied()),
+            "round {round}"
+        );
+    }
+    assert!(rewrites >= 8, "{rewrites}");
+}
+
+#[test]
+fn flush_during_a_rewrite_is_not_hidden_by_its_copy() {
+    let mut tree = ManualTree::filled(u64::MAX);
+    tree.write(0..KEYS / 2, None);
+    tree.flush();
+
+    let (backend, at) = (tree.tree.backend(), tree.tree.cut().unwrap());
+    let rewrite = std::thread::spawn(move || backend.compact(RECLAIM, at));
+    let mut deleted = KEYS / 2;
+    while !rewrite.is_finished() && deleted < KEYS {
+        tree.write(deleted..deleted + 1, None);
+        tree.flush();
+        deleted += 1;
+    }
+    rewrite.join().unwrap();
+    assert_eq!(tree.missing_keys(), (0..deleted).collect::<Vec<_>>());
+}
+
+#[test]
+fn rewrite_that_ends_before_its_drop_is_completed_after_a_restart() {
+    let mut tree = ManualTree::filled(u64::MAX);
+    let before = tree.bytes();
+    tree.write(0..KEYS / 2, None);
+    tree.flush();
+
+    let manifest = tree.folder.path().join(format!("tree/v{}", tree.tree.inner().current_version().id() + 2));
+    fs::create_dir(&manifest).unwrap();
+    assert_eq!(tree.tree.backend().compact(RECLAIM, tree.tree.cut().unwrap()), Progress::Postponed);
+    fs::remove_dir(manifest).unwrap();
+    assert!(tree.bytes() > before * 14 / 10, "the copy stands beside its source");
+
+    let tree = tree.reopen();
+    while tree.step(RECLAIM) == Progress::Changed {}
+    assert!(tree.bytes() < before * 6 / 10);
+    assert_eq!(tree.missing_keys(), (0..KEYS / 2).collect::<Vec<_>>());
+}
+
+#[test]
+fn few_overwrites_and_deletions_cause_no_work() {
+    let mut tree = ManualTree::filled(u64::MAX);
+    tree.write(0..KEYS / 5, Some(400));
     tree.write((0..KEYS).step_by(47), None);
     tree.flush();
     assert_eq!([SURVEY, RECLAIM].map(|job| tree.step(job)), [Progress::Unchanged; 2]);
@@ -217,7 +340,8 @@ fn dead_tables_are_dropped_without_spare_space_once_the_deletions_are_flushed() 
     let mut tree = ManualTree::filled(16 << 10);
     let deleted = (1_000..1_400).filter(|key| *key != 1_203);
     tree.write(deleted.clone(), None);
-    assert_eq!([SURVEY, RECLAIM].map(|job| tree.step(job)), [Progress::GarbageFound, Progress::Unchanged]);
+    let survey = CompactionJob::Survey { spare_bytes: 0 };
+    assert_eq!([survey, RECLAIM].map(|job| tree.step(job)), [Progress::GarbageFound, Progress::Unchanged]);
     tree.flush();
     let before = tree.bytes();
     while tree.step(CompactionJob::Reclaim { spare_bytes: 0 }) == Progress::Changed {}
@@ -238,7 +362,7 @@ fn table_of_deletion_markers_is_not_dropped() {
 }
 
 #[test]
-fn merge_without_space_or_with_an_interruption_is_postponed_and_leaves_no_files() {
+fn rewrite_without_space_or_with_an_interruption_is_postponed_and_leaves_no_files() {
     let mut tree = ManualTree::filled(u64::MAX);
     tree.write(0..KEYS / 2, None);
     tree.flush();
@@ -273,4 +397,16 @@ fn large_table_is_emptied_after_its_last_scan_has_ended() {
         assert!(began.elapsed() < Duration::from_secs(120), "{} bytes are left", bytes(&largest));
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+#[test]
+fn rewrite_keeps_the_markers_that_hide_rows_of_other_tables() {
+    let mut tree = ManualTree::filled(u64::MAX);
+    tree.write(0..10, None);
+    for _ in 0..2 {
+        tree.write(10..100, Some(400));
+        tree.flush();
+    }
+    assert_eq!(tree.step(RECLAIM), Progress::Changed);
+    assert_eq!(tree.missing_keys(), (0..10).collect::<Vec<_>>());
 }

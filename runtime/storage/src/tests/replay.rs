@@ -1,17 +1,20 @@
 //! Tests of a replay on real files that finds an overwritten value damaged.
 
+use lsm_tree::{AbstractTree, SeqNo};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
+use quorate_node::storage::store::Tree;
 use quorate_node::types::version::{Content, Hlc, Record, Version};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::corruption::{apply, identity_with_replicas};
-use crate::alarms::AlarmKind;
-use crate::tests::{TestStore, row};
+use crate::DiskEngine;
+use crate::alarms::{AlarmKind, Alarms};
+use crate::tests::{TestStore, open_tree, row};
 
 const FAILED: Option<StoreOutcome> = Some(StoreOutcome::Failed { error: StoreError::Corrupt });
 
@@ -48,9 +51,26 @@ fn crashed_replica(replicas: u8) -> TempDir {
     folder
 }
 
+/// Gives key 1 the pointer that release 0.3.0 writes, so that a merge must read its blob.
+fn remove_metadata(folder: &Path) {
+    let tree = open_tree(DiskEngine::Lsm, folder, &Alarms::default());
+    let pointer = tree.inner().get(row(1).encode(), SeqNo::MAX).unwrap().unwrap();
+    let flushed = tree.cut().unwrap();
+    tree.backend().write(&mut [(row(1).encode(), Some(pointer[..33].to_vec().into()))].into_iter(), flushed).unwrap();
+    tree.flush(flushed).unwrap();
+}
+
+#[test]
+fn overwrite_is_replayed_without_reading_the_old_value() {
+    let folder = crashed_replica(1);
+    let (mut rig, _) = TestStore::open(folder.path());
+    assert_eq!((rig.version_of(1), rig.alarms.active()), (version(50), vec![]));
+}
+
 #[test]
 fn row_that_replay_cannot_restore_stays_lost_across_restarts() {
     let folder = crashed_replica(1);
+    remove_metadata(folder.path());
     for expected in [2, 0] {
         let (mut rig, replayed) = TestStore::open(folder.path());
         assert_eq!((replayed, rig.version_of(2)), (expected, version(50)));
@@ -63,6 +83,7 @@ fn row_that_replay_cannot_restore_stays_lost_across_restarts() {
 #[test]
 fn replica_can_be_rebuilt_without_a_second_restart() {
     let folder = crashed_replica(3);
+    remove_metadata(folder.path());
     let (mut rig, _) = TestStore::open(folder.path());
     assert_eq!((rig.submit(StoreOp::Read { row: row(1) }), rig.version_of(2)), (FAILED, version(50)));
     let write_off = WrittenOff { up_to: u32::MAX, partitions: Vec::new(), is_all: true };

@@ -5,6 +5,7 @@
 //!
 //! Everything is derived from the tables, so a restart forgets nothing.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::File;
 
 use lsm_tree::table::block::decoder::ParsedItem;
@@ -120,7 +121,7 @@ fn sample<'a>(tables: &[(usize, &'a Table)]) -> Result<Vec<(usize, &'a Table, Sl
     for &(run, table) in tables {
         let size = table.metadata.file_size;
         if offsets.peek().is_some_and(|offset| *offset < start + size) {
-            let index = BlockIndex::read(table)?;
+            let mut index = BlockIndex::read(table)?;
             while let Some(offset) = offsets.next_if(|offset| *offset < start + size) {
                 samples.push((run, table, index.key_near(offset - start)?));
             }
@@ -155,21 +156,18 @@ struct BlockIndex<'a> {
     table: &'a Table,
     file: File,
     top: Vec<KeyedBlockHandle>,
+    /// The partitions that have been read, by their offset.
+    partitions: BTreeMap<u64, Vec<KeyedBlockHandle>>,
 }
 
 impl<'a> BlockIndex<'a> {
     fn read(table: &'a Table) -> Result<Self> {
-        let index = Self { table, file: File::open(&*table.path)?, top: Vec::new() };
-        Ok(Self { top: index.entries(table.regions.tli)?, ..index })
-    }
-
-    fn entries(&self, handle: BlockHandle) -> Result<Vec<KeyedBlockHandle>> {
-        let block = IndexBlock::new(Block::from_file(&self.file, handle, self.table.metadata.index_block_compression)?);
-        Ok(block.iter().map(|entry| entry.materialize(block.as_slice())).collect())
+        let file = File::open(&*table.path)?;
+        Ok(Self { table, top: index_entries(table, &file, table.regions.tli)?, file, partitions: BTreeMap::new() })
     }
 
     /// Returns the last key of the data block at `offset`, or of the last one if the offset is beyond it.
-    fn key_near(&self, offset: u64) -> Result<Slice> {
+    fn key_near(&mut self, offset: u64) -> Result<Slice> {
         let is_reached = |block: &KeyedBlockHandle| *block.offset() <= offset;
         let key_in = |blocks: &[KeyedBlockHandle]| {
             blocks[..blocks.partition_point(is_reached)].last().map(|block| block.end_key().clone())
@@ -179,11 +177,20 @@ impl<'a> BlockIndex<'a> {
         }
         let (mut partitions, mut found) = (&self.top[..], None);
         while let (before, [middle, after @ ..]) = partitions.split_at(partitions.len() / 2) {
-            match key_in(&self.entries(*middle.as_ref())?) {
+            let blocks = match self.partitions.entry(*middle.offset()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unread) => unread.insert(index_entries(self.table, &self.file, *middle.as_ref())?),
+            };
+            match key_in(blocks) {
                 Some(key) => (partitions, found) = (after, Some(key)),
                 None => partitions = before,
             }
         }
         found.ok_or(Error::Unrecoverable)
     }
+}
+
+fn index_entries(table: &Table, file: &File, handle: BlockHandle) -> Result<Vec<KeyedBlockHandle>> {
+    let block = IndexBlock::new(Block::from_file(file, handle, table.metadata.index_block_compression)?);
+    Ok(block.iter().map(|entry| entry.materialize(block.as_slice())).collect())
 }

@@ -87,7 +87,7 @@ mod tests {
             (0..renewals).for_each(|_| permits.renew());
             for slices in 1..PERMITS + 3 {
                 pacer.slice_began -= SLICE;
-                (0..ROWS_PER_CLOCK_READ).for_each(|_| pacer.on_row());
+                (0..ROWS_PER_CLOCK_READ).for_each(|_| _ = pacer.on_row());
                 assert_eq!(permits.0.load(Relaxed), PERMITS.saturating_sub(slices));
             }
         }

@@ -130,7 +130,7 @@ fn cursor_keeps_its_rows_through_a_flush_and_a_compaction() {
     flush(&mut tree);
     apply(&mut tree, 2, &[(row("b"), Some(record(2, Some("in memory"))))]);
     let snapshot = tree.snapshot();
-    let cursor = snapshot.open(row("").range, None);
+    let cursor = snapshot.open(row("").range, None, ScanDetail::Values);
     apply(&mut tree, 3, &[(row("a"), None), (row("b"), Some(record(3, Some("new"))))]);
     flush(&mut tree);
     tree.inner().major_compact(64 << 20, u64::MAX).unwrap();

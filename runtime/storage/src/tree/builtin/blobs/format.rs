@@ -159,9 +159,10 @@ mod tests {
 
     #[test]
     fn pointer_and_index_have_golden_bytes() {
-        let pointer = Pointer { file: 1, offset: 2, blob_bytes: 3, record_bytes: 4, checksum: 5 };
+        let pointer = Pointer { file: 1, offset: 2, blob_bytes: 3, record_bytes: 4, checksum: 5, has_metadata: false };
         let golden = b"\xff\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\x04\0\0\0\x05\0\0\0\0\0\0\0";
-        assert_eq!(pointer.encode(), golden[..]);
+        let metadata = [&[2][..], &[0; 28]].concat();
+        assert_eq!(pointer.encode([&metadata[..], b"value"].concat().into()), [&golden[..], &metadata].concat());
         assert_eq!(Pointer::of_row(&[RowKind::Data as u8], golden), Some(pointer));
         assert_eq!(Pointer::of_row(&[RowKind::Chain as u8], golden), None);
         let index = b"\x02\x01a\xac\x02\x02bc\x05";
