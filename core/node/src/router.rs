@@ -489,9 +489,13 @@ impl Protocols {
                 let sweeper = &mut ChainSweeper { chain: &mut self.chain, status: self.identity.status() };
                 self.expiry.on_stored(cx, token, outcome, sweeper)
             }
-            Owner::ValueRepair | Owner::ChainValueRepair => {
-                self.value_repair.on_stored(cx, &self.chain, outcome, self.identity.status() == IdentityStatus::Member)
-            }
+            Owner::ValueRepair | Owner::ChainValueRepair => self.value_repair.on_stored(
+                cx,
+                &self.chain,
+                &self.hints,
+                outcome,
+                self.identity.status() == IdentityStatus::Member,
+            ),
             Owner::PrefixCheck => self.prefix_check.on_stored(cx, outcome),
             Owner::Cleanup => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),

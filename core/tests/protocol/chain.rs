@@ -431,3 +431,15 @@ fn single_chain_write_may_take_the_whole_write_limit() {
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(cluster.put(1, KEY, &"v".repeat(100)).outcome, Outcome::Stored);
 }
+
+#[test]
+fn many_lost_updates_are_resent_together() {
+    let mut cluster = TestCluster::with_raft(3);
+    cluster.run_for(Duration::from_secs(1));
+    let head = cluster.replicas("cas/k")[0];
+    let calls: Vec<u64> = (0..20).map(|_| cluster.submit(head, put("cas/k", "v"))).collect();
+    cluster.drop_in_flight();
+
+    cluster.run_for(Duration::from_millis(500));
+    assert!(calls.iter().all(|call| cluster.responses.get(call).is_some_and(|it| it.outcome == Outcome::Stored)));
+}

@@ -29,7 +29,7 @@ fn collect(cluster: &mut TestCluster) {
     cluster.run_for(Duration::from_secs(8));
 }
 
-fn call(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
+pub(super) fn call(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
     let call = cluster.submit(on, request);
     cluster.deliver();
     cluster.run_until(|cluster| cluster.responses.contains_key(&call));
@@ -593,4 +593,26 @@ fn watch_of_a_missing_key_is_not_compared_with_the_chain_of_a_new_keyspace() {
     collect(&mut cluster);
     assert!(call(&mut cluster, 1, get(k)).version.is_absent());
     assert!(!exec(&mut cluster, 1, k, &transaction));
+}
+
+#[test]
+fn lag_rises_while_a_replica_is_down_and_returns_to_zero() {
+    for mode in [Mode::Lww, Mode::Chain] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        let [a, _, c, _] = cluster.roles();
+        let lag = |cluster: &TestCluster| cluster.hosts[&a].node.gc_status().lag;
+        enable_gc(&mut cluster);
+        for number in 0..5 {
+            call(&mut cluster, a, delete(&format!("{{p64}}{number}")));
+            cluster.run_for(SECOND);
+            assert_eq!(lag(&cluster), Duration::ZERO, "{mode:?}");
+        }
+
+        cluster.crash(c);
+        call(&mut cluster, a, delete("{p64}k"));
+        cluster.run_until(|cluster| lag(cluster) > Duration::from_secs(10));
+
+        cluster.restart(c);
+        cluster.run_until(|cluster| lag(cluster) == Duration::ZERO && cluster.stored_record(a, "{p64}k").is_none());
+    }
 }

@@ -3,6 +3,7 @@
 //! This is not the simulator: it has no randomness and no disk model, and time advances only on request. Storage
 //! operations become durable immediately unless the test stalls them. A crash discards stalled operations.
 
+use super::blob_tree::{BlobTree, Blobs};
 use bytes::Bytes;
 use quorate_node::cluster::{Change, ClusterState, PartitionConfig};
 use quorate_node::io::effect::{ClientResponse, Notice, Outcome};
@@ -25,6 +26,7 @@ pub(crate) struct Host {
     pub(crate) node: Node,
     /// The node's durable state.
     pub(crate) disk: MapTree,
+    pub(crate) blobs: Blobs,
     pub(crate) pending_storage: VecDeque<(StoreToken, StoreOp)>,
     pub(crate) notices: Vec<Notice>,
     /// The number of rows that scans have returned.
@@ -56,6 +58,7 @@ impl Host {
         Self {
             node,
             disk: MapTree::default(),
+            blobs: Blobs::default(),
             pending_storage,
             notices,
             rows_scanned: BTreeMap::new(),
@@ -76,12 +79,14 @@ impl Host {
 
     fn execute(&mut self, op: StoreOp) -> StoreOutcome {
         match (&op, self.failing_reads) {
-            (StoreOp::Read { row: Row { range, .. } } | StoreOp::Scan { range, .. }, Some((kind, error)))
-                if range.kind == kind =>
-            {
-                StoreOutcome::Failed { error }
-            }
-            _ => self.disk.execute(op),
+            (
+                StoreOp::Read { row: Row { range, .. } }
+                | StoreOp::ReadMetadata { row: Row { range, .. } }
+                | StoreOp::Scan { range, .. }
+                | StoreOp::ScanMetadata { range, .. },
+                Some((kind, error)),
+            ) if range.kind == kind => StoreOutcome::Failed { error },
+            _ => store::execute(&mut BlobTree { rows: &mut self.disk, blobs: &mut self.blobs }, op),
         }
     }
 }
@@ -264,7 +269,10 @@ impl TestCluster {
                     assert!(self.responses.insert(call.sequence, response).is_none(), "a call completes only once");
                 }
                 // As on a real disk, a scan sees what is durable now, regardless of pending writes.
-                Effect::Store { token, op: op @ StoreOp::Scan { range, .. } } => scans.push((token, op, range.kind)),
+                Effect::Store {
+                    token,
+                    op: op @ (StoreOp::Scan { range, .. } | StoreOp::ScanMetadata { range, .. }),
+                } => scans.push((token, op, range.kind)),
                 Effect::Store { token, op } => self.hosts.get_mut(&id).unwrap().pending_storage.push_back((token, op)),
                 Effect::Notice(notice) => self.hosts.get_mut(&id).unwrap().notices.push(notice),
             }
@@ -685,7 +693,11 @@ pub(crate) fn delete(k: &str) -> KeyRequest {
 /// Turns a write into a retry that presents `version`.
 pub(crate) fn with_version(mut request: KeyRequest, version: Version) -> KeyRequest {
     match &mut request.command {
-        Command::Get { .. } | Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
+        Command::Get { .. }
+        | Command::GetMetadata { .. }
+        | Command::Expire { .. }
+        | Command::Attempt(_)
+        | Command::Transaction(_) => {
             panic!("only writes have a version")
         }
         Command::Put { presented, .. } | Command::Delete { presented, .. } => *presented = Some(version),
@@ -699,7 +711,10 @@ pub(crate) fn with_context(mut request: KeyRequest, seen: CausalContext) -> KeyR
         Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => {
             panic!("this command takes no context")
         }
-        Command::Get { context, .. } | Command::Put { context, .. } | Command::Delete { context, .. } => {
+        Command::Get { context, .. }
+        | Command::GetMetadata { context, .. }
+        | Command::Put { context, .. }
+        | Command::Delete { context, .. } => {
             *context = Some(seen);
         }
     }

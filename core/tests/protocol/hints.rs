@@ -357,7 +357,9 @@ fn fallback_write_that_is_not_yet_durable_outlives_a_replay_of_its_key() {
         cluster.hold(|_, _| false);
         cluster.deliver();
         // As on a real disk, reads overtake the write.
-        while let Some((_, StoreOp::Read { .. })) = cluster.hosts[&fallback].pending_storage.back() {
+        while let Some((_, StoreOp::Read { .. } | StoreOp::ReadMetadata { .. })) =
+            cluster.hosts[&fallback].pending_storage.back()
+        {
             cluster.hosts.get_mut(&fallback).unwrap().pending_storage.rotate_right(1);
             cluster.complete_next_storage_op(fallback);
             cluster.deliver();

@@ -1,6 +1,7 @@
 //! Protocol tests: scripted scenarios on an in-memory cluster in which the test controls every step.
 
 mod anti_entropy;
+mod blob_tree;
 mod chain;
 mod chain_overlap;
 mod chain_regions;
@@ -17,6 +18,7 @@ mod hints;
 mod histories;
 mod index;
 mod leases;
+mod metadata_reads;
 mod moves;
 mod one_partition;
 mod online_changes;
@@ -35,5 +37,6 @@ mod siblings;
 mod streams;
 mod swim;
 mod ttl;
+mod value_repair;
 mod versions;
 mod wan_transfers;

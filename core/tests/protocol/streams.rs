@@ -1,10 +1,11 @@
 //! Streaming tests: the volume and the rate of a transfer, across crashes.
 
-use super::harness::{TestCluster, delete, key, put};
+use super::harness::{TestCluster, delete, get, key, put};
 use super::one_partition::BATCH_BYTES;
-use quorate_node::cluster::Step;
+use quorate_node::cluster::{Change, PartitionChange, Step};
 use quorate_node::io::input::KeyRequest;
 use quorate_node::io::storage_op::StoreError;
+use quorate_node::types::id::{GroupId, NodeId, PartitionId};
 use quorate_node::types::keyspace::{Consistency, Mode};
 use quorate_node::types::row::RowKind;
 use quorate_node::types::time::Duration;
@@ -158,4 +159,45 @@ fn write_that_one_source_alone_holds_reaches_the_target() {
     cluster.blocked_replay_key = None;
     cluster.run_until(|cluster| cluster.is_settled(a));
     assert!(cluster.stored_record(d, &name(0)).is_some());
+}
+
+/// Streams four partitions to a node that syncs every 20 ms. Returns the most syncs from one batch to the next.
+fn longest_stream_gap(has_clients: bool) -> usize {
+    const TARGET: u32 = 4;
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let state = cluster.hosts[&1].node.cluster().unwrap().clone();
+    let is_elsewhere = |id: &PartitionId| state.replicas(GroupId(0), *id).replica_on(NodeId(TARGET)).is_none();
+    let partitions: Vec<PartitionId> = (0..16).map(PartitionId).filter(is_elsewhere).collect();
+    assert_eq!(partitions.len(), 4);
+    let keys =
+        (0..).map(|number| format!("k{number}")).filter(|k| is_elsewhere(&state.locate(&key(k)).unwrap().partition));
+    keys.take(KEYS).for_each(|k| drop(cluster.execute(1, put(&k, &"v".repeat(VALUE_BYTES)))));
+    cluster.run_for(Duration::from_secs(1));
+
+    let step = Step::WriteBoth { replicas: [1, 2, TARGET].map(NodeId).into() };
+    let moves =
+        partitions.into_iter().map(|partition| PartitionChange { group: GroupId(0), partition, step: step.clone() });
+    cluster.hosts.get_mut(&TARGET).unwrap().is_storage_stalled = true;
+    cluster.propose(1, &Change::Partitions(moves.collect()));
+
+    let mut merges = Vec::new();
+    for _ in 0..100 {
+        if has_clients {
+            cluster.submit(TARGET, get("missing"));
+        }
+        cluster.run_for(Duration::from_millis(20));
+        cluster.release_storage(TARGET);
+        merges.push(cluster.hosts[&TARGET].merges);
+    }
+    assert_eq!(merges.last(), Some(&KEYS));
+    merges.retain(|count| (1..KEYS).contains(count));
+    merges.chunk_by(PartialEq::eq).map(<[_]>::len).max().unwrap()
+}
+
+#[test]
+fn streams_pause_only_for_clients_and_pay_once_for_a_shared_sync() {
+    let [idle, busy] = [false, true].map(longest_stream_gap);
+    assert_eq!(idle, 1);
+    // The share is a quarter, and the first four batches wait for the same sync.
+    assert!((2..=5).contains(&busy), "{busy} syncs");
 }

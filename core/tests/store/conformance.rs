@@ -95,7 +95,7 @@ impl Model {
                 let ends =
                     |row_key: &[u8]| Hlc::from_ticks(u64::from_be_bytes(*row_key.first_chunk().unwrap())).unwrap();
                 let (expired, after): (Vec<_>, Vec<_>) = index.iter().partition(|(row_key, _)| ends(row_key) <= *by);
-                let mut next = after.first().map(|(row_key, _)| ends(row_key)).or(resume.map(|_| *by));
+                let mut next = after.first().map(|(row_key, _)| ends(row_key)).or(resume.map(|last| ends(&last)));
                 for (row_key, _) in &expired {
                     let stored = self.0.get_mut(&(*range, row_key[8..].to_vec())).expect("an indexed row exists");
                     let left = stored.record().expect("the row holds a record").clone().without_expired(*by);

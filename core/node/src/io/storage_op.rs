@@ -46,7 +46,7 @@ pub enum StoreOp {
         /// The row to read.
         row: Row,
     },
-    /// Like `Scan`, with records as for `ReadMetadata`. Values that are left out do not count toward the chunk's size.
+    /// Like `Scan`, with records as for `ReadMetadata`. Values that are left out may count toward the chunk's size.
     ScanMetadata {
         /// The range of rows.
         range: RowRange,

@@ -174,7 +174,7 @@ impl Expiry {
                 }
             }
             StoreOutcome::Failed { error: StoreError::Corrupt } => {
-                // The partition has lost rows. Its expired values keep their space until this node restarts.
+                // The expired values keep their space until the damaged value is repaired, or this node restarts.
             }
             StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => {
                 cx.shared.next_expiry.record(partition, Hlc::ZERO);

@@ -9,10 +9,12 @@
 //!
 //! State: the damaged keys, and the one attempt in progress. After a restart the host reports the keys again.
 
+use crate::cluster::ClusterVersion;
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, Sender};
 use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
+use crate::protocol::hints::Hints;
 use crate::state::context::Context;
 use crate::state::round_trips::remote_transfer_time;
 use crate::types::config::Config;
@@ -20,13 +22,13 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::row::{Row, RowValue};
 use crate::types::time::Instant;
-use crate::types::version::Record;
+use crate::types::version::{Hlc, Record};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Distinguishes the ids of these requests from those of clients' scans.
-const REQUEST_SLOT: u32 = 1;
+/// These requests are numbered from here, and clients' scans from zero. A scan message has no other room in its id.
+const FIRST_REQUEST: u64 = 1 << 63;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ValueRepair {
@@ -98,7 +100,7 @@ impl ValueRepair {
     }
 
     pub(crate) fn is_own_request(id: RequestId) -> bool {
-        id.slot == REQUEST_SLOT
+        id.counter >= FIRST_REQUEST
     }
 
     pub(crate) fn on_reply(
@@ -130,10 +132,18 @@ impl ValueRepair {
         matches!(self.attempt, Some((_, Stage::Verifying(issued) | Stage::Comparing(issued, _) | Stage::Storing(issued))) if issued == token)
     }
 
-    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, chain: &Chain, outcome: StoreOutcome, is_serving: bool) {
+    pub(crate) fn on_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        chain: &Chain,
+        hints: &Hints,
+        outcome: StoreOutcome,
+        is_serving: bool,
+    ) {
         let (attempt, stage) = self.attempt.take().expect("an attempt lasts until its storage operation completes");
         match (stage, outcome) {
             (Stage::Verifying(_), StoreOutcome::Found { .. }) => {
+                resume_expiry(cx, attempt.partition);
                 cx.shared.damaged_values.remove(&(attempt.partition, attempt.key));
             }
             (Stage::Storing(_), StoreOutcome::Applied { .. }) => {
@@ -141,7 +151,7 @@ impl ValueRepair {
                 // The row may have changed since the comparison, so only a read ends the repair.
                 self.waiting.insert((Instant::ZERO, attempt.partition, attempt.key));
             }
-            _ if !is_serving || !attempt.may_write(cx, chain) => self.retry_later(cx, attempt),
+            _ if !is_serving || !attempt.may_write(cx, chain, hints) => self.retry_later(cx, attempt),
             (Stage::Verifying(_), StoreOutcome::Failed { .. }) => self.ask_next(cx, attempt, is_serving),
             (Stage::Comparing(_, remote), StoreOutcome::Found { value: Some(RowValue::Record(local)) }) => {
                 let is_chain = cx.shared.cluster.is_chain(attempt.partition.group);
@@ -160,7 +170,8 @@ impl ValueRepair {
     }
 
     fn ask_next(&mut self, cx: &mut Context<'_>, mut attempt: Attempt, is_serving: bool) {
-        match attempt.sources.pop().filter(|_| is_serving) {
+        let has_scans = cx.shared.cluster.version() > ClusterVersion::INITIAL;
+        match attempt.sources.pop().filter(|_| is_serving && has_scans) {
             Some(source) => self.ask(cx, attempt, source, None),
             None => self.retry_later(cx, attempt),
         }
@@ -169,7 +180,7 @@ impl ValueRepair {
     fn ask(&mut self, cx: &mut Context<'_>, attempt: Attempt, source: NodeId, after: Option<Key>) {
         self.request_counter += 1;
         let Sender { incarnation, boot, .. } = cx.shared.sender;
-        let id = RequestId { incarnation, boot, counter: self.request_counter, slot: REQUEST_SLOT };
+        let id = RequestId { incarnation, boot, counter: FIRST_REQUEST + self.request_counter, slot: 0 };
         let mut within = cx.link(source).timeout();
         if !cx.shared.is_in_region(source) {
             within = within + remote_transfer_time(Config::VALUE_BYTES_LIMIT);
@@ -199,12 +210,22 @@ impl Attempt {
     }
 
     /// Returns whether the epoch is unchanged, and the local replica is in use. Other rows may be being deleted.
-    fn may_write(&self, cx: &Context<'_>, chain: &Chain) -> bool {
+    fn may_write(&self, cx: &Context<'_>, chain: &Chain, hints: &Hints) -> bool {
         let replicas = cx.shared.cluster.replicas(self.partition.group, self.partition.id);
         let is_in_use = match cx.shared.cluster.is_chain(self.partition.group) {
             true => chain.progress(cx, self.partition).is_some(),
-            false => replicas.replica_on(cx.shared.me).is_some() && cx.is_screened(self.partition),
+            // A former replica keeps its rows until it has replayed its hints, which need the value.
+            false if replicas.replica_on(cx.shared.me).is_none() => hints.has_hints_for(self.partition),
+            false => cx.is_screened(self.partition),
         };
         replicas.epoch == self.epoch && is_in_use
+    }
+}
+
+/// Schedules a sweep of a partition. One that has failed on a damaged sibling is not repeated otherwise.
+fn resume_expiry(cx: &mut Context<'_>, partition: PartitionRef) {
+    let due = Hlc::of_wall_clock(cx.now.wall).earlier_by(cx.shared.config.clock_drift_max);
+    if cx.shared.next_expiry.record(partition, due) {
+        cx.arm_expiry_timer();
     }
 }

@@ -14,7 +14,7 @@ use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
 use crate::types::chain_update::{Forgotten, STUBS, Update, forget, row_at, update_range};
 use crate::types::id::{Key, NodeId, PartitionRef};
-use crate::types::row::{Row, RowRange, RowValue};
+use crate::types::row::{Row, RowRange, RowValue, key_before};
 use crate::types::version::Record;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -180,8 +180,11 @@ impl Chain {
     ) {
         let record = match outcome {
             StoreOutcome::Found { value } => value.and_then(RowValue::into_record),
-            // The joiner asks again.
-            StoreOutcome::Failed { .. } => return self.check_damage(cx, partition, key),
+            StoreOutcome::Failed { .. } => {
+                self.end_first_page_before(cx, partition, page, &key);
+                // The joiner asks for the key again.
+                return self.check_damage(cx, partition, key);
+            }
             StoreOutcome::Scanned { .. } | StoreOutcome::Applied { .. } => {
                 unreachable!("a read returns one row or fails")
             }
@@ -190,6 +193,15 @@ impl Chain {
             page.rows.push((key, record));
         }
         self.fill_page(cx, partition, page);
+    }
+
+    /// Sends a first page without an unreadable key. Updates wait for that page, and the key's repair may wait for them.
+    fn end_first_page_before(&self, cx: &mut Context<'_>, partition: PartitionRef, page: Page, key: &Key) {
+        let prefix = &key.bytes()[..key.bytes().len().min(Key::BYTES_MAX - 1)];
+        let last = page.rows.last().map(|(last, _)| last.clone()).or_else(|| Key::new(key_before(prefix)?).ok());
+        if page.after.is_none() && last.is_some() && self.links[&partition].chain == page.chain {
+            self.send_page(cx, partition, Page { last, ..page });
+        }
     }
 
     /// Adds rows to a page until one must be read, and sends the page once it is complete.

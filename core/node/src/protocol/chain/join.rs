@@ -15,8 +15,7 @@ use super::full_disk::is_full;
 use super::link::{Joining, Link, LinkState, PendingCheckpoint};
 use super::page_write::PageWrite;
 use super::pending::WriteState;
-use super::resend::asks_first;
-use super::timing::{check_interval, transit};
+use super::timing::{check_interval, has_version_3, transit};
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{Body, ChainMessage, JoinBase};
@@ -121,7 +120,7 @@ impl Chain {
                 Self::start_confirmation(cx, link);
                 let committed = link.committed;
                 // The predecessor's updates were dropped here if it had the epoch first.
-                if asks_first(cx, link) && link.chain.epoch > ClusterState::BOOTSTRAP_EPOCH {
+                if has_version_3(cx) && link.chain.epoch > ClusterState::BOOTSTRAP_EPOCH {
                     self.send_ready(cx, partition);
                 }
                 self.forward(cx, partition, committed);

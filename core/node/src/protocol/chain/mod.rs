@@ -429,6 +429,7 @@ impl Chain {
     /// Stops serving a partition after a read found corrupt data. Its updates and data rows may be lost.
     fn mark_damaged(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
+        sometimes!(cx, "chain: a member gives up its damaged copy");
         // A new instance id makes the storage operations still in flight obsolete.
         self.last_instance += 1;
         (link.instance, link.stage) = (self.last_instance, LinkState::Damaged);

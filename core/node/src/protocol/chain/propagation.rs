@@ -6,6 +6,7 @@ use super::link::LinkState;
 use super::members_min::{is_short, is_short_for_deletes};
 use super::overlap::OVERLAPPED_WRITE_TIME_MIN;
 use super::pending::{PendingUpdate, WriteState};
+use super::timing::half;
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainMessage, ObservedValue};
@@ -200,7 +201,13 @@ impl Chain {
     fn commit(&mut self, cx: &mut Context<'_>, partition: PartitionRef, up_to: u64) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         let from = core::mem::replace(&mut link.committed, up_to);
-        (link.successor_seen_at, link.resend_at) = (cx.instant(), cx.instant() + cx.shared.config.resend_interval);
+        // A commit after a long silence may be that of the one update that has probed the successor. If it postponed the
+        // resend, a successor that has lost many would get one per probe.
+        let silence = cx.instant().since(core::mem::replace(&mut link.successor_seen_at, cx.instant()));
+        let election_timeout = cx.shared.config.election_timeout;
+        if silence < half(election_timeout) || election_timeout.as_micros() == 0 {
+            link.resend_at = cx.instant() + cx.shared.config.resend_interval;
+        }
         let is_short = is_short(cx, partition);
         for (_, entry) in link.updates.range_mut(from + 1..=up_to) {
             match entry.update.content {

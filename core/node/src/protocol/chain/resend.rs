@@ -95,7 +95,7 @@ impl Chain {
             if link.flow.successor_lag.is_some_and(|(_, since)| cx.instant() < since + allowed) {
                 link.successor_seen_at = cx.instant();
             }
-            if asks_first(cx, link) {
+            if has_version_3(cx) {
                 // It reports its progress when it has the epoch, which triggers the resend.
                 link.sent_up_to = link.sent_up_to.min(link.successor_received);
             }

@@ -3,6 +3,7 @@
 //! A pause is proportional to the work before it, so GC slows down as its participants get busier. Once it lags by more
 //! than a pass it no longer pauses, because the tombstones would grow without bound.
 
+use crate::io::message::gc::Page;
 use crate::state::context::Context;
 use crate::types::time::{Duration, Instant};
 
@@ -42,4 +43,8 @@ impl Pace {
 
 pub(super) fn page_bytes(cx: &Context<'_>) -> usize {
     cx.shared.config.hint_window_bytes.min(PAGE_BYTES_MAX) as usize
+}
+
+pub(super) fn bytes_of(page: &Page) -> usize {
+    page.iter().map(|(key, record)| key.bytes().len() + record.len()).sum()
 }

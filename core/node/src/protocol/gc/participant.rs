@@ -133,14 +133,27 @@ impl Job {
     /// Issues the next operation of a page.
     fn write_next(&mut self, cx: &mut Context<'_>) -> StoreToken {
         let (_, unwritten) = &mut self.unwritten;
-        // A small limit on log records leaves room for few of the longest keys.
-        let count = (cx.shared.config.record_bytes_max as usize / 8 / Row::KEY_BYTES_MAX).clamp(1, STEPS_PER_OPERATION);
-        let steps = NonEmpty::of(unwritten.split_off(unwritten.len().saturating_sub(count))).expect("a step is left");
+        let mut bytes = 0;
+        let fits = |step: &&Step| {
+            bytes += logged_bytes(step);
+            bytes <= cx.shared.config.record_bytes_max as usize
+        };
+        let count = unwritten.iter().rev().take(STEPS_PER_OPERATION).take_while(fits).count().max(1);
+        let steps = NonEmpty::of(unwritten.split_off(unwritten.len() - count)).expect("a step is left");
 
         // The owner decides whether the Merkle hashes follow a write, and chains have none.
         let owner = if cx.shared.cluster.is_chain(self.partition.group) { Owner::ChainGc } else { Owner::Gc };
         cx.store(owner, StoreOp::Apply { steps })
     }
+}
+
+/// Returns an upper bound on the size of a page's step in a log record.
+fn logged_bytes(step: &Step) -> usize {
+    const OVERHEAD_BYTES: usize = 64;
+    let (Step::Merge { row, record } | Step::Purge { row, expected: record }) = step else {
+        unreachable!("a page is merged or purged")
+    };
+    OVERHEAD_BYTES + row.key.len() + record.encoded_bytes()
 }
 
 /// Returns whether this node may change its rows of a partition for a request of this epoch.

@@ -3,12 +3,13 @@
 //! The partitions of a round share its fences. A partition leaves the round if a member does not answer in time, or if
 //! its epoch changes other than by a fence.
 
-use super::pacing::{Pace, STEPS_PER_OPERATION};
+use super::pacing::{Pace, STEPS_PER_OPERATION, bytes_of};
 use super::selection::{Batch, is_sloppy};
 use crate::cluster::{Change, Fence, ReplicaSlot};
 use crate::io::message::Body;
 use crate::io::message::gc::{Action, GcMessage, Request};
 use crate::state::context::{Context, NodeState};
+use crate::state::round_trips::remote_transfer_time;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, NodeId, PartitionRef, RequestId};
 use crate::types::time::{Duration, Instant};
@@ -144,7 +145,7 @@ impl Rounds {
         };
         let resend = cx.shared.config.resend_interval;
         let replies = attempt.awaited.iter().map(|node| cx.shared.round_trips.timeout(*node, resend));
-        self.wake_at = Some(now + replies.fold(resend, Duration::max) + write_allowance(cx, &self.partitions, task));
+        self.wake_at = Some(now + replies.fold(resend, Duration::max) + page_allowance(cx, &self.partitions, task));
         match task {
             Task::Ask(partition, question) => {
                 let Progress { batch, epoch, .. } = &self.partitions[partition];
@@ -182,7 +183,7 @@ impl Rounds {
             };
             let awaited = recipients(cx.shared, task);
             let timeout = awaited.iter().map(|node| cx.link(*node).timeout()).fold(timeout, Duration::max);
-            let timeout = timeout + write_allowance(cx, &self.partitions, task);
+            let timeout = timeout + page_allowance(cx, &self.partitions, task);
             Attempt { id, awaited, started_at: cx.instant(), deadline: cx.instant() + timeout + timeout }
         });
         match task {
@@ -246,14 +247,19 @@ impl Rounds {
     }
 }
 
-/// Returns the time that a task gets for the storage operations after its first, each of which waits for a sync.
-fn write_allowance(cx: &Context<'_>, partitions: &BTreeMap<PartitionRef, Progress>, task: &Task) -> Duration {
+/// Returns the time that a page gets to cross a thin link, and for the syncs of the storage operations after its first.
+fn page_allowance(cx: &Context<'_>, partitions: &BTreeMap<PartitionRef, Progress>, task: &Task) -> Duration {
     let Task::Ask(partition, Question::Confirm(page) | Question::PurgeOthers(page) | Question::PurgeOwn(page)) = task
     else {
         return Duration::ZERO;
     };
-    let tombstones = partitions.get(partition).map_or(0, |progress| progress.batch.pages[*page].len());
-    Duration::from_micros(cx.shared.config.resend_interval.as_micros() * (tombstones / STEPS_PER_OPERATION) as u64)
+    let Some(progress) = partitions.get(partition) else { return Duration::ZERO };
+    let page = &progress.batch.pages[*page];
+
+    let is_local = progress.replicas.iter().all(|slot| cx.shared.is_in_region(slot.node));
+    let transfer = if is_local { Duration::ZERO } else { remote_transfer_time(bytes_of(page)) };
+    let syncs = (page.len() / STEPS_PER_OPERATION) as u64;
+    transfer + Duration::from_micros(cx.shared.config.resend_interval.as_micros() * syncs)
 }
 
 fn recipients(NodeState { cluster, me, .. }: &NodeState, task: &Task) -> BTreeSet<NodeId> {

@@ -2,7 +2,7 @@
 //!
 //! The pass pauses whenever it has enough tombstones for a round, so memory does not grow with the backlog.
 
-use super::pacing::{self, Pace};
+use super::pacing::{self, Pace, bytes_of};
 use crate::io::message::gc::Page;
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
@@ -198,9 +198,8 @@ impl Selection {
             return;
         }
 
-        let bytes = |page: &Page| page.iter().map(|(key, record)| key.bytes().len() + record.len()).sum::<usize>();
         let pages = &mut self.batches.entry(partition).or_default().pages;
-        match pages.last_mut().filter(|last| bytes(last) + bytes(&self.page) <= pacing::page_bytes(cx)) {
+        match pages.last_mut().filter(|last| bytes_of(last) + bytes_of(&self.page) <= pacing::page_bytes(cx)) {
             Some(last) => last.append(&mut self.page),
             None => pages.push(core::mem::take(&mut self.page)),
         }

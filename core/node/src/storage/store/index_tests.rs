@@ -5,6 +5,7 @@ use super::*;
 use crate::io::storage_op::Backfill;
 use crate::io::storage_op::WrittenOff;
 use crate::types::id::{GroupId, PartitionId, PartitionRef};
+use crate::types::row::Row;
 use crate::types::version::{Expiry, Hlc, Record, Version};
 use alloc::boxed::Box;
 use alloc::vec;

@@ -1,16 +1,20 @@
 //! Golden bytes of the messages and rows of cluster version 3. Each also passes through the released types unchanged.
 
+use crate::Input;
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
+use crate::io::input::{Command, KeyRequest};
 use crate::io::message::{
     Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, DiskMessage, Found, JoinBase, LinkId, OverlapMessage,
-    RegionalReply, Round,
+    QueryDetail, RegionalReply, ReplicaRequest, Round,
 };
 use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
 use crate::tests::*;
 use crate::types::chain_update::{Forgotten, Update};
 use crate::types::codec;
 use crate::types::dedup::Clients;
-use crate::types::id::{Boot, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
+use crate::types::id::{Boot, CallId, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
+use crate::types::keyspace::Consistency;
+use crate::types::time::Duration;
 use crate::types::version::Content;
 use crate::v2::{cluster as old, storage};
 use crate::wire;
@@ -49,7 +53,7 @@ fn disk_messages_have_golden_bytes() {
 #[test]
 fn disk_health_survives_the_wire_and_the_released_types() {
     use crate::io::message::DiskHealth::{Failed, Normal, Slow};
-    let time = crate::types::time::Duration::from_millis(700);
+    let time = Duration::from_millis(700);
     let report = |health| frame(Body::Disk(DiskMessage::Space { is_full: false, health }));
     for health in [Normal(time), Slow(time), Failed] {
         assert_ne!(report(Some(health)), report(None));
@@ -96,8 +100,8 @@ fn fingerprints_and_a_reused_id_have_golden_bytes() {
 
 #[test]
 fn disk_report_passes_through_the_released_input() {
-    for input in [true, false].map(crate::Input::DiskFull) {
-        assert_eq!(crate::Input::from(crate::v2::host::Input::from(input.clone())), input);
+    for input in [true, false].map(Input::DiskFull) {
+        assert_eq!(Input::from(crate::v2::host::Input::from(input.clone())), input);
     }
 }
 
@@ -143,4 +147,27 @@ fn carrier_in_a_frame_or_a_row_is_not_opened() {
     assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &carrier).into_bytes()), Ok(carrier));
     let stored = codec::encode(&old::Change::from(count_in_region()));
     assert!(matches!(postcard::from_bytes(&stored), Ok(Change::Partitions(_))));
+}
+
+#[test]
+fn reads_of_metadata_and_damage_reports_survive_the_wire_and_the_released_input() {
+    let command = Command::GetMetadata { context: None, newest_only: true };
+    let request = KeyRequest { id: None, key: key(), timeout: None, consistency: Consistency::One, command };
+    let mut inputs = vec![
+        Input::ValueDamaged { partition: PARTITION, key: key() },
+        Input::Client { call: CallId { connection: 1, sequence: 2 }, request: request.into() },
+    ];
+
+    let within = Duration::from_secs(1);
+    let query =
+        ReplicaRequest::Query { round: ROUND, within, key: key(), wanted: QueryDetail::Metadata, of_hints: false };
+    let read = ChainMessage::Read { of: CHAIN, request: REQUEST, key: key(), is_for_metadata: true };
+    for message in [Body::Replica(query), Body::Chain(read)].map(message) {
+        assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &message).into_bytes()), Ok(message.clone()));
+        inputs.push(Input::Message { from: NodeId(2), message });
+    }
+
+    for input in inputs {
+        assert_eq!(Input::from(crate::v2::host::Input::from(input.clone())), input);
+    }
 }

@@ -1,0 +1,116 @@
+//! Value repair tests: a damaged value is replaced from another replica, and affects only its key until then.
+
+use super::gc::call;
+use super::harness::{TestCluster, get, key, put, value, with_ttl};
+use quorate_node::Input;
+use quorate_node::io::effect::Outcome;
+use quorate_node::io::input::Lifetime;
+use quorate_node::types::id::{Epoch, GroupId, PartitionId, PartitionRef};
+use quorate_node::types::keyspace::Mode;
+use quorate_node::types::time::Duration;
+
+const MODES: [Mode; 4] = [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain];
+const KEYS: [&str; 3] = ["{p64}a", "{p64}b", "{p64}c"];
+const A_WHILE: Duration = Duration::from_secs(3);
+
+/// Returns a cluster in which each key has its own name as its value, and the replicas.
+fn cluster_with_keys(mode: Mode) -> (TestCluster, [u32; 3]) {
+    let mut cluster = TestCluster::one_partition(mode, false);
+    let [a, b, c, _] = cluster.roles();
+    KEYS.into_iter().for_each(|k| drop(call(&mut cluster, a, put(k, k))));
+    cluster.run_for(A_WHILE);
+    (cluster, [a, b, c])
+}
+
+fn damage(cluster: &mut TestCluster, id: u32, k: &str) {
+    cluster.hosts.get_mut(&id).unwrap().blobs.damaged.insert(key(k).into_bytes());
+}
+
+fn report(cluster: &mut TestCluster, id: u32, k: &str) {
+    cluster.handle(id, Input::ValueDamaged { partition: PartitionRef::new(GroupId(0), PartitionId(0)), key: key(k) });
+}
+
+fn is_repaired(cluster: &TestCluster, id: u32) -> bool {
+    cluster.hosts[&id].blobs.damaged.is_empty() && cluster.hosts[&id].node.damaged_values().next().is_none()
+}
+
+fn epoch(cluster: &TestCluster) -> Epoch {
+    cluster.hosts[&1].node.cluster().unwrap().partition_epoch(GroupId(0), PartitionId(0))
+}
+
+#[test]
+fn replicas_with_different_damaged_keys_repair_each_other_and_stay_in_sync() {
+    for mode in MODES {
+        let (mut cluster, replicas) = cluster_with_keys(mode);
+        let before = epoch(&cluster);
+        replicas.into_iter().zip(KEYS).for_each(|(id, k)| damage(&mut cluster, id, k));
+
+        for (id, k) in replicas.into_iter().zip(KEYS) {
+            report(&mut cluster, id, k);
+            assert_eq!(value(&call(&mut cluster, id, get(k))), k, "{mode:?}");
+        }
+        cluster.run_until(|cluster| replicas.iter().all(|id| is_repaired(cluster, *id)));
+        cluster.run_for(A_WHILE);
+
+        assert_eq!(epoch(&cluster), before, "{mode:?}");
+        for k in KEYS {
+            let records = replicas.map(|id| cluster.stored_record(id, k));
+            assert_eq!(records, [records[0]; 3], "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn repair_finds_the_only_intact_copy() {
+    for mode in MODES {
+        let (mut cluster, [a, b, c]) = cluster_with_keys(mode);
+        for (k, damaged, intact) in [(KEYS[0], b, c), (KEYS[2], c, b)] {
+            [a, damaged].into_iter().for_each(|id| damage(&mut cluster, id, k));
+            report(&mut cluster, a, k);
+            cluster.run_until(|cluster| is_repaired(cluster, a));
+            assert_eq!(cluster.stored_record(a, k), cluster.stored_record(intact, k), "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn key_without_an_intact_copy_fails_alone_until_it_is_overwritten() {
+    for mode in [Mode::Lww, Mode::Register, Mode::Chain] {
+        let (mut cluster, replicas @ [a, ..]) = cluster_with_keys(mode);
+        for id in replicas {
+            damage(&mut cluster, id, KEYS[0]);
+            report(&mut cluster, id, KEYS[0]);
+        }
+        assert!(matches!(call(&mut cluster, a, get(KEYS[0])).outcome, Outcome::Unavailable(_)), "{mode:?}");
+        assert_eq!(value(&call(&mut cluster, a, get(KEYS[1]))), KEYS[1]);
+
+        call(&mut cluster, a, put(KEYS[0], "new"));
+        cluster.run_until(|cluster| replicas.iter().all(|id| is_repaired(cluster, *id)));
+        assert_eq!(value(&call(&mut cluster, a, get(KEYS[0]))), "new");
+    }
+}
+
+#[test]
+fn expiry_that_failed_on_a_damaged_sibling_resumes_after_the_repair() {
+    let (mut cluster, [a, ..]) = cluster_with_keys(Mode::Siblings);
+    for k in [KEYS[0], "{p64}other"] {
+        call(&mut cluster, a, with_ttl(put(k, "brief"), Lifetime::For(Duration::from_secs(1))));
+    }
+    damage(&mut cluster, a, KEYS[0]);
+    cluster.run_for(A_WHILE);
+
+    report(&mut cluster, a, KEYS[0]);
+    cluster.run_until(|cluster| cluster.stored_record(a, "{p64}other").unwrap().is_deleted());
+}
+
+#[test]
+fn chain_takes_writes_while_a_joiner_waits_for_a_damaged_value() {
+    let (mut cluster, replicas @ [a, b, _]) = cluster_with_keys(Mode::Chain);
+    replicas.into_iter().for_each(|id| damage(&mut cluster, id, KEYS[0]));
+    cluster.move_to([a, b, cluster.roles()[3]]);
+    cluster.run_for(A_WHILE);
+    assert!(!cluster.is_settled(a));
+
+    assert_eq!(call(&mut cluster, a, put(KEYS[0], "new")).outcome, Outcome::Stored);
+    cluster.run_until(|cluster| cluster.is_settled(a));
+}
