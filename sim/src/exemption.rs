@@ -87,6 +87,8 @@ exemptions! {
     ForcedRecovery "forced-recovery" Impossible counted,
     /// Reads need not return a write once the disks that had to hold it are damaged.
     LostHolders "lost-holders" Impossible counted,
+    /// A damaged value is not repaired if no in-sync replica has an intact copy. The run makes it readable again.
+    NoIntactCopy "no-intact-copy" Impossible counted,
     /// A session read fails if the replicas that it can reach are behind its context.
     SessionBehind "session-behind" Impossible counted,
     /// A request need not succeed if the disks and links that it needs are too slow for its timeout.
@@ -140,11 +142,11 @@ exemptions! {
     /// Unreadable rows are repaired only once an operator restarts their node. Its hints, its anti-entropy and some moves wait until then.
     DamageNeedsRestart "damage-needs-restart" Weakness counted,
 
-    /// Single requests have no deadline in runs with lossy links, full send queues, read errors, slow reads, triggers or an operator.
+    /// Single requests have no deadline in runs with lossy links, full send queues, read errors, damaged values, slow reads, triggers or an operator.
     UnmeasuredFaults "unmeasured-faults" ModelGap fixed,
     /// A new hint restarts the deadline of its target's hints, and moves and voter changes have no deadline while a link is cut.
     LapsedDeadlines "lapsed-deadlines" ModelGap fixed,
-    /// Damage to a tree is a range of rows, never a file, an overwritten version or the node's own metadata.
+    /// Damage to a tree is a range of rows or a value, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.
     TreeSpace "tree-space" ModelGap fixed,
@@ -154,7 +156,7 @@ exemptions! {
     RequestPath "request-path" ModelGap fixed,
     /// A simulated operator readmits a member that has lost its disk, in place of `replace_after`.
     ReplaceAfter "replace-after" ModelGap fixed,
-    /// Runs are short, so GC and expiry must finish only once the cluster is idle.
+    /// GC and expiry have deadlines under load only in realistic runs without faults. In others they must finish once the cluster is idle.
     ShortRuns "short-runs" ModelGap fixed,
     /// A monotonic clock continues across a restart.
     MonotonicClock "monotonic-clock" ModelGap fixed,

@@ -77,6 +77,8 @@ pub(crate) enum Purpose {
     Outages = 32,
     /// Plan generation: repeated incidents.
     Incidents = 33,
+    /// Plan generation: a steady load of deletes and TTLs.
+    Churn = 34,
 }
 
 /// An independent stream of random numbers.

@@ -47,6 +47,8 @@ pub struct PlanSteps {
     pub newest_reads_every: Option<u32>,
     /// See [`WorkloadStep::ReadErrors`].
     pub read_errors_per_million: Option<u32>,
+    /// See [`WorkloadStep::ValueDamage`].
+    pub value_damage_per_million: Option<u32>,
     /// See [`WorkloadStep::Realistic`].
     pub realistic: Option<RealisticPlan>,
     /// See [`WorkloadStep::Layout`].
@@ -126,6 +128,9 @@ impl PlanSteps {
             WorkloadStep::Gc { delay } => self.gc_delay = self.gc_delay.or(Some(delay)),
             WorkloadStep::WrongIds { every } => self.wrong_ids_every = self.wrong_ids_every.or(Some(every)),
             WorkloadStep::NewestReads { every } => self.newest_reads_every = self.newest_reads_every.or(Some(every)),
+            WorkloadStep::ValueDamage { per_million } => {
+                self.value_damage_per_million = self.value_damage_per_million.or(Some(per_million));
+            }
             WorkloadStep::ReadErrors { per_million } => {
                 self.read_errors_per_million = self.read_errors_per_million.or(Some(per_million));
             }

@@ -97,6 +97,12 @@ pub enum WorkloadStep {
     /// A fault of such a run. Only its clients meet it.
     #[doc(hidden)]
     ConnectionFault(ConnectionFault),
+    /// Until the faults heal, stored values become unreadable, while the metadata of their records stays intact.
+    #[doc(hidden)]
+    ValueDamage {
+        /// The share of a node's syncs after which one of its values is damaged.
+        per_million: u32,
+    },
 }
 
 /// A failure that never heals.
@@ -257,7 +263,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 23] = [
+    pub(crate) const FIELDS: [&str; 24] = [
         "finalize",
         "scan",
         "transaction",
@@ -281,6 +287,7 @@ impl WorkloadStep {
         "frontend",
         "frontend-input",
         "connection-fault",
+        "value-damage",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -307,6 +314,7 @@ impl WorkloadStep {
             | Self::DisksHangFrom(_)
             | Self::WrongIds { .. }
             | Self::NewestReads { .. }
+            | Self::ValueDamage { .. }
             | Self::ReadErrors { .. } => Some(0),
         }
     }
@@ -355,6 +363,7 @@ impl std::fmt::Display for WorkloadStep {
             Self::WrongIds { every } => write!(f, "one write in {every} sends a wrong request ID"),
             Self::NewestReads { every } => write!(f, "one read in {every} sees only the newest sibling"),
             Self::Gc { delay } => write!(f, "tombstones are collected after {delay} µs"),
+            Self::ValueDamage { per_million } => write!(f, "a value is damaged after {per_million} of a million syncs"),
             Self::ReadErrors { per_million } => write!(f, "{per_million} of a million reads and scans fail"),
             Self::SlowReads(latency) => {
                 let latency = serde_json::to_string(latency).expect("a latency always serializes");

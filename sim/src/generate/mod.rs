@@ -44,6 +44,7 @@ mod split;
 mod topology;
 mod triggers;
 mod ttl;
+mod value_damage;
 mod version2;
 mod workload;
 mod wrong_ids;
@@ -287,8 +288,9 @@ const REALISTIC_ONE_IN: u64 = 12;
 
 /// Generates the plan for `seed`.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
-    let is_realistic =
-        Stream::new(seed, Purpose::Realistic, 0).one_in(REALISTIC_ONE_IN) || realistic::has_restore(seed);
+    let is_realistic = Stream::new(seed, Purpose::Realistic, 0).one_in(REALISTIC_ONE_IN)
+        || realistic::has_restore(seed)
+        || realistic::has_churn(seed);
     if is_realistic && options.scenario == Scenario::Default && options.is_unrestricted() {
         return Plan { scenario: options.scenario.name().to_owned(), ..realistic::generate_realistic(seed, options) };
     }
@@ -371,6 +373,7 @@ fn add_last_steps(options: &GenerateOptions, plan: &mut Plan) {
     let seed = plan.shape.seed;
     slow_reads::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 0));
     read_errors::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 1));
+    value_damage::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 2));
     triggers::generate(options, plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     outages::add_steps(options, plan);
 }

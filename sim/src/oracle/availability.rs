@@ -185,6 +185,7 @@ fn has_no_other_faults(plan: &Plan, steps: &PlanSteps) -> bool {
     shape.service.is_none()
         && steps.is_workload_only()
         && steps.read_errors_per_million.is_none()
+        && steps.value_damage_per_million.is_none()
         && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
         && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
         && shape.patience.in_flight_max >= 1_024

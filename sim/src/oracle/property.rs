@@ -238,7 +238,7 @@ guarantees! {
     SafePurge "safe-purge" NothingVanishes ["X04"],
     /// A purge follows the confirmation of all replicas and a fence; with sloppy quorums, also a drain and a second fence.
     GcRound "gc-round" NoLostAck ["X01", "X15", "X17"],
-    /// A collector pauses between the pages of a backlog.
+    /// A collector pauses between the pages of a backlog, except for time between regions, or if it is more than a pass behind.
     GcPace "gc-pace" NoStorm ["X28"],
     /// A value at or below the floor is sent only in the epoch in which it was read, and by a node that may send it.
     OldValues "old-values" NoLostAck ["X06", "X08", "X09"],
@@ -246,6 +246,12 @@ guarantees! {
     Screening "screening" NoLostAck ["X14", "X29"],
     /// A healed cluster purges its tombstones.
     GcCompletes "gc-completes" NoLeftovers ["X21"],
+    /// Under a steady load without faults, a tombstone leaves each disk within three GC delays and three rounds.
+    GcKeepsUp "gc-keeps-up" NoLeftovers ["SS01"],
+    /// Under such a load, an expired value leaves each disk within seconds, even if many expire together.
+    ExpiryKeepsUp "expiry-keeps-up" NoLeftovers ["SS02"],
+    /// A damaged value is repaired without a restart, and its chain member keeps the partition.
+    ValueRepair "value-repair" Liveness ["SS03", "SS06"],
     /// The stored index of a partition matches its data rows.
     IndexConsistency "index-consistency" HonestSums [],
 

@@ -29,6 +29,7 @@
 //! | frontend.rs | the inputs of a front end, in place of those clients |
 //! | triggers.rs | the operations and faults that start at a transition of a node |
 //! | damage.rs | what unreadable rows may delay, until their node is restarted |
+//! | value_damage.rs | unreadable values, which their node must repair while it runs |
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
@@ -62,6 +63,7 @@ mod rollback_detection;
 mod service;
 mod step;
 mod triggers;
+mod value_damage;
 
 pub(crate) use bootstrap::bootstrap_config_of;
 pub(crate) use clients::Clients;
@@ -78,6 +80,7 @@ use crate::layout::Layout;
 use bootstrap::config_of;
 use context::NodeOutput;
 use faults::Faults;
+use probes::backlog::BacklogProbe;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Checkpoint, Plan};
 use serde::{Deserialize, Serialize};
@@ -107,6 +110,7 @@ pub(crate) struct World {
     pub(crate) faults: Faults,
     pub(crate) service: ConfigService,
     pub(crate) phase: Phase,
+    backlog: Option<BacklogProbe>,
     pub(crate) digest: Digest,
     pub(crate) events: u64,
     pub(crate) checkpoints: Vec<Checkpoint>,
@@ -138,6 +142,7 @@ impl World {
             hosts: Hosts::new(&cx, &steps, bootstrap, config),
             faults: Faults::default(),
             phase: Phase::default(),
+            backlog: None,
             digest: Digest::default(),
             events: 0,
             checkpoints: Vec::new(),
@@ -146,6 +151,7 @@ impl World {
             cx,
         };
         world.service.operations = operations::Operations::new(&mut world.cx, &mut world.hosts, &steps)?;
+        world.backlog = BacklogProbe::new(&world.cx, world.hosts.gc_delay);
         world.clients.scans.check(plan)?;
         finalization::prepare(&mut world.cx, &mut world.hosts, &steps);
         world.schedule_plan(&steps);
@@ -217,6 +223,10 @@ impl World {
             }
             self.hosts.check_merkle_hashes(&mut self.cx, node, scan_number / self.hosts.len() as u64);
             probes::garbage::measure_hints(&mut self.cx, &self.hosts, node);
+            // GC pauses once the run has healed.
+            if let Some(backlog) = self.backlog.as_mut().filter(|_| !self.phase.is_healed()) {
+                backlog.check(&mut self.cx, &self.hosts, node);
+            }
         }
         self.cx.change_priorities(self.events);
         if self.events.is_multiple_of(checkpoint_interval(self.events)) && !self.is_digest_disabled {

@@ -50,9 +50,10 @@ impl Hosts {
             && self.unreported_disk_state(node).is_none_or(|it| self.step_node(cx, node, it, &mut completed));
         loop {
             let Some(running) = self.all[node].running().filter(|_| is_alive) else { return };
-            let Some((token, outcome)) = completed.pop_front() else { break };
             let synced = running.store.synced();
-            is_alive = self.step_node(cx, node, Input::Stored { token, outcome, synced }, &mut completed);
+            let stored = completed.pop_front().map(|(token, outcome)| Input::Stored { token, outcome, synced });
+            let Some(input) = stored.or_else(|| self.next_damage_report(node)) else { break };
+            is_alive = self.step_node(cx, node, input, &mut completed);
         }
         if let Some(running) = self.all[node].running_mut().filter(|_| is_last) {
             running.node.end_batch();
@@ -68,6 +69,9 @@ impl Hosts {
         let read = self.all[node].clock.read(cx.now);
         if let Input::PeerWallClock { peer, within, .. } = &input {
             cx.observe(Observation::RoundTripMeasured { node, peer: peer.0 as usize - 1, micros: within.as_micros() });
+        }
+        if matches!(input, Input::Stored { outcome: StoreOutcome::Failed { error: StoreError::Corrupt }, .. }) {
+            self.scrub(node);
         }
         let is_mismatch_reply = is_epoch_mismatch(&input);
         let (comparison, heartbeat) = (hashes_in_request(&input), heartbeat_sent_at(&input));
@@ -222,8 +226,10 @@ impl Hosts {
                 self.check_stored_step(cx, node, step);
                 self.report_chain_step(cx, node, step);
                 let written = written_key(cx, step);
+                // A former replica repairs the values that it still has to replay.
                 if let Some((key, _)) =
                     written.as_ref().filter(|(key, _)| !self.is_replica(node, &cx.keys[*key as usize]))
+                    && token.owner != Owner::ValueRepair
                 {
                     cx.observe(Observation::StrayRecord { node, key: *key as usize });
                 }
@@ -239,8 +245,9 @@ impl Hosts {
             let name = |key: usize| keys[key].name.clone();
             let description = match (&op, read) {
                 (StoreOp::Apply { .. }, _) if !has_key_table => "writes to its log".to_owned(),
-                (StoreOp::Apply { steps: NonEmpty { first: Step::Purge { row, .. }, .. } }, _) => {
-                    format!("purges {}", name(keys.index_of(&row.key)))
+                (StoreOp::Apply { steps: NonEmpty { first: Step::Purge { row, .. }, more } }, _) => {
+                    let others = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+                    format!("purges {}{others}", name(keys.index_of(&row.key)))
                 }
                 (StoreOp::Apply { steps: NonEmpty { first: Step::Backfill(backfill), .. } }, _) => {
                     format!("indexes partition {}", backfill.partition.id)
@@ -262,7 +269,7 @@ impl Hosts {
                     };
                     writes.iter().map(description).collect::<Vec<_>>().join(", ")
                 }
-                (StoreOp::Read { .. }, Some(key)) => format!("reads {}", name(key)),
+                (StoreOp::Read { .. } | StoreOp::ReadMetadata { .. }, Some(key)) => format!("reads {}", name(key)),
                 (
                     StoreOp::Read { .. }
                     | StoreOp::Scan { .. }

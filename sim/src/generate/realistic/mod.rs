@@ -5,6 +5,7 @@
 //! voters. One long fault holds a few others (faults.rs), and the pauses between them are long enough for the service
 //! level oracle to require answers. A run lasts up to a minute, so it has few partitions and few requests (workload.rs).
 
+mod churn;
 pub(crate) mod deployment;
 mod domains;
 mod faults;
@@ -12,6 +13,7 @@ pub(crate) mod frontend;
 mod restore;
 mod workload;
 
+pub(super) use churn::has_churn;
 pub(super) use domains::add_layout;
 pub(super) use restore::has_restore;
 pub(super) use workload::put;
@@ -110,6 +112,10 @@ const THEMES: [(Theme, usize, &[u32]); 21] = [
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
 pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
+    if has_churn(seed) && options.is_unrestricted() {
+        return churn::generate(seed, options);
+    }
+
     let rng = &mut Stream::new(seed, Purpose::Realistic, 1);
     let shares: Vec<_> = THEMES.iter().flat_map(|theme| std::iter::repeat_n(theme, theme.1)).collect();
     let (theme, _, regions) = match has_restore(seed) && options.nodes.is_none() {

@@ -10,7 +10,7 @@ use quorate_node::types::id::PartitionRef;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The size from which a message is taken to carry a large value. No message without one is that long.
+/// The size from which a message is taken to carry a large value. Only lists of keys are that long without one.
 pub(crate) const LARGE_BYTES_MIN: u64 = 32 << 10;
 /// The most round trips and syncs of a request at a local level: a query, a forward, a dot and a store.
 const LOCAL_PHASES_MAX: u64 = 4;

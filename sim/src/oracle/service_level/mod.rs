@@ -100,6 +100,8 @@ pub(crate) struct SentMessage<'a> {
 pub(super) struct ServiceLevelOracle {
     heal_at: u64,
     is_fault_free: bool,
+    /// Whether fences change the epochs of partitions.
+    has_gc: bool,
     conditions: Conditions,
     clocks: ClockHistory,
     /// The latest configuration that any node has applied.
@@ -187,12 +189,14 @@ impl ServiceLevelOracle {
             && (steps.layout.is_none() || has_documented_timing(shape))
             && steps.experiment.as_ref().is_none_or(|it| it.delays == MessageDelays::default())
             && steps.send_queue_bytes.is_none()
+            && steps.value_damage_per_million.is_none()
             && shape.scheduler == Scheduler::Latency
             && shape.cluster.machines() <= u128::BITS;
         let mut progress = Progress::default();
         progress.down_after = steps.down_after();
         Some(Self {
             heal_at: shape.phases.heal_at,
+            has_gc: steps.gc_delay.is_some(),
             is_fault_free: plan.faults.is_empty() && shape.cluster.joins.is_empty(),
             conditions: Conditions::new(
                 plan,
@@ -348,9 +352,9 @@ impl ServiceLevelOracle {
             // After a refusal, a coordinator may keep a hint itself, which takes no message.
             Body::ReplicaReply(ReplicaReply::Refused { .. }) => self.progress.on_new_hint(sent.to, sent.from),
             Body::Repair(RepairMessage::List { .. }) => self.costs.on_keys_listed(),
-            // A large value on a thin link holds up the updates behind it.
+            // A large value on a thin link holds up the updates behind it. A member drops those that cross a fence.
             Body::Chain(ChainMessage::Append { of, update })
-                if self.is_fault_free && !has_large_values && at >= FIRST_LAYOUT_TIME =>
+                if self.is_fault_free && !has_large_values && !self.has_gc && at >= FIRST_LAYOUT_TIME =>
             {
                 found.checked.insert(Guarantee::OneCopy);
                 found.record(None, None, self.costs.check_update(sent.from, *of, update.sequence()));
@@ -371,7 +375,9 @@ impl ServiceLevelOracle {
                 .for_each(|guarantee| found.checked.insert(guarantee));
         }
         let region = conditions.region(sent.to);
-        if sent.bytes >= LARGE_BYTES_MIN && self.is_fault_free && region != conditions.region(sent.from) {
+        // These messages list keys, and hold no value however long they are.
+        let has_large_value = sent.bytes >= LARGE_BYTES_MIN && !matches!(sent.body, Body::Gc(_) | Body::Repair(_));
+        if has_large_value && self.is_fault_free && region != conditions.region(sent.from) {
             found.checked.insert(Guarantee::OneCopy);
             found.record(None, None, self.costs.check_copy(region));
         }
@@ -415,7 +421,13 @@ impl ServiceLevelOracle {
             && !cluster.members().any(|member| cluster.is_leaving(member.id))
             // A member that was cut off may be getting its share back.
             && (self.progress.down_after == 0 || !conditions.had_other_fault);
-        let changed = cluster.each_partition().find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch());
+        let is_fence = |it: &PartitionRef| {
+            let [old, new] = [&before, cluster].map(|state| state.replicas(it.group, it.id));
+            old.is_collectable() && new.is_collectable() && old.replicas().eq(new.replicas())
+        };
+        let changed = cluster
+            .each_partition()
+            .find(|it| cluster.partition_epoch(it.group, it.id) > before.epoch() && !(self.has_gc && is_fence(it)));
         if changed.is_some() {
             self.conditions.replicas_since = at;
         }

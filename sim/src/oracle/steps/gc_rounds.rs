@@ -5,6 +5,7 @@
 
 use super::Check;
 use crate::oracle::property::Guarantee::{GcPace, GcRound};
+use quorate_node::Input;
 use quorate_node::cluster::ReplicaSlot;
 use quorate_node::io::message::Body;
 use quorate_node::io::message::gc::{Action, GcMessage, Request};
@@ -20,6 +21,8 @@ pub(super) struct GcRoundOracle {
     confirmations: BTreeMap<usize, Confirmation>,
     /// The epochs at which each member has reported that it has no hints for a partition.
     drained: BTreeSet<(PartitionRef, NodeId, Epoch)>,
+    /// The longest round trip that the node has measured to each peer, in microseconds.
+    round_trips: BTreeMap<NodeId, u64>,
 }
 
 /// The collector's latest request.
@@ -31,6 +34,8 @@ struct Task {
     answered_at: BTreeMap<NodeId, u64>,
     /// Whether the configuration has changed since, which ends a pause.
     is_reconfigured: bool,
+    /// Whether the collector has been more than a pass behind since, and so need not pause.
+    is_behind: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,6 +49,11 @@ impl GcRoundOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
         if let Some(task) = &mut self.task {
             task.is_reconfigured |= check.is_reconfigured();
+            task.is_behind |= matches!(task.request.action, Action::Confirm(_)) && is_behind(check);
+        }
+        if let Some(Input::PeerWallClock { peer, within, .. }) = check.input {
+            let longest = self.round_trips.entry(*peer).or_default();
+            *longest = within.as_micros().max(*longest);
         }
         if let Some((from, Body::Gc(GcMessage::Done(id)))) = check.received() {
             self.on_done(check, from, *id);
@@ -107,7 +117,8 @@ impl GcRoundOracle {
             Action::Drain => {}
         }
         let (request, sent_at) = (request.clone(), check.now());
-        self.task = Some(Task { id, request, sent_at, answered_at: BTreeMap::new(), is_reconfigured: false });
+        self.task =
+            Some(Task { id, request, sent_at, answered_at: BTreeMap::new(), is_reconfigured: false, is_behind: false });
     }
 
     /// Names a step that must precede the purge of a key, but has not.
@@ -138,13 +149,22 @@ impl GcRoundOracle {
             matches!(task.request.action, Action::Confirm(_))
                 && (task.id.counter + 1, task.request.partition) == (id.counter, request.partition)
                 && !task.is_reconfigured
+                && !task.is_behind
         };
         let Some(task) = self.task.as_ref().filter(is_previous_page) else { return };
         let Some(done_at) = task.answered_at.values().max() else { return };
         let (config, paused) = (check.view.config, check.now() - done_at);
         let share = u64::from(config.refill_share);
-        let due = ((done_at - task.sent_at) * (100 - share) / share).min(config.resend_interval.as_micros());
+        let is_remote = |peer: &&NodeId| check.cluster.region(**peer) != check.cluster.region(check.id);
+        let transit = task.answered_at.keys().filter(is_remote).filter_map(|peer| self.round_trips.get(peer)).max();
+        let work = (done_at - task.sent_at).saturating_sub(transit.copied().unwrap_or(0));
+        let due = (work * (100 - share) / share).min(config.resend_interval.as_micros());
         check
             .require(GcPace, None, paused >= due, || format!("pauses for {paused} µs between two pages, not {due} µs"));
     }
+}
+
+fn is_behind(check: &Check<'_>) -> bool {
+    let pass_interval = (check.view.gc_delay / 4).max(check.view.config.resend_interval.as_micros());
+    check.view.node.gc_status().lag.as_micros() > pass_interval
 }

@@ -31,6 +31,7 @@
 //! | exclusions.rs | a chain member blames another only if it can tell |
 //! | chain_state.rs | the client table, watches, and scans that wait for a commit |
 //! | chain_minimum.rs | a chain with too few members acknowledges no value |
+//! | damaged_copies.rs | a chain member keeps a copy in which only values are damaged |
 //! | cleanup.rs | the deletion of a moved partition goes on to its end |
 //! | joins.rs | a joiner deletes the rows that it cannot keep |
 //! | moves.rs | the limit on concurrent moves |
@@ -42,6 +43,7 @@
 mod chain_minimum;
 mod chain_state;
 mod cleanup;
+mod damaged_copies;
 mod exclusions;
 mod fallbacks;
 mod gc_rounds;
@@ -200,6 +202,7 @@ impl ProcessOracles {
             self.chain_state.on_step(check);
             self.exclusions.on_step(check);
             self.chain_minimum.on_step(check);
+            damaged_copies::on_step(check);
         }
     }
 }

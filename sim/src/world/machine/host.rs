@@ -14,7 +14,7 @@ use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::io::storage_op::{Step, StoreOutcome};
+use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{MapTree, OpenError, Store};
 use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_node::types::config::{BootstrapConfig, Config};
@@ -137,6 +137,8 @@ pub(crate) struct Running {
     pub(crate) keys_waiting: VecDeque<Vec<Option<(u32, KeyWrite)>>>,
     /// The slow reads and scans in progress.
     pub(crate) reads: BTreeMap<StoreToken, PendingRead>,
+    /// The rows with a damaged value that the host has found, and is about to report.
+    pub(crate) unreported_values: Vec<Row>,
     /// The time of the next scheduled wake-up.
     pub(crate) wake: Option<u64>,
     pub(crate) is_marker_scheduled: bool,
@@ -159,7 +161,7 @@ pub(crate) enum PendingRead {
     /// It read its rows when it was submitted.
     Early(StoreOutcome),
     /// It reads its row when it completes.
-    Late(Row),
+    Late(StoreOp),
 }
 
 /// A process's transport-level view of another machine.
@@ -341,6 +343,7 @@ impl Host {
             has_disk_failed: false,
             keys_waiting: VecDeque::new(),
             reads: BTreeMap::new(),
+            unreported_values: Vec::new(),
             wake: None,
             is_marker_scheduled: false,
             ends_with_marker: false,

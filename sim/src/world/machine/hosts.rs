@@ -61,6 +61,10 @@ pub(crate) struct Hosts {
     pub(super) miss_latency: Option<Latency>,
     /// The share of reads and scans that fail, per million.
     pub(super) read_errors: u32,
+    /// The share of syncs after which a value is damaged, per million.
+    pub(in crate::world) value_damage: u32,
+    /// Whether the plan has operator steps, which decide the disks that are lost.
+    pub(in crate::world) has_operator: bool,
     /// The GC delay in microseconds, if the plan has tombstone GC.
     pub(crate) gc_delay: Option<u64>,
     /// The triggers that have not fired.
@@ -129,6 +133,8 @@ impl Hosts {
             admits_joiners: shape.service.is_some(),
             miss_latency: steps.slow_reads,
             read_errors: steps.read_errors_per_million.unwrap_or(0),
+            value_damage: steps.value_damage_per_million.unwrap_or(0),
+            has_operator: !steps.operator.is_empty(),
             gc_delay,
             triggers: steps.triggers.clone(),
             recording: None,
@@ -160,6 +166,7 @@ impl Hosts {
             tree: host.tree().all(),
             now: host.clock.read(cx.now),
             at: cx.now,
+            gc_delay: host.gc_delay.as_micros(),
             is_disk_damaged: host.is_disk_damaged,
             has_lost_rows: host.tree().has_lost_rows(),
         };
@@ -357,8 +364,10 @@ impl Hosts {
     pub(crate) fn heal(&mut self, cx: &mut Context) {
         self.network.heal();
         self.triggers.clear();
+        self.value_damage = 0;
         self.read_errors = 0;
         for node in 0..self.len() {
+            self.scrub(node);
             self.free_disk_space(cx, node);
             let host = &mut self.all[node];
             host.disk.set_lying(false);

@@ -1,5 +1,6 @@
 //! A simulated machine: the host around one node, with its store, disk and clocks.
 
+mod blobs;
 pub(crate) mod clock;
 mod deletions;
 pub mod disk;

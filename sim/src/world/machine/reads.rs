@@ -21,7 +21,7 @@ use quorate_traces::FaultKind;
 
 /// Returns the key of a point read, if the oracles follow its versions.
 pub(in crate::world) fn key_read(cx: &Context, op: &StoreOp) -> Option<usize> {
-    let StoreOp::Read { row } = op else { return None };
+    let (StoreOp::Read { row } | StoreOp::ReadMetadata { row }) = op else { return None };
     let key = (row.range.kind == RowKind::Data && cx.has_oracles()).then(|| cx.keys.index_of(&row.key));
     key.filter(|key| !cx.keys[*key].is_chained())
 }
@@ -47,8 +47,8 @@ impl Hosts {
         };
         let Some(latency) = self.miss_latency else { return Some(read_now(op)) };
         let read = match (op, host.rng.below(3)) {
-            (op @ StoreOp::Read { .. }, 0) => return Some(read_now(op)),
-            (StoreOp::Read { row }, 1) if !fails => PendingRead::Late(row),
+            (op @ (StoreOp::Read { .. } | StoreOp::ReadMetadata { .. }), 0) => return Some(read_now(op)),
+            (op @ (StoreOp::Read { .. } | StoreOp::ReadMetadata { .. }), 1) if !fails => PendingRead::Late(op),
             (op, _) => PendingRead::Early(read_now(op)),
         };
         running.reads.insert(token, read);
@@ -68,7 +68,7 @@ impl Hosts {
         }
         let outcome = match running.reads.remove(&token).expect("each read completes once") {
             PendingRead::Early(outcome) => outcome,
-            PendingRead::Late(row) => execute(cx, node, running, token, StoreOp::Read { row }),
+            PendingRead::Late(op) => execute(cx, node, running, token, op),
         };
         if matches!(outcome, StoreOutcome::Scanned { at, .. } if at < running.store.applied()) {
             cx.hit_coverage_point("host: a write overtakes a scan");

@@ -186,6 +186,7 @@ impl Hosts {
         }
         self.report_node_event(cx, node, NodeEvent::Wrote { records: &records, has_raft_rows });
         self.report_completed(cx, node, completed);
+        self.maybe_damage_value(cx, node);
         self.maybe_flush(cx, node);
         self.schedule_commit_marker(cx, node);
     }
@@ -396,6 +397,7 @@ impl Hosts {
             Start::Blank => cx.hit_coverage_point("host: started without an identity"),
         }
         cx.outputs.push(NodeOutput::Started { node: node as u32 });
+        self.scrub(node);
         // The first tick starts the boot sequence.
         self.feed_input(cx, node, Input::Tick);
     }
@@ -471,7 +473,7 @@ fn fault_kind_of(fault: &super::disk::Fault) -> FaultKind {
 
 /// Handles an error from the store.
 pub(in crate::world) fn on_store_error(cx: &mut Context, error: StoreError) {
-    if error == StoreError::Corrupt {
+    if error == StoreError::Corrupt && cx.audit.of_kind(FaultKind::TreeRot).fired > 0 {
         cx.fault_had_effect(FaultKind::TreeRot);
     }
 }

@@ -12,6 +12,7 @@
 //! Worlds are cloned for snapshots and branches, so clones share unchanged data. The first write to a partition after a
 //! clone copies only that partition's rows.
 
+use super::blobs::{DamagedBlobs, is_blob, metadata_of};
 use crate::oracle::RecordChange;
 use bytes::Bytes;
 use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
@@ -33,6 +34,7 @@ pub(crate) struct SimTree {
     /// The batches applied since the last flush, oldest first.
     unflushed_batches: Vec<Shared<TreeBatch>>,
     damaged: Vec<Damage>,
+    damaged_blobs: DamagedBlobs,
     /// The losses that the node has written off, each with its log position.
     written_off: Vec<(LogPosition, WrittenOff)>,
     /// Set only while the store applies a synced batch.
@@ -121,6 +123,29 @@ impl SimTree {
         self.damaged.push(Damage { number, first, last });
     }
 
+    /// Returns whether a row has readable values that are kept apart from it.
+    pub(crate) fn has_intact_blob(&self, row: &Row) -> bool {
+        self.record(row).is_some_and(|record| is_blob(row.range.kind, record)) && !self.is_value_damaged(row)
+    }
+
+    /// Makes the values of such a row unreadable, until the row is written again.
+    pub(crate) fn damage_value(&mut self, row: Row) {
+        let record = self.record(&row).expect("only a stored value is damaged").clone();
+        self.damaged_blobs.insert(row, record);
+    }
+
+    pub(crate) fn restore_value(&mut self, row: &Row) {
+        self.damaged_blobs.remove(row);
+    }
+
+    pub(crate) fn damaged_values(&self) -> impl Iterator<Item = &Row> {
+        self.damaged_blobs.rows()
+    }
+
+    pub(crate) fn is_value_damaged(&self, row: &Row) -> bool {
+        self.damaged_values().any(|damaged| damaged == row)
+    }
+
     /// Returns the damage that has not been written off for `range`.
     fn active_damage(&self, range: RowRange) -> impl Iterator<Item = &Damage> {
         let is_written_off = move |damage: &Damage| {
@@ -180,6 +205,7 @@ impl SimTree {
         self.flush(kept.min(self.unflushed_batches.len()));
         self.unflushed_batches.clear();
         self.live = self.flushed.clone();
+        self.damaged_blobs.on_rolled_back(&self.live);
         let applied = self.live.applied();
         self.written_off.retain(|(at, _)| *at <= applied);
     }
@@ -189,17 +215,17 @@ impl SimTree {
             self.flushed.change(batch.into_inner());
         }
     }
-}
 
-impl Tree for SimTree {
-    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+    /// Reads a row, even if its values are damaged.
+    fn read_row(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
         if let Some(error) = self.read_fault.as_deref().and_then(|fault| fault.error(row, |other| other == row)) {
             return Err(error);
         }
         if self.is_damaged(row) { Err(StoreError::Corrupt) } else { self.live.get(row) }
     }
 
-    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+    /// Reads a page of rows, even if their values are damaged.
+    fn read_page(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
         let piece = self.live.scan(range, after, bytes_max)?;
         let is_after_start = |row: &Row| (row.range, Some(&row.key)) > (range, after);
         let is_before_end = |row: &Row| {
@@ -218,6 +244,33 @@ impl Tree for SimTree {
             false => Ok(piece),
         }
     }
+}
+
+impl Tree for SimTree {
+    fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        if self.is_value_damaged(row) { Err(StoreError::Corrupt) } else { self.read_row(row) }
+    }
+
+    fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        let piece = self.read_page(range, after, bytes_max)?;
+        let is_read = |row: &Row| row.range == range && piece.rows.iter().any(|(key, _)| *key == row.key);
+        if self.damaged_values().any(is_read) { Err(StoreError::Corrupt) } else { Ok(piece) }
+    }
+
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        Ok(self.read_row(row)?.map(|value| metadata_of(row.range.kind, value)))
+    }
+
+    fn scan_metadata(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
+        let mut piece = Piece::default();
+        for (key, value) in self.read_page(range, after, bytes_max)?.rows {
+            let whole_bytes = value.bytes();
+            let metadata = metadata_of(range.kind, value);
+            let omitted_bytes = (whole_bytes - metadata.bytes()) as u64;
+            piece.push_metadata(key, metadata, omitted_bytes, bytes_max);
+        }
+        Ok(piece)
+    }
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
         if let Some(changes) = &mut self.changes {
@@ -232,6 +285,7 @@ impl Tree for SimTree {
         }
         let is_written = |row: &Row| batch.rows.iter().any(|(written, _)| written == row);
         self.read_fault.take_if(|fault| matches!(&**fault, ReadFault::Version(row, _) if is_written(row)));
+        self.damaged_blobs.on_applied(&batch);
         self.live.change(batch.clone());
         self.unflushed_batches.push(Shared::new(batch));
         Ok(())

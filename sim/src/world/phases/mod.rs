@@ -2,7 +2,8 @@
 //!
 //! At [`quorate_traces::Phases::heal_at`] all faults end, all machines start and frozen clocks resume. The run waits
 //! until every operation has ended, every node that can be a member is one, and no messages are in flight. With
-//! accurate clocks, it also waits until the heads of chains have deleted all overdue values. Then:
+//! accurate clocks, it also waits until the heads of chains have deleted all overdue values. Damaged values must be
+//! repaired by then, without a restart. Then:
 //!
 //! 1. If anti-entropy is enabled, it alone must make the replicas equal.
 //! 2. Each key that holds a far-future version is written through every node. The clocks are correct again, so writes
@@ -41,7 +42,7 @@ use super::faults::Faults;
 use super::machine::hosts::Hosts;
 use super::probes::chain_log;
 use super::service::ConfigService;
-use crate::oracle::{Guarantee, Invariant, MessageCounts, Observation, Property};
+use crate::oracle::{Guarantee, Invariant, MessageCounts, Observation, Property, node_id_at};
 use closing::start_final_scan;
 use idle::{IDLE_DURATION, await_cleanup, enter_idle, latest_epoch};
 use outages::Outage;
@@ -135,7 +136,8 @@ impl Phase {
                 let extended = cx.plan.shape.phases.live_within.map(|within| excused_until.saturating_add(within));
                 let deadline = deadline.max(extended.unwrap_or(0));
                 let awaited_expiry = chain_log::awaited_expiry(cx);
-                let is_settled = is_ready(cx, clients, hosts) && service.is_done(hosts);
+                let awaited_repair = hosts.awaited_repair(cx, service);
+                let is_settled = awaited_repair.is_none() && is_ready(cx, clients, hosts) && service.is_done(hosts);
                 // Without a Raft log, no replica can be given up and rebuilt.
                 let damaged =
                     (0..hosts.len()).find(|node| hosts.has_unreported_damage(*node) && hosts.uses_elections());
@@ -149,19 +151,8 @@ impl Phase {
                 } else {
                     *self = Self::Healed { deadline };
                 }
-                if let Some(key) = awaited_expiry.filter(|_| is_settled) {
-                    let what = format!("the overdue value of {} was deleted", cx.keys[key].name);
-                    self.check_deadline_of(
-                        Guarantee::ChainSweep.into(),
-                        cx,
-                        (clients, hosts, service),
-                        deadline,
-                        &what,
-                    );
-                } else {
-                    let what = "all operations ended and all nodes were serving";
-                    self.check_deadline(cx, (clients, hosts, service), deadline, what);
-                }
+                let (invariant, what) = awaited_event(cx, awaited_repair, awaited_expiry.filter(|_| is_settled));
+                self.check_deadline_of(invariant, cx, (clients, hosts, service), deadline, &what);
             }
             Self::Repairing { deadline } => {
                 if !is_repaired(cx, hosts, service) {
@@ -318,5 +309,18 @@ impl Phase {
         if !cx.has_violation() && (cfg!(debug_assertions) || cx.plan.shape.seed.is_multiple_of(8)) {
             cx.recheck_history(&clients.history(cx));
         }
+    }
+}
+
+/// Describes what a healed cluster has yet to do, and names the rule that requires it.
+fn awaited_event(cx: &Context, repair: Option<(usize, usize)>, expiry: Option<usize>) -> (Invariant, String) {
+    match (repair, expiry) {
+        (Some((node, key)), _) => {
+            (Guarantee::ValueRepair.into(), format!("{} repaired its value of {}", node_id_at(node), cx.keys[key].name))
+        }
+        (None, Some(key)) => {
+            (Guarantee::ChainSweep.into(), format!("the overdue value of {} was deleted", cx.keys[key].name))
+        }
+        (None, None) => (Property::Liveness.into(), "all operations ended and all nodes were serving".to_owned()),
     }
 }
