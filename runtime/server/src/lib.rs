@@ -57,6 +57,7 @@ pub mod view;
 pub mod internal {
     pub use crate::cluster_identity::ClusterIdentity;
     pub use crate::config::compat::tls_section;
+    pub use crate::config::joining::joining_nodes;
     pub use crate::config::topology::{Topology, topology};
     pub use crate::frontend::{Action, ConnectionId, Frontend, Transport};
     pub use crate::sibling_limits::SiblingLimits;

@@ -17,7 +17,7 @@ use quorate_node::types::config::{BootstrapConfig, Config as NodeConfig, ConfigE
 use quorate_node::types::id::{ClusterId, Key, NodeId};
 use quorate_node::types::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
 use quorate_storage::internal::memory_limit;
-use quorate_storage::{DiskEngine, DiskOptions, LsmOptions, sizing};
+use quorate_storage::{DiskEngine, DiskOptions, LsmOptions};
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
@@ -307,9 +307,7 @@ impl Config {
             return EngineSettings::Memory;
         }
         let block_cache_bytes = match self.origin("storage", "block_cache") {
-            Origin::Default => {
-                sizing::block_cache_bytes(&Path::new(&self.sections.node.data_dir).join("tree"), storage.block_cache.0)
-            }
+            Origin::Default => self.grown_block_cache_bytes(memory_limit()),
             Origin::File(_) | Origin::Environment(_) | Origin::Flag => storage.block_cache.0,
         };
         EngineSettings::Lsm(DiskOptions {

@@ -5,7 +5,7 @@
 use super::addresses::{is_unspecified, split_address};
 use super::compat::FileSections;
 use super::keys::{ClusterSection, ListenSection, NodeSection, Sections, TlsSection};
-use super::load::{Config, MemberEntry, Problems};
+use super::load::{Config, MemberEntry, Origin, Problems};
 use super::new::{NewCluster, PASSWORD_FILE, PORT_STEP, PORTS, SECRET_FILE, TOKEN_FILE, bracketed, listening_host};
 use crate::join_request::default_rack;
 
@@ -41,9 +41,20 @@ impl JoiningNode {
     /// # Errors
     /// Returns the [`Problems`] that would keep the node from starting.
     pub fn new(member: &Config, name: &str, host: &str, flags: &[String]) -> Result<Self, Problems> {
+        Self::one_of(member, &[name.to_owned()], 0, host, flags)
+    }
+
+    /// Describes the node at `index` of those that join together on `host`.
+    fn one_of(member: &Config, names: &[String], index: usize, host: &str, flags: &[String]) -> Result<Self, Problems> {
+        let name = names[index].as_str();
         let member = &member.expanded();
-        let inherited = inherited_sections(member, name, host).print_changed_keys();
+        let inherited = inherited_sections(member, names, name, host).print_changed_keys();
         let mut config = Config::load(Some(("the new file", &inherited)), [], flags)?;
+        if names.len() > 1 {
+            refuse_keys_of_one_node(&config)?;
+            raise_ports(&mut config.sections.listen, index)?;
+        }
+
         let listen = &mut config.sections.listen;
         if let Some((_, port)) = split_address(&listen.peer).filter(|(listening, _)| is_unspecified(listening))
             && listen.advertise_peer.is_empty()
@@ -75,9 +86,60 @@ impl JoiningNode {
     }
 }
 
-fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
+/// Like [`JoiningNode::new`], for nodes that share a host. A port in `flags` is that of the first node.
+///
+/// # Errors
+/// Returns the [`Problems`] that would keep one of the nodes from starting.
+pub fn joining_nodes(
+    member: &Config,
+    names: &[String],
+    host: &str,
+    flags: &[String],
+) -> Result<Vec<JoiningNode>, Problems> {
+    (0..names.len()).map(|index| JoiningNode::one_of(member, names, index, host, flags)).collect()
+}
+
+fn refuse_keys_of_one_node(config: &Config) -> Result<(), Problems> {
+    for (section, key) in [("node", "id"), ("node", "data_dir"), ("record", "node")] {
+        if *config.origin(section, key) == Origin::Flag {
+            let problem = format!("{section}.{key} must differ between the members of a host; set it in their files");
+            return Err(Problems(vec![problem]));
+        }
+    }
+    Ok(())
+}
+
+/// Turns the ports of a host's first new node into those of the node at `index`.
+fn raise_ports(listen: &mut ListenSection, index: usize) -> Result<(), Problems> {
+    let raised = |port: u16| match port {
+        0 => Ok(0),
+        _ => u16::try_from(usize::from(port) + index * usize::from(PORT_STEP)).map_err(|_| {
+            Problems(vec![format!("port {port} is too high: each further member of the host adds {PORT_STEP} to it")])
+        }),
+    };
+
+    listen.advertise_cluster_port = raised(listen.advertise_cluster_port)?;
+    for address in [
+        &mut listen.client,
+        &mut listen.cluster_client,
+        &mut listen.peer,
+        &mut listen.admin,
+        &mut listen.grpc,
+        &mut listen.advertise_peer,
+        &mut listen.advertise_client,
+        &mut listen.advertise_admin,
+    ] {
+        if let Some((host, port)) = split_address(address) {
+            *address = format!("{}:{}", bracketed(&host), raised(port)?);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the sections of `name`, with the ports of the first of the `names` that join together.
+fn inherited_sections(member: &Config, names: &[String], name: &str, host: &str) -> Sections {
     let mut others = member.all_members();
-    others.retain(|other| other.name != name);
+    others.retain(|other| !names.contains(&other.name));
     let peers = others.into_iter().map(|other| other.peer).chain(member.seeds());
     let mut seeds: Vec<String> = Vec::new();
     for peer in peers {
@@ -85,9 +147,17 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
             seeds.push(peer);
         }
     }
+
+    // A single node takes a share of its host only in a cluster whose members do.
+    let neighbours = seeds.iter().filter(|seed| split_address(seed).is_some_and(|(other, _)| other == host)).count();
+    let is_shared = names.len() > 1 || member.sections.node.members_on_host > 1;
+    let members_on_host = if is_shared { neighbours + names.len() } else { 1 };
+
     // Several nodes on one host use the same port offsets as in a new cluster.
-    let is_taken = |offset: &u16| seeds.contains(&format!("{}:{}", bracketed(host), PORTS[1] + offset));
-    let offset = (0..).step_by(usize::from(PORT_STEP)).find(|offset| !is_taken(offset)).unwrap_or_default();
+    let offsets_from = |first: u16| (first..).step_by(usize::from(PORT_STEP));
+    let is_taken = |offset: u16| seeds.contains(&format!("{}:{}", bracketed(host), PORTS[1] + offset));
+    let offset =
+        offsets_from(0).find(|first| !offsets_from(*first).take(names.len()).any(is_taken)).unwrap_or_default();
     let address = |port: u16| format!("{}:{}", listening_host(host), port + offset);
     let [client, peer, admin] = PORTS.map(address);
     let Sections { listen, cluster, .. } = &member.sections;
@@ -99,6 +169,7 @@ fn inherited_sections(member: &Config, name: &str, host: &str) -> Sections {
         node: NodeSection {
             id: name.to_owned(),
             data_dir: format!("{name}.data"),
+            members_on_host,
             ..failure_domains(member, name, host)
         },
         listen: ListenSection { client, cluster_client, peer, admin, grpc, ..ListenSection::default() },

@@ -136,6 +136,9 @@ sections! {
         zone: String = String::new();
         /// Rack, within its zone, of a node that joins through cluster.seeds.
         rack: String = String::new();
+        /// Number of members on this node's host, which share its memory and disk. The default sizes of caches and buffers
+        /// follow this node's share of the memory, and the default of storage.read_threads is divided; 1 to 256.
+        members_on_host: usize = 1, 1..=256;
     }
     /// `[listen]`: the addresses this node listens on, and those that it advertises if it has no `[[member]]` entry.
     listen: ListenSection holds tls: TlsSection {

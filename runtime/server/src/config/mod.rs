@@ -14,7 +14,7 @@ mod addresses;
 mod check;
 pub(crate) mod compat;
 mod endpoint;
-mod joining;
+pub(crate) mod joining;
 mod keys;
 mod link_variables;
 mod load;

@@ -147,14 +147,25 @@ impl NewCluster {
         self.members.len().min(REPLICATION_FACTOR)
     }
 
-    /// Returns the lines that make the members of a host one failure domain. A member is its own rack by default, which
-    /// suits one that is alone on its host, and a cluster on one loopback address, whose members stand for machines.
-    fn rack_entry(&self, host: &str) -> String {
+    /// Returns the number of members on `host`, if it has several. The members of a cluster on one loopback address
+    /// stand for machines, and so share nothing.
+    fn members_sharing(&self, host: &str) -> Option<usize> {
         let count = self.members.iter().filter(|member| member.host == host).count();
-        if count == 1 || count == self.members.len() && is_loopback(host) {
-            return String::new();
-        }
-        format!("# The members of this host fail together.\nrack = {host:?}\n")
+        let is_local_cluster = count == self.members.len() && is_loopback(host);
+        (count > 1 && !is_local_cluster).then_some(count)
+    }
+
+    /// Returns the lines that make the members of a host one failure domain. A member is its own rack by default.
+    fn rack_entry(&self, host: &str) -> String {
+        let entry = |_| format!("# The members of this host fail together.\nrack = {host:?}\n");
+        self.members_sharing(host).map(entry).unwrap_or_default()
+    }
+
+    fn share_entry(&self, host: &str) -> String {
+        let entry = |count| {
+            format!("# The members of this host divide its memory and read threads.\nmembers_on_host = {count}\n")
+        };
+        self.members_sharing(host).map(entry).unwrap_or_default()
     }
 
     /// Returns the name and host of each member.
@@ -195,6 +206,7 @@ impl NewCluster {
         for (placeholder, value) in [
             ("{id}", format!("{name:?}")),
             ("{me}", name.clone()),
+            ("{share}", self.share_entry(host)),
             ("{client}", format!("{listen}:{client}")),
             ("{cluster_client}", format!("{listen}:{}", client.saturating_add(1))),
             ("{unless_cluster_clients}", if self.has_cluster_clients { "" } else { "# " }.to_owned()),
@@ -251,7 +263,7 @@ const HEADER_TEMPLATE: &str = r#"# Configuration of {me}. Run `quorate serve --e
 id = {id}
 # Holds all durable state; a relative path is relative to this file. A member that loses this directory is fenced.
 data_dir = "{me}.data"
-
+{share}
 [listen]
 # Client connections (Redis protocol).
 client = "{client}"

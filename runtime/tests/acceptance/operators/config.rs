@@ -105,6 +105,47 @@ fn directory_of_a_joining_node_is_complete_and_can_be_moved() {
 }
 
 #[test]
+fn members_of_a_host_get_their_own_ports_and_certificates_and_one_rack() {
+    let folder = TempDir::new().unwrap();
+    let run = |line: &str| run_line(folder.path(), line);
+    let (_, output) = run(&format!("config new --members {MEMBERS} --members-per-host 4 --tls"));
+    assert!(output.starts_with("cluster quorate: 12 members, any 1 of the 3 hosts may fail\n"), "{output}");
+    let (_, output) = run("config new --members a,b --members-per-host 2 --out two");
+    assert!(output.contains("but no whole host"), "{output}");
+    assert_eq!(run("config new --members a,a,b --members-per-host 2 --out invalid").0, 2);
+
+    let join = |arguments: &str| run(&format!("config join --config n1-1.toml --members-per-host {arguments}"));
+    for (arguments, advice) in [
+        ("2 n4=db4 --set listen.peer=0.0.0.0:8000", "add --host db4"),
+        ("2 more=10.0.0.2", "add --host 10.0.0.2"),
+        ("4 n3=10.0.0.3", "replace n3-4"),
+        ("1 n5=10.0.0.5", "add n5"),
+    ] {
+        let (code, output) = join(arguments);
+        assert!(code == 0 && output.contains(advice), "{output}");
+    }
+    for invalid in ["0", "65", "2 --set node.data_dir=data", "2 --set listen.peer=0.0.0.0:65530"] {
+        let (code, output) = join(&format!("{invalid} invalid=10.0.0.6"));
+        assert!(code == 2 && !folder.path().join("invalid").exists(), "{invalid}: {output}");
+    }
+
+    for (name, host, port, share) in [
+        ("n2-3", "10.0.0.2", 7420, Some("4")),
+        ("n4/n4-2", "db4", 8010, Some("2")),
+        ("more/more-2", "10.0.0.2", 7450, Some("6")),
+        ("n3/n3-2", "10.0.0.3", 7410, Some("4")),
+        ("n5/n5", "10.0.0.5", 7400, None),
+    ] {
+        let (code, output) = run(&format!("serve --config {name}.toml --check-config"));
+        assert_eq!(code, 0, "{output}");
+        let file = fs::read_to_string(folder.path().join(format!("{name}.toml"))).unwrap();
+        assert!(file.contains(&format!("peer = \"{host}:{port}\"")), "{file}");
+        assert!(file.contains(&format!("rack = \"{host}\"")), "{file}");
+        assert_eq!(file.lines().find_map(|line| line.strip_prefix("members_on_host = ")), share, "{file}");
+    }
+}
+
+#[test]
 fn node_joins_a_tls_cluster_with_only_the_configuration_files() {
     let folder = Arc::new(TempDir::new().unwrap());
     let run = |line: &str| run_line(folder.path(), line);

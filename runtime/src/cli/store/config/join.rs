@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_server::config::{Config, JoiningNode, NewCluster};
-use quorate_server::internal::tls_section;
+use quorate_server::internal::{joining_nodes, tls_section};
 use quorate_server::tls::{Identity, Issued, Role};
 use serde_json::json;
 
-use super::member::Member;
+use super::member::{Member, PerHost};
 use super::tls::certificate_hosts;
 use crate::cli::shared::console::{Console, Format, ResultFile};
 use crate::cli::shared::exit::{CommandResult, Exit, Failure, OrExit};
@@ -27,6 +27,8 @@ pub(super) struct Join {
     /// Name of the new node, and the address at which the members reach it
     #[arg(value_name = "NAME=HOST")]
     node: Member,
+    #[command(flatten)]
+    per_host: PerHost,
     /// Configuration file of a member
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -60,13 +62,17 @@ impl Join {
             return Err(Failure::usage(format!("the new node needs a name, such as n4={}", self.node.host)));
         };
         let member = node_config::load(Some(&self.config), &[]).map_err(invalid_config)?;
-        let node = JoiningNode::new(&member, name, host, &self.set).map_err(invalid_config)?;
+        let names = self.per_host.names(name);
+        let nodes = joining_nodes(&member, &names, host, &self.set).map_err(invalid_config)?;
         let out = self.out.as_deref().unwrap_or(Path::new(name));
-        let file = out.join(format!("{name}.toml"));
-        let certificate = CertificateFiles::of_holder(&out.join(NewCluster::TLS_DIR), Role::Node, name);
+        // The nodes agree in their shared files and their use of TLS.
+        let node = &nodes[0];
 
         // Nothing is written until all contents are known, so that an error leaves no files.
-        let mut outputs = vec![Output { path: file.clone(), contents: node.file.clone().into(), mode: PUBLIC }];
+        let mut outputs = Vec::new();
+        for (name, node) in names.iter().zip(&nodes) {
+            outputs.push(Output { path: config_path(out, name), contents: node.file.clone().into(), mode: PUBLIC });
+        }
         for copy in &node.copies {
             let (path, mode) = (out.join(copy.target), if copy.is_private { PRIVATE } else { PUBLIC });
             // The directory of the member's file already has the shared files.
@@ -75,13 +81,12 @@ impl Join {
             }
         }
         if node.needs_certificate && !self.no_cert {
-            let issued = self.issue(&member, name, host)?;
-            outputs.push(Output {
-                path: certificate.certificate.clone(),
-                contents: issued.certificate.into(),
-                mode: PUBLIC,
-            });
-            outputs.push(Output { path: certificate.key.clone(), contents: issued.key.into(), mode: PRIVATE });
+            for name in &names {
+                let issued = self.issue(&member, name, host)?;
+                let files = certificate_files(out, name);
+                outputs.push(Output { path: files.certificate, contents: issued.certificate.into(), mode: PUBLIC });
+                outputs.push(Output { path: files.key, contents: issued.key.into(), mode: PRIVATE });
+            }
         }
         let paths: Vec<&PathBuf> = outputs.iter().map(|output| &output.path).collect();
         let inputs = Files::default().reads([&self.config]).reads(node.copies.iter().map(|copy| &copy.source));
@@ -95,30 +100,51 @@ impl Join {
 
         let text = match console.format {
             Format::Text => {
-                let mut lines = vec![format!("node {name} at {host}, for cluster {}", member.sections.cluster.name)];
+                let noun = if self.per_host.is_shared() { "nodes" } else { "node" };
+                let cluster = &member.sections.cluster.name;
+                let mut lines = vec![format!("{noun} {} at {host}, for cluster {cluster}", names.join(", "))];
                 lines.extend(paths.iter().map(|path| format!("  {}", path.display())));
-                if node.needs_certificate && self.no_cert {
-                    let [certificate, key] = certificate.paths().map(|path| path.display());
-                    lines.push(format!("put its certificate into {certificate}, and the key into {key}"));
-                }
-                let command = if node.is_replacement { "replace" } else { "add" };
-                lines.push(format!(
-                    "copy these files to {host}, and start it:  quorate serve --config {}",
-                    file.display()
-                ));
-                lines.push(format!(
-                    "then admit it:  quorate cluster {command} {name} --config {}",
-                    self.config.display()
-                ));
+                lines.extend(self.next_steps(out, &names, &nodes));
                 lines.join("\n")
             }
-            Format::Json | Format::Jsonl => {
-                json!({ "schema": "quorate.join/1", "member": name, "host": host, "file": file, "files": paths })
-                    .to_string()
-            }
+            Format::Json | Format::Jsonl => json!({
+                "schema": "quorate.join/1", "member": names[0], "members": names, "host": host,
+                "file": config_path(out, &names[0]), "files": paths,
+            })
+            .to_string(),
         };
         console.print(&ResultFile::default(), &format!("{text}\n"))?;
         Ok(Exit::Ok)
+    }
+
+    fn next_steps(&self, out: &Path, names: &[String], nodes: &[JoiningNode]) -> Vec<String> {
+        let host = &self.node.host;
+        let is_shared = self.per_host.is_shared();
+        let mut lines = Vec::new();
+        for name in names.iter().filter(|_| nodes[0].needs_certificate && self.no_cert) {
+            let files = certificate_files(out, name);
+            let [certificate, key] = files.paths().map(|path| path.display());
+            lines.push(format!("put the certificate of {name} into {certificate}, and the key into {key}"));
+        }
+
+        let started = if is_shared { "each node with its own file" } else { "it" };
+        let file = config_path(out, &names[0]);
+        lines.push(format!(
+            "copy these files to {host}, and start {started}:  quorate serve --config {}",
+            file.display()
+        ));
+
+        let config = self.config.display();
+        if is_shared && !nodes.iter().any(|node| node.is_replacement) {
+            lines.push(format!("then admit them:  quorate cluster add --host {host} --config {config}"));
+            return lines;
+        }
+        for (name, node) in names.iter().zip(nodes) {
+            let command = if node.is_replacement { "replace" } else { "add" };
+            let admitted = if is_shared { name } else { "it" };
+            lines.push(format!("then admit {admitted}:  quorate cluster {command} {name} --config {config}"));
+        }
+        lines
     }
 
     fn issue(&self, member: &Config, name: &str, host: &str) -> Result<Issued, Failure> {
@@ -129,4 +155,12 @@ impl Join {
         let identity = Identity::new(&member.sections.cluster.name, Role::Node, name);
         authority.issue(&identity, &certificate_hosts(host), days(HOLDER_DAYS)).or_exit(Exit::Usage)
     }
+}
+
+fn config_path(out: &Path, name: &str) -> PathBuf {
+    out.join(format!("{name}.toml"))
+}
+
+fn certificate_files(out: &Path, name: &str) -> CertificateFiles {
+    CertificateFiles::of_holder(&out.join(NewCluster::TLS_DIR), Role::Node, name)
 }

@@ -1,12 +1,36 @@
-//! The `NAME=HOST` argument of `quorate config`.
+//! The `NAME=HOST` and `--members-per-host` arguments of `quorate config`.
 
 use std::str::FromStr;
+
+use clap::Args;
 
 /// A member on the command line: `n1=10.0.0.1`, or only an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) name: Option<String>,
     pub(super) host: String,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct PerHost {
+    /// Number of members on each host, named NAME-1, NAME-2 and so on, which divide its memory; run one for every two
+    /// cores
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64), value_name = "N")]
+    members_per_host: u8,
+}
+
+impl PerHost {
+    pub(super) fn is_shared(&self) -> bool {
+        self.members_per_host > 1
+    }
+
+    /// Returns the names of the members on the host that the command line calls `name`.
+    pub(super) fn names(&self, name: &str) -> Vec<String> {
+        if !self.is_shared() {
+            return vec![name.to_owned()];
+        }
+        (1..=self.members_per_host).map(|number| format!("{name}-{number}")).collect()
+    }
 }
 
 impl FromStr for Member {

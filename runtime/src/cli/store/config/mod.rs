@@ -17,7 +17,7 @@ use crate::cli::shared::console::{Console, Format, ResultFile};
 use crate::cli::shared::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::cli::shared::files::Files;
 use crate::cli::shared::units;
-use member::Member;
+use member::{Member, PerHost};
 use tls::{Certificate, Certificates};
 
 /// Generate configuration files
@@ -45,6 +45,8 @@ struct New {
     /// Comma-separated members, each with its name and the address at which the others reach it; names are optional
     #[arg(long, required = true, value_delimiter = ',', value_name = "NAME=HOST")]
     members: Vec<Member>,
+    #[command(flatten)]
+    per_host: PerHost,
     /// Name of the cluster
     #[arg(long, default_value = "quorate", value_name = "NAME")]
     cluster: String,
@@ -92,11 +94,7 @@ impl Config {
 
 impl New {
     fn run(self, console: &Console) -> CommandResult {
-        let named = (1..).zip(&self.members).map(|(number, member)| {
-            let name = member.name.clone().unwrap_or_else(|| format!("n{number}"));
-            (name, member.host.clone())
-        });
-        let cluster = NewCluster::new(&self.cluster, &named.collect::<Vec<_>>())
+        let cluster = NewCluster::new(&self.cluster, &self.named_members()?)
             .map_err(|problems| Failure::usage(format!("invalid cluster: {problems}")))?;
         let cluster = cluster.with_planned_nodes(self.planned_nodes.into());
         let cluster = if self.tls { cluster.with_tls() } else { cluster };
@@ -131,6 +129,21 @@ impl New {
         };
         console.print(&ResultFile::default(), &text)?;
         Ok(Exit::Ok)
+    }
+
+    /// Returns the name and host of each member.
+    fn named_members(&self) -> Result<Vec<(String, String)>, Failure> {
+        let mut named = Vec::new();
+        for (number, Member { name, host }) in (1..).zip(&self.members) {
+            if self.per_host.is_shared() && named.iter().any(|(_, earlier)| earlier == host) {
+                return Err(Failure::usage(format!(
+                    "{host} is listed twice; with --members-per-host, list each host once"
+                )));
+            }
+            let name = name.clone().unwrap_or_else(|| format!("n{number}"));
+            named.extend(self.per_host.names(&name).into_iter().map(|name| (name, host.clone())));
+        }
+        Ok(named)
     }
 
     fn shared_files(&self, cluster: &NewCluster) -> Result<Vec<SharedFile>, Failure> {
@@ -188,6 +201,10 @@ impl New {
     ) -> String {
         let tolerated = match cluster.failures_tolerated() {
             0 => "no member may fail".to_owned(),
+            failures if self.per_host.is_shared() && self.members.len() > 2 * failures => {
+                format!("any {failures} of the {} hosts may fail", self.members.len())
+            }
+            failures if self.per_host.is_shared() => format!("any {failures} may fail, but no whole host"),
             failures => format!("any {failures} may fail"),
         };
         let count = cluster.members().count();
