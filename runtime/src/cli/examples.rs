@@ -118,6 +118,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("quorate cluster can-stop", "ask the node on this machine"),
             ("quorate cluster can-stop --config n1.toml --within 5m", "wait until n1 can be stopped"),
+            ("quorate cluster can-stop --host 10.0.0.1", "ask about all members of a host"),
         ],
     ),
     (

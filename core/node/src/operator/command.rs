@@ -30,6 +30,12 @@ pub enum Command {
         /// The command is refused if the layout has changed since this epoch. `None` stands for the first survey's.
         planned_at: Option<Epoch>,
     },
+    /// Admits every new node whose peer address has this host.
+    AddHost(String),
+    /// Like `Remove`, for every member whose peer address has this host.
+    RemoveHost(String),
+    /// Like `RemoveLost`, for every member whose peer address has this host.
+    RemoveLostHost(String),
 }
 
 /// All durations that the procedures depend on.

@@ -258,13 +258,7 @@ pub(super) fn removal(
         None | Some(ChangeError::Leaving { .. }) => return Ok(change),
         Some(error) => error,
     };
-    let lowered = shrink::amendments(state, &[node]);
-    Err(match error {
-        ChangeError::TooFewMembers if !lowered.is_empty() => {
-            Refusal::TooFewMembers(shrink::command_lines(state, &lowered, name_of))
-        }
-        error => Refusal::Change(error),
-    })
+    Err(shrink::refusal(state, &[node], error, name_of))
 }
 
 /// Returns the error that a change would have if it were committed next.

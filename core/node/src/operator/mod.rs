@@ -16,6 +16,7 @@
 mod advisor;
 mod command;
 mod evidence;
+mod host;
 mod ids;
 mod instruction;
 mod obstacle;
@@ -27,6 +28,7 @@ mod survey;
 pub use advisor::{Advice, advice};
 pub use command::{Command, Timeouts};
 pub use evidence::{ServingEvidence, record_message};
+pub use host::{failures_without_host, host_of};
 pub use ids::{first_unused_id, id_to_join_with, id_to_offer};
 pub use instruction::{Action, Instruction, Joiner, NodeView, Peer, decide};
 pub use obstacle::Obstacle;

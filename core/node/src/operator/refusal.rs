@@ -91,6 +91,18 @@ pub enum Refusal {
     Change(ChangeError),
     /// The amendment is invalid, or the layout has changed since it was planned.
     Amendment(AmendmentError),
+    /// No node that the command applies to has this host in its peer address.
+    NoSuchHost {
+        /// The host.
+        host: String,
+        /// The hosts of the members.
+        hosts: Vec<String>,
+    },
+    /// Fewer hosts would remain than a key has replicas.
+    TooFewHosts {
+        /// The highest replica count of any keyspace.
+        replicas: u8,
+    },
 }
 
 impl fmt::Display for Refusal {
@@ -192,6 +204,17 @@ impl fmt::Display for Refusal {
             Self::NothingLost => f.write_str("no replica is waiting for lost data"),
             Self::Change(error) => error.fmt(f),
             Self::Amendment(error) => error.fmt(f),
+            Self::NoSuchHost { host, hosts } => write!(
+                f,
+                "found no node with the host {host} in its peer address; the members are on {}. New nodes must be \
+                 running before they are added",
+                hosts.join(", ")
+            ),
+            Self::TooFewHosts { replicas } => write!(
+                f,
+                "fewer than {replicas} hosts would remain, so one would hold several replicas of a key; nothing was \
+                 changed. Add a host first, or accept that and remove the members by name"
+            ),
         }
     }
 }

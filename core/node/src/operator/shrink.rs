@@ -1,6 +1,7 @@
 //! The layout that a cluster must adopt before members can leave it.
 
-use crate::cluster::{Amendment, ClusterState};
+use super::refusal::Refusal;
+use crate::cluster::{Amendment, ChangeError, ClusterState};
 use crate::types::config::Member;
 use crate::types::id::NodeId;
 use crate::types::keyspace::Keyspace;
@@ -21,6 +22,22 @@ pub(super) fn amendments(state: &ClusterState, leaving: &[NodeId]) -> Vec<Amendm
     let restored = drained.map(|member| Amendment::SetWeight { node: member.id, weight: ClusterState::DEFAULT_WEIGHT });
     let resized = state.groups().filter_map(|(group, _)| lowered(state.keyspaces_of(group).last()?, &staying));
     cancelled.into_iter().chain(restored).chain(resized).collect()
+}
+
+/// Explains why the members in `leaving` cannot be removed, with the commands that would allow it.
+pub(super) fn refusal(
+    state: &ClusterState,
+    leaving: &[NodeId],
+    error: ChangeError,
+    name_of: impl Fn(NodeId) -> String,
+) -> Refusal {
+    let lowered = amendments(state, leaving);
+    match error {
+        ChangeError::TooFewMembers if !lowered.is_empty() => {
+            Refusal::TooFewMembers(command_lines(state, &lowered, name_of))
+        }
+        error => Refusal::Change(error),
+    }
 }
 
 /// Returns the command lines that apply [`amendments`].

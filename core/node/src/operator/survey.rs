@@ -1,5 +1,6 @@
 //! The cluster as an operator's tool sees it in one poll.
 
+use super::host::host_of;
 use super::refusal::Refusal;
 use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
@@ -211,6 +212,15 @@ impl Survey {
     /// Returns the member with this id.
     pub fn member_with_id(&self, id: NodeId) -> Option<&MemberReport> {
         self.members.iter().find(|member| member.id == id)
+    }
+
+    pub(super) fn members_on(&self, host: &str) -> impl Iterator<Item = &MemberReport> {
+        self.members.iter().filter(move |member| host_of(&member.address) == host)
+    }
+
+    pub(super) fn no_such_host(&self, host: &str) -> Refusal {
+        let hosts: BTreeSet<&str> = self.members.iter().map(|member| host_of(&member.address)).collect();
+        Refusal::NoSuchHost { host: host.into(), hosts: hosts.into_iter().map(String::from).collect() }
     }
 
     /// Returns a member's name, or its id if the name is unknown.

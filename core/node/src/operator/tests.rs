@@ -309,3 +309,65 @@ fn node_without_a_report_serves_only_on_the_evidence_of_a_current_member() {
         assert_eq!(run.poll(&survey), Outcome::Done);
     }
 }
+
+/// Like [`survey`], with n1 and n2 on the host h1, n3 and n4 on h2, and so on.
+fn survey_of_hosts(state: &ClusterState, down: &[u32]) -> Survey {
+    let mut survey = survey(state, down);
+    for member in &mut survey.members {
+        member.address = format!("h{}:{}", member.id.0.div_ceil(2), member.id.0);
+    }
+    survey
+}
+
+#[test]
+fn host_admission_takes_late_nodes_and_none_of_another_host() {
+    let asking = |state: &ClusterState, name: &str, address: &str| Survey {
+        newcomers: vec![Newcomer::new("a".into(), "h40:1".into()), Newcomer::new(name.into(), address.into())],
+        ..survey_of_hosts(state, &[])
+    };
+    let mut run = Run::new(Command::AddHost("h4".into()));
+    assert_eq!(run.instructions(&asking(&cluster(6), "n7", "h4:7")), [Instruction::AdmitNew("n7".into())]);
+
+    let state = admit(&cluster(6), 7);
+    assert_eq!(run.instructions(&survey_of_hosts(&state, &[])), []);
+    assert_eq!(run.instructions(&asking(&state, "n8", "h4:8")), [Instruction::AdmitNew("n8".into())]);
+
+    let complete = survey_of_hosts(&admit(&state, 8), &[]);
+    run.progress(&complete);
+    assert_eq!(run.poll(&complete), Outcome::Done);
+
+    let mut run = Run::new(Command::AddHost("h5".into()));
+    run.progress(&complete);
+    assert!(matches!(run.poll(&complete), Outcome::Refused(Refusal::NoSuchHost { .. })));
+}
+
+#[test]
+fn all_members_of_a_host_start_to_leave_before_any_has_left() {
+    let mut run = Run::new(Command::RemoveHost("h4".into()));
+    let mut state = cluster(8);
+    for node in [7, 8].map(NodeId) {
+        assert_eq!(run.instructions(&survey_of_hosts(&state, &[])), [Instruction::Remove(node.to_string())]);
+        state = commit(&state, Change::Leave { node, is_lost: false });
+    }
+    assert_eq!(run.instructions(&survey_of_hosts(&state, &[])), []);
+}
+
+#[test]
+fn host_removal_starts_only_if_all_of_it_is_possible() {
+    let refusal = |command, size, down: &[u32]| match Run::new(command).poll(&survey_of_hosts(&cluster(size), down)) {
+        Outcome::Refused(refusal) => refusal,
+        other => panic!("not refused: {other:?}"),
+    };
+    assert!(matches!(refusal(Command::RemoveHost("h2".into()), 4, &[]), Refusal::TooFewMembers(_)));
+    assert!(matches!(refusal(Command::RemoveHost("h".into()), 8, &[]), Refusal::NoSuchHost { .. }));
+    assert_eq!(refusal(Command::RemoveHost("h2".into()), 6, &[]), Refusal::TooFewHosts { replicas: 3 });
+    assert_eq!(refusal(Command::RemoveLostHost("h4".into()), 8, &[7]), Refusal::StillRunning("n8".into()));
+}
+
+#[test]
+fn host_cannot_stop_if_its_members_can_only_one_at_a_time() {
+    let can_stop =
+        |members: &[NodeId]| failures_without_host(&cluster(3), members, |_| true, &Default::default()).is_empty();
+    assert!(can_stop(&[NodeId(1)]) && can_stop(&[NodeId(2)]));
+    assert!(!can_stop(&[NodeId(1), NodeId(2)]));
+}

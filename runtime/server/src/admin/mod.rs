@@ -7,6 +7,7 @@
 //! | `/readyz?quorum` | like `/readyz`, but also 503 while any partition lacks a majority of its replicas |
 //! | `/readyz?synced` | like `/readyz`, but also 503 while any of this node's replicas is not in sync |
 //! | `/stopz` | 200 if the cluster keeps its quorums without this node, otherwise 503 (`stop_check`) |
+//! | `/stopz/{host}` | the same without all members of a host |
 //! | `/metrics` | all metrics, as OpenMetrics or Prometheus text, depending on `Accept` |
 //! | `/openapi.json` | the OpenAPI description of these paths |
 //! | `/v1/status` | this node's view of the cluster and its own health, as JSON |
@@ -240,6 +241,7 @@ fn router(status: Arc<Status>) -> Router {
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/stopz", get(stop_check::stopz))
+        .route("/stopz/{host}", get(stop_check::stopz_host))
         .route("/metrics", get(metrics))
         .route("/openapi.json", get(|| async { ([(header::CONTENT_TYPE, "application/json")], OPENAPI) }))
         .merge(guarded)

@@ -156,6 +156,12 @@ fn node_that_is_not_serving_is_safe_to_stop() {
 }
 
 #[test]
+fn node_that_is_not_serving_calls_no_host_safe_to_stop() {
+    let (_, body) = http_get(&fixture().status, "/stopz/a");
+    assert_eq!(body, "not safe to stop: n1 is not serving, so it cannot tell; ask another member\n");
+}
+
+#[test]
 fn fenced_node_reports_the_reason() {
     let Fixture { status, metrics, .. } = fixture();
     status.set_storage_open();

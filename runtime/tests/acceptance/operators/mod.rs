@@ -10,6 +10,8 @@ mod data_loss;
 #[cfg(target_os = "linux")]
 mod demo;
 mod deploy;
+#[cfg(target_os = "linux")]
+mod hosts;
 mod joining;
 mod keyspace_reports;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -1,6 +1,6 @@
 //! The admin port against its OpenAPI document. `wire::http` checks each response, so these tests provoke them.
 
-use super::openapi::{DOCUMENT, KEY_PATH};
+use super::openapi::{DOCUMENT, HOST_PATH, KEY_PATH};
 use super::wire::{http, try_http};
 use super::{SECRET, in_memory, scan};
 use crate::support::{eventually, wait_until};
@@ -10,7 +10,11 @@ const METHODS: [&str; 8] = ["PUT", "GET", "HEAD", "DELETE", "POST", "PATCH", "OP
 /// Returns each method and path of the document as a request line, with its operation if there is one.
 fn requests() -> impl Iterator<Item = (String, Option<&'static serde_json::Value>)> {
     DOCUMENT["paths"].as_object().unwrap().iter().flat_map(|(path, item)| {
-        let target = if path == KEY_PATH { "/v1/kv/k" } else { path };
+        let target = match path.as_str() {
+            KEY_PATH => "/v1/kv/k",
+            HOST_PATH => "/stopz/127.0.0.1",
+            path => path,
+        };
         METHODS.map(|method| (format!("{method} {target}"), item.get(method.to_ascii_lowercase())))
     })
 }
@@ -22,7 +26,9 @@ fn documented_operations_succeed_and_other_methods_get_405() {
     wait_until("the node is safe to stop", || http(port, "GET /stopz", &[], b"").status == 200);
     for (line, operation) in requests() {
         let response = http(port, &line, &[], b"");
-        if operation.is_some() {
+        if operation.is_some() && line.contains("/stopz/") {
+            assert_eq!(response.status, 503, "the only host is never safe to stop");
+        } else if operation.is_some() {
             assert!(response.status < 400, "{line}: {response:?}");
         } else {
             assert!(response.status == 405 && response.headers["allow"].contains("GET"), "{line}: {response:?}");
@@ -35,6 +41,7 @@ fn documented_operations_succeed_and_other_methods_get_405() {
         ("GET /v1/events?of=node.", 200),
         ("GET /v1/events?since=1", 400),
         ("GET /v1/kv/", 404),
+        ("GET /stopz/unknown", 404),
     ] {
         assert_eq!(http(port, line, &[], b"").status, status, "{line}");
     }
@@ -65,7 +72,7 @@ fn documented_security_is_enforced() {
         ];
         let is_public = operation["security"].as_array().is_some_and(Vec::is_empty);
         // The only node of a cluster is never safe to stop.
-        let public = if line.ends_with("/stopz") { 503 } else { 200 };
+        let public = if line.contains("/stopz") { 503 } else { 200 };
         assert_eq!(statuses, if is_public { [public, public] } else { [403, 401] }, "{line}");
         let status = http(with_token[0].addresses.admin, &line, &[host, ("Authorization", &bearer)], b"").status;
         assert!(status < 400 || status == public, "{line}");
@@ -79,7 +86,7 @@ fn responses_are_as_documented_before_the_cluster_has_formed() {
     let port = cluster[0].addresses.admin;
     eventually("the admin port answers", || try_http(port, "GET /livez", &[], b"").ok());
     for (line, _) in requests().filter(|(_, operation)| operation.is_some()) {
-        let needs_cluster = ["/readyz", "/v1/kv/", "/v1/keys"].iter().any(|path| line.contains(path));
+        let needs_cluster = ["/readyz", "/stopz/", "/v1/kv/", "/v1/keys"].iter().any(|path| line.contains(path));
         assert_eq!(http(port, &line, &[], b"").status == 503, needs_cluster, "{line}");
     }
 }

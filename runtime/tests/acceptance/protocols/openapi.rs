@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::support::http::Response;
 
 pub(crate) const KEY_PATH: &str = "/v1/kv/{key}";
+pub(crate) const HOST_PATH: &str = "/stopz/{host}";
 
 pub(crate) static DOCUMENT: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../../server/src/admin/openapi.json")).unwrap());
@@ -16,6 +17,7 @@ pub(crate) fn check(line: &str, response: &Response) {
     let (method, target) = line.split_once(' ').unwrap();
     let path = target.split('?').next().unwrap();
     let path = if path.strip_prefix("/v1/kv/").is_some_and(|key| !key.is_empty()) { KEY_PATH } else { path };
+    let path = if path.starts_with("/stopz/") { HOST_PATH } else { path };
     let (status, is_head) = (response.status, method == "HEAD");
     let label = format!("{method} {path}: {status}");
     let Some(item) = DOCUMENT["paths"].get(path) else { return assert_eq!(status, 404, "{label}") };

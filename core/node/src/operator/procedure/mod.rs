@@ -2,10 +2,12 @@
 //! instructions.
 
 mod admit;
+mod admit_host;
 mod amend;
 mod delivery;
 mod recover;
 mod remove;
+mod remove_host;
 mod upgrade;
 
 use super::command::{Command, Timeouts};
@@ -38,6 +40,8 @@ enum Task {
     Recover(recover::Recovery),
     Upgrade(upgrade::Upgrade),
     Amend(amend::Amendments),
+    AdmitHost(admit_host::HostAdmission),
+    RemoveHost(remove_host::HostRemoval),
 }
 
 /// The result of one poll. All but `Waiting` end the command.
@@ -110,6 +114,9 @@ impl Procedure {
             Command::Recover(name) => Task::Recover(recover::Recovery::new(name)),
             Command::Upgrade(version) => Task::Upgrade(upgrade::Upgrade::new(version)),
             Command::Amend { amendments, planned_at } => Task::Amend(amend::Amendments::new(amendments, planned_at)),
+            Command::AddHost(host) => Task::AdmitHost(admit_host::HostAdmission::new(host)),
+            Command::RemoveHost(host) => Task::RemoveHost(remove_host::HostRemoval::new(host, false)),
+            Command::RemoveLostHost(host) => Task::RemoveHost(remove_host::HostRemoval::new(host, true)),
         };
         Self { task, timeouts, delivery: Delivery::default(), epoch: Epoch(0), remaining: None }
     }
@@ -129,6 +136,8 @@ impl Procedure {
             Task::Remove(removal) => removal.poll(poll),
             Task::Upgrade(upgrade) => upgrade.poll(poll),
             Task::Amend(amendments) => amendments.poll(poll),
+            Task::AdmitHost(admission) => admission.poll(poll),
+            Task::RemoveHost(removal) => removal.poll(poll),
         };
         if let Ok(Outcome::Waiting(progress)) = &result {
             self.remaining = progress.remaining;

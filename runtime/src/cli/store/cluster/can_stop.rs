@@ -1,24 +1,29 @@
-//! `quorate cluster can-stop`: asks one node whether the cluster keeps its quorums without it.
+//! `quorate cluster can-stop`: asks one node whether the cluster keeps its quorums without it, or without a host.
 
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::json;
 
+use super::host::parse_host;
 use super::query::{ControlArgs, POLL_INTERVAL};
 use crate::cli::shared::console::{Console, Format};
 use crate::cli::shared::exit::{CommandResult, Exit, Failure};
 use crate::cli::shared::units;
 
-/// Check whether one node can be stopped without losing a quorum
+/// Check whether one node or host can be stopped without losing a quorum
 ///
 /// Asks the node in --admin or --config whether, without it, every keyspace can be read and written at its own levels,
-/// and a majority of the Raft voters remains. It needs no admin right. It reserves nothing, so stop one node at a time.
+/// and a majority of the Raft voters remains. It needs no admin right. It reserves nothing, so stop one node or host
+/// at a time.
 ///
 /// Exits with 0 if stopping is safe, with 75 if it is not, and with 69 if the node does not respond.
 #[derive(Args, Debug)]
 #[command(mut_arg("admin", |admin| admin.help("Admin address of the node (`listen.admin` in its configuration)")))]
 pub(crate) struct CanStop {
+    /// Ask about all members with this host in their peer address; any member that serves can answer
+    #[arg(long, value_parser = parse_host, value_name = "HOST")]
+    host: Option<String>,
     /// Time to wait until stopping is safe; by default, the node is asked once
     #[arg(long, value_parser = units::duration, value_name = "TIME")]
     within: Option<Duration>,
@@ -34,7 +39,7 @@ impl CanStop {
     async fn wait(&self, console: &Console) -> Result<(String, Exit), Failure> {
         let (client, began, mut has_waited) = (self.control.admins.client()?, Instant::now(), false);
         loop {
-            let (is_safe, reason) = client.ask_to_stop().await?;
+            let (is_safe, reason) = client.ask_to_stop(self.host.as_deref()).await?;
             if is_safe || began.elapsed() >= self.within.unwrap_or_default() {
                 let output = match console.format {
                     Format::Text => format!("{}  {reason}\n", if is_safe { "SAFE" } else { "NOT SAFE" }),

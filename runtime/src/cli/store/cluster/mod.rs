@@ -17,6 +17,7 @@
 //! | `replace` | `quorate cluster replace` and `add`: admits a node that asks to join |
 //! | `recover` | `quorate cluster recover`: disaster recovery after losing a majority |
 //! | `remove` | `quorate cluster remove`: moves a member's data away and removes it |
+//! | `host` | `add` and `remove` for all members of a host |
 //! | `upgrade`, `keyspace`, `rebalance` | the online changes, including `weight` and `drain` |
 //! | `change` | plans, previews and applies an online change |
 //! | `procedure` | runs a procedure of the core, which makes all decisions |
@@ -25,6 +26,7 @@
 
 mod can_stop;
 mod change;
+mod host;
 mod keyspace;
 mod layout;
 mod lists;

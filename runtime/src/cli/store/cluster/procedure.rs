@@ -151,6 +151,7 @@ pub(super) fn refused(refusal: &Refusal) -> Failure {
         Refusal::Unreachable => Exit::Unreachable,
         Refusal::Rejected { .. }
         | Refusal::TooFewMembers(_)
+        | Refusal::TooFewHosts { .. }
         | Refusal::Change(_)
         | Refusal::NoSource(_)
         | Refusal::Duplicate(_)

@@ -222,17 +222,32 @@ impl AdminClient {
         Err(no_report_error(&failures, self.token.is_some()))
     }
 
-    /// Asks the only node in `--admin` whether stopping it is safe. Returns its verdict and the reason.
-    pub(super) async fn ask_to_stop(&self) -> Result<(bool, String), Failure> {
+    /// Asks the only node in `--admin` whether stopping it, or `host`, is safe. Returns its verdict and the reason.
+    pub(super) async fn ask_to_stop(&self, host: Option<&str>) -> Result<(bool, String), Failure> {
         let [address] = &self.admin[..] else {
-            return Err(Failure::usage("--admin has several addresses; name only the node that you want to stop"));
+            let verb = if host.is_some() { "ask" } else { "stop" };
+            return Err(Failure::usage(format!(
+                "--admin has several addresses; name only the node that you want to {verb}"
+            )));
         };
-        let cause = match http::get(&self.access, address, "/stopz", None, self.timeout).await {
+        let path = host.map_or_else(|| "/stopz".to_owned(), |host| format!("/stopz/{host}"));
+        let cause = match http::get(&self.access, address, &path, None, self.timeout).await {
             Err(error) => error.into(),
             Ok(response) => match (response.code, response.message().split_once(": ")) {
                 (200, Some(("safe to stop", reason))) => return Ok((true, reason.to_owned())),
                 (503, Some(("not safe to stop", reason))) => return Ok((false, reason.to_owned())),
+                (404, Some(("unknown host", _))) => {
+                    return Err(Failure::usage(
+                        "no member has this host in its peer address; see: quorate cluster members",
+                    ));
+                }
                 (401 | 403, _) => QueryError::Refused(response.message()),
+                _ if host.is_some() => {
+                    return Err(Failure::usage(format!(
+                        "{address} does not offer {path}; check that it is an admin port, and ask a member that runs \
+                         this release"
+                    )));
+                }
                 _ => {
                     return Err(Failure::usage(format!(
                         "{address} does not offer /stopz; check that it is an admin port, and use quorate cluster \

@@ -7,6 +7,7 @@ use quorate_console::format::{format_duration, format_elapsed};
 use quorate_node::operator::Command;
 use serde_json::json;
 
+use super::host::{HostChange, parse_host};
 use super::procedure::{self, Ending};
 use super::query::ControlArgs;
 use super::waiting::{Waiting, render};
@@ -25,8 +26,11 @@ use crate::cli::shared::units;
 #[derive(Args, Debug)]
 pub(crate) struct Remove {
     /// The member to remove, as named by `quorate cluster status`
-    #[arg(value_name = "NAME")]
-    name: String,
+    #[arg(value_name = "NAME", required_unless_present = "host")]
+    name: Option<String>,
+    /// Remove all members with this host in their peer address; if interrupted, run the command again
+    #[arg(long, conflicts_with = "name", value_parser = parse_host, value_name = "HOST")]
+    host: Option<String>,
     /// The member will never return; rejected while it is running
     #[arg(long)]
     lost: bool,
@@ -39,21 +43,31 @@ pub(crate) struct Remove {
 
 impl Remove {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        self.orders.execute(console, self.remove(console))
+        if let Some(host) = &self.host {
+            let change = HostChange { host, within: self.within, orders: &self.orders };
+            return self.orders.execute(console, change.remove(console, self.lost));
+        }
+        let name = self.name.as_deref().expect("NAME is required without --host");
+        self.orders.execute(console, self.remove(console, name))
     }
 
-    async fn remove(&self, console: &Console) -> Result<(String, Exit), Failure> {
+    async fn remove(&self, console: &Console, name: &str) -> Result<(String, Exit), Failure> {
         let report = self.orders.survey().await?;
-        let held = report.survey.member(&self.name).map_or(0, |member| member.partitions);
-        let command =
-            if self.lost { Command::RemoveLost(self.name.clone()) } else { Command::Remove(self.name.clone()) };
+        let held = report.survey.member(name).map_or(0, |member| member.partitions);
+        let command = if self.lost { Command::RemoveLost(name.to_owned()) } else { Command::Remove(name.to_owned()) };
         let waiting = Waiting::new(console, held, "partitions");
         let ending = procedure::run(&self.orders, command, report, self.within, waiting).await?;
-        Ok((self.render(console, &ending, ending.remaining.unwrap_or(held)), ending.exit()))
+        Ok((self.render(console, name, &ending, ending.remaining.unwrap_or(held)), ending.exit()))
     }
 
-    fn render(&self, console: &Console, Ending { is_done, obstacle, took, .. }: &Ending, held: u64) -> String {
-        let (name, within) = (&self.name, format_elapsed(self.within));
+    fn render(
+        &self,
+        console: &Console,
+        name: &str,
+        Ending { is_done, obstacle, took, .. }: &Ending,
+        held: u64,
+    ) -> String {
+        let within = format_elapsed(self.within);
         match console.format {
             Format::Text if *is_done => {
                 let headline =

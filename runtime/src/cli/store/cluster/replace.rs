@@ -7,6 +7,7 @@ use quorate_console::format::{format_duration, format_elapsed};
 use quorate_node::operator::Command;
 use serde_json::json;
 
+use super::host::{HostChange, parse_host};
 use super::procedure::{self, Ending};
 use super::query::ControlArgs;
 use super::waiting::{Waiting, render};
@@ -28,6 +29,9 @@ use crate::cli::store::error_reply::printable;
 /// command is harmless: the rebuild continues.
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
+    /// Name of the node, as in its configuration and in `quorate cluster status`
+    #[arg(value_name = "NAME")]
+    name: String,
     #[command(flatten)]
     place: AdmitArgs,
 }
@@ -42,6 +46,12 @@ pub(crate) struct Replace {
 /// member to another node: that takes `quorate cluster replace`.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
+    /// Name of the node, as in its configuration and in `quorate cluster status`
+    #[arg(value_name = "NAME", required_unless_present = "host")]
+    name: Option<String>,
+    /// Admit all nodes with this host in their peer address, until no further one has asked for 5 s
+    #[arg(long, conflicts_with = "name", value_parser = parse_host, value_name = "HOST")]
+    host: Option<String>,
     #[command(flatten)]
     place: AdmitArgs,
 }
@@ -49,9 +59,6 @@ pub(crate) struct Add {
 /// The arguments shared by `replace` and `add`.
 #[derive(Args, Debug)]
 struct AdmitArgs {
-    /// Name of the node, as in its configuration and in `quorate cluster status`
-    #[arg(value_name = "NAME")]
-    name: String,
     /// Time to wait for its replicas to be in sync
     #[arg(long, default_value = "10m", value_parser = units::duration, value_name = "TIME")]
     within: Duration,
@@ -61,34 +68,44 @@ struct AdmitArgs {
 
 impl Replace {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        self.place.orders.execute(console, self.place.admit(console, Command::Replace(self.place.name.clone())))
+        self.place.orders.execute(console, self.place.admit(console, &self.name, Command::Replace(self.name.clone())))
     }
 }
 
 impl Add {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        self.place.orders.execute(console, self.place.admit(console, Command::Add(self.place.name.clone())))
+        let orders = &self.place.orders;
+        if let Some(host) = &self.host {
+            return orders.execute(console, HostChange { host, within: self.place.within, orders }.add(console));
+        }
+        let name = self.name.as_deref().expect("NAME is required without --host");
+        orders.execute(console, self.place.admit(console, name, Command::Add(name.to_owned())))
     }
 }
 
 impl AdmitArgs {
-    async fn admit(&self, console: &Console, command: Command) -> Result<(String, Exit), Failure> {
+    async fn admit(&self, console: &Console, name: &str, command: Command) -> Result<(String, Exit), Failure> {
         let report = self.orders.survey().await?;
-        let was_member = report.survey.member(&self.name).is_some();
+        let was_member = report.survey.member(name).is_some();
         let waiting = Waiting::new(console, report.status.partitions.all, "replicas");
         let ending = procedure::run(&self.orders, command, report, self.within, waiting).await?;
-        let name = printable(&self.name);
+        let shown = printable(name);
         if was_member && ending.is_done && ending.accepted.is_empty() {
-            console.note(format!("{name} was a member already; nothing was changed"));
+            console.note(format!("{shown} was a member already; nothing was changed"));
         }
-        if let Some(note) = ending.report.member(&self.name).and_then(|member| member.note.as_deref()) {
-            console.print_diagnostic("warning", format_args!("{name} {}", printable(note)));
+        if let Some(note) = ending.report.member(name).and_then(|member| member.note.as_deref()) {
+            console.print_diagnostic("warning", format_args!("{shown} {}", printable(note)));
         }
-        Ok((self.render(console, &ending), ending.exit()))
+        Ok((self.render(console, name, &ending), ending.exit()))
     }
 
-    fn render(&self, console: &Console, Ending { is_done, remaining, obstacle, took, .. }: &Ending) -> String {
-        let (name, within) = (&self.name, format_elapsed(self.within));
+    fn render(
+        &self,
+        console: &Console,
+        name: &str,
+        Ending { is_done, remaining, obstacle, took, .. }: &Ending,
+    ) -> String {
+        let within = format_elapsed(self.within);
         match console.format {
             Format::Text => {
                 let headline = match remaining {

@@ -1,0 +1,28 @@
+//! Hosts that run several members. Members share a host if their peer addresses differ only in the port.
+
+use crate::cluster::ClusterState;
+use crate::cluster::availability::{WriteLimits, failures_without};
+use crate::types::id::NodeId;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Returns the host of a peer address, without the brackets of IPv6.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+/// Describes what would fail without all `members` of a host, given the members that serve. The `limits` may be those
+/// of any node.
+pub fn failures_without_host(
+    state: &ClusterState,
+    members: &[NodeId],
+    is_serving: impl Fn(NodeId) -> bool,
+    limits: &WriteLimits,
+) -> Vec<String> {
+    // A member that stores no writes may stop more freely, so the one with the best disk stands for the host. Only a
+    // member itself can tell a failed disk from a slow one, on which writes may still depend.
+    let Some(best) = members.iter().min_by_key(|member| limits.full_disks.contains(member)) else { return Vec::new() };
+    let limits = WriteLimits { is_only_slow: true, ..limits.clone() };
+
+    failures_without(state, *best, |member| !members.contains(&member) && is_serving(member), &limits)
+}
