@@ -69,15 +69,26 @@ pub use compat::*;
 pub use debug::{
     Change, ChangeOutcome, Condition, EventInfo, Halt, Rerun, Session, SnapshotError, StepReport, TimeTravel,
 };
-pub use explain::{Difference, bisect, causality, differences, failure, shrink};
+pub use explain::{Difference, bisect, causality, differences, shrink};
 pub use generate::{GenerateOptions, generate};
 pub use history::{Ending, OpRecord};
 pub use oracle::{Property, UNDETECTED_DISK_LOSS, Violation};
 pub use quorate_traces::{Plan, VerdictWord};
 pub use report::Report;
 pub use run::{EVENTS_MAX, record, run, run_until};
-pub use sweep::{runner, summary};
+pub use sweep::summary;
 pub use world::machine::disk;
+
+/// The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
+pub mod failure {
+    pub use crate::compat::failure_aliases::*;
+    pub use crate::explain::failure::{FailureContext, SeedLine, format_failure, trace};
+}
+
+/// Runs many seeds in parallel, with a result that does not depend on the threads.
+pub mod runner {
+    pub use crate::sweep::runner::{ElapsedMicros, SeedResult, Summary, Sweep, SweepEvent, sweep, sweep_with};
+}
 
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
@@ -85,6 +96,7 @@ pub mod internal {
     pub use crate::audit::{coverage_counts, exemption_counts, guarantee_counts, pair_counts};
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
+    pub use crate::explain::failure::describe_faults;
     pub use crate::export::export_history;
     pub use crate::generate::realistic::deployment::{Deployment, Hardware};
     pub use crate::generate::realistic::frontend::CLIENTS_START;

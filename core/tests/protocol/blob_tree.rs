@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use quorate_node::io::storage_op::StoreError;
-use quorate_node::storage::store::{MapTree, Piece, Tree, TreeBatch};
+use quorate_node::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
 use quorate_node::types::id::LogPosition;
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_node::types::version::RecordMetadata;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 

@@ -8,6 +8,7 @@ use quorate_node::types::chain_update::STUBS;
 use quorate_node::types::keyspace::{Consistency, Mode};
 use quorate_node::types::row::RowKind;
 use quorate_node::types::time::Duration;
+use quorate_node::types::version::RecordMetadata;
 
 const KEY: &str = "{p64}k";
 const A_WHILE: Duration = Duration::from_secs(3);

@@ -2,7 +2,6 @@
 
 use super::stale_read::explain_stale_read;
 #[doc(hidden)]
-pub use crate::compat::failure_aliases::*;
 use crate::history::{Ending, OpRecord};
 use crate::oracle::Violation;
 use crate::report::Report;
@@ -87,7 +86,6 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
 }
 
 /// Formats the faults of the cluster and then those of its clients' connections, each with its start.
-#[doc(hidden)]
 pub fn describe_faults(plan: &Plan) -> Vec<String> {
     let of_cluster = plan.faults.iter().map(|record| format!("{}s  {}", seconds(record.at), record.fault));
     let of_clients = PlanSteps::decode(&plan.directives).connection_faults.into_iter();

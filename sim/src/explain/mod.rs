@@ -3,7 +3,7 @@
 pub mod bisect;
 pub mod causality;
 mod difference;
-pub mod failure;
+pub(crate) mod failure;
 pub mod shrink;
 mod stale_read;
 

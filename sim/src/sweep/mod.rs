@@ -1,5 +1,5 @@
 //! Sweeps: runs many seeds on all cores and summarizes the results.
 
 pub(crate) mod report;
-pub mod runner;
+pub(crate) mod runner;
 pub mod summary;

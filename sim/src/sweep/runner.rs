@@ -172,7 +172,6 @@ pub fn sweep_with(
 type SeedRunner<'a> = &'a (dyn Fn(u64) -> Option<(Plan, Report)> + Sync);
 
 /// Like [`sweep`], with another way to run a seed.
-#[doc(hidden)]
 pub fn sweep_runs(
     run: SeedRunner<'_>,
     sweep: &Sweep,

@@ -45,14 +45,19 @@ impl Hosts {
     /// Like [`Self::feed_input`], but the batch continues unless `is_last`.
     pub(crate) fn feed_in_batch(&mut self, cx: &mut Context, node: usize, input: Input, is_last: bool) {
         let mut completed = CompletedOps::new();
+        while let Some(report) = self.next_damage_report(node) {
+            if !self.step_node(cx, node, report, &mut completed) {
+                return;
+            }
+        }
         // As on a server, the disk can reject a write before the node has heard that it is full.
         let mut is_alive = self.step_node(cx, node, input, &mut completed)
             && self.unreported_disk_state(node).is_none_or(|it| self.step_node(cx, node, it, &mut completed));
         loop {
             let Some(running) = self.all[node].running().filter(|_| is_alive) else { return };
             let synced = running.store.synced();
-            let stored = completed.pop_front().map(|(token, outcome)| Input::Stored { token, outcome, synced });
-            let Some(input) = stored.or_else(|| self.next_damage_report(node)) else { break };
+            let stored = || completed.pop_front().map(|(token, outcome)| Input::Stored { token, outcome, synced });
+            let Some(input) = self.next_damage_report(node).or_else(stored) else { break };
             is_alive = self.step_node(cx, node, input, &mut completed);
         }
         if let Some(running) = self.all[node].running_mut().filter(|_| is_last) {
@@ -70,9 +75,7 @@ impl Hosts {
         if let Input::PeerWallClock { peer, within, .. } = &input {
             cx.observe(Observation::RoundTripMeasured { node, peer: peer.0 as usize - 1, micros: within.as_micros() });
         }
-        if matches!(input, Input::Stored { outcome: StoreOutcome::Failed { error: StoreError::Corrupt }, .. }) {
-            self.scrub(node);
-        }
+
         let is_mismatch_reply = is_epoch_mismatch(&input);
         let (comparison, heartbeat) = (hashes_in_request(&input), heartbeat_sent_at(&input));
         let peer_clock = match &input {

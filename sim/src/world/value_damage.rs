@@ -57,10 +57,10 @@ impl Hosts {
         is_only_one && !has_planned_loss && !self.has_operator && self.is_bootstrapped()
     }
 
-    /// Finds all damaged values of a node, which hears of them after its next input.
+    /// Finds all damaged values of a node, which hears of them before its next input.
     pub(super) fn scrub(&mut self, node: usize) {
         if let Some(running) = self.all[node].running_mut() {
-            running.unreported_values = running.store.tree().damaged_values().cloned().collect();
+            running.find_damaged_values();
         }
     }
 

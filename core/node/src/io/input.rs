@@ -95,6 +95,7 @@ pub enum Input {
     /// The store has stopped writing after an I/O error. It fails every write until the node restarts.
     DiskFailed,
     /// A read or the scrub has found that a stored value is unreadable, although the metadata of its record is intact.
+    /// Report it before the outcome of that read, which the node would otherwise take for a loss of rows.
     ValueDamaged {
         /// The partition of the data row.
         partition: PartitionRef,

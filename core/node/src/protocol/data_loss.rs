@@ -165,6 +165,11 @@ impl DataLoss {
 ///
 /// No operator has asked for this, so the default levels must lose neither a write nor their quorum.
 pub(crate) fn yield_to_move(cx: &Context<'_>, partition: PartitionRef) -> Option<Change> {
+    // A damaged value is repaired, and the move then continues.
+    if cx.shared.damaged_values.iter().any(|(damaged, _)| *damaged == partition) {
+        return None;
+    }
+
     let NodeState { cluster, me, .. } = &*cx.shared;
     let replicas = cluster.replicas(partition.group, partition.id);
     let own = replicas.replica_on(*me).filter(|replica| replica.counted)?;

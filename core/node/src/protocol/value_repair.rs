@@ -21,7 +21,7 @@ use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::row::{Row, RowValue};
-use crate::types::time::Instant;
+use crate::types::time::{Duration, Instant};
 use crate::types::version::{Hlc, Record};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -29,6 +29,8 @@ use serde::{Deserialize, Serialize};
 
 /// These requests are numbered from here, and clients' scans from zero. A scan message has no other room in its id.
 const FIRST_REQUEST: u64 = 1 << 63;
+/// A value may lack an intact copy for long, so a short resend interval does not shorten this.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ValueRepair {
@@ -192,10 +194,14 @@ impl ValueRepair {
         self.attempt = Some((attempt, Stage::Asking { id, deadline: cx.instant() + within }));
     }
 
-    /// Queues a key behind all others, so that the values without an intact copy cost one attempt per resend interval.
+    /// Queues a key behind all others, so that the values without an intact copy cost one attempt per interval.
     fn retry_later(&mut self, cx: &Context<'_>, Attempt { partition, key, .. }: Attempt) {
         let last = self.waiting.last().map_or(Instant::ZERO, |(at, ..)| *at);
-        self.waiting.insert((last.max(cx.instant()) + cx.shared.config.resend_interval, partition, key));
+        self.waiting.insert((
+            last.max(cx.instant()) + RETRY_INTERVAL.max(cx.shared.config.resend_interval),
+            partition,
+            key,
+        ));
     }
 }
 

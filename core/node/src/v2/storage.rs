@@ -14,7 +14,7 @@ use crate::types::id::PartitionRef;
 use crate::types::id::{self, Boot, Epoch, NodeId};
 use crate::types::non_empty::NonEmpty;
 use crate::types::shared::Shared;
-use crate::types::version::{Hlc, Put, Record};
+use crate::types::version::{Hlc, Put, Record, RecordMetadata};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

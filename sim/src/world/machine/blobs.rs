@@ -5,7 +5,7 @@
 use quorate_node::storage::store::{MapTree, TreeBatch};
 use quorate_node::types::id::LogPosition;
 use quorate_node::types::row::{Row, RowKind, RowValue};
-use quorate_node::types::version::Record;
+use quorate_node::types::version::{Record, RecordMetadata};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

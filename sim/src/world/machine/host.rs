@@ -107,6 +107,7 @@ pub(crate) struct HostVersions {
 
 /// The state of a machine's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a machine has one")]
 pub(crate) enum Process {
     /// No process is running. Holds the durable part of the tree.
     Down { tree: SimTree },
@@ -159,7 +160,8 @@ pub(crate) struct Running {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum PendingRead {
     /// It read its rows when it was submitted.
-    Early(StoreOutcome),
+    /// The host reports the damaged values that it has met with the outcome.
+    Early(StoreOutcome, Vec<Row>),
     /// It reads its row when it completes.
     Late(StoreOp),
 }
@@ -486,6 +488,10 @@ impl Host {
 }
 
 impl Running {
+    pub(crate) fn find_damaged_values(&mut self) {
+        self.unreported_values = self.store.tree().damaged_values().cloned().collect();
+    }
+
     /// Returns whether there are no pending disk operations and no requests in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.batch.is_none() && self.keys_waiting.is_empty() && self.reads.is_empty() && self.node.in_flight() == 0

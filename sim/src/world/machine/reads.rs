@@ -49,7 +49,7 @@ impl Hosts {
         let read = match (op, host.rng.below(3)) {
             (op @ (StoreOp::Read { .. } | StoreOp::ReadMetadata { .. }), 0) => return Some(read_now(op)),
             (op @ (StoreOp::Read { .. } | StoreOp::ReadMetadata { .. }), 1) if !fails => PendingRead::Late(op),
-            (op, _) => PendingRead::Early(read_now(op)),
+            (op, _) => PendingRead::Early(read_now(op), running.unreported_values.clone()),
         };
         running.reads.insert(token, read);
         if host.extra_disk_latency > 0 {
@@ -67,7 +67,10 @@ impl Hosts {
             cx.hit_coverage_point("host: a read overtakes an earlier one");
         }
         let outcome = match running.reads.remove(&token).expect("each read completes once") {
-            PendingRead::Early(outcome) => outcome,
+            PendingRead::Early(outcome, damaged) => {
+                running.unreported_values.extend(damaged);
+                outcome
+            }
             PendingRead::Late(op) => execute(cx, node, running, token, op),
         };
         if matches!(outcome, StoreOutcome::Scanned { at, .. } if at < running.store.applied()) {
@@ -82,6 +85,9 @@ impl Hosts {
 fn execute(cx: &mut Context, node: usize, running: &mut Running, token: StoreToken, op: StoreOp) -> StoreOutcome {
     let key = key_read(cx, &op);
     let outcome = running.store.submit(token, op).expect("the store answers a read at once");
+    if outcome == (StoreOutcome::Failed { error: StoreError::Corrupt }) {
+        running.find_damaged_values();
+    }
     match (&outcome, key) {
         (StoreOutcome::Found { value }, Some(key)) => {
             let held = value.as_ref().and_then(RowValue::record).map_or(Summary::ABSENT, Record::summary);

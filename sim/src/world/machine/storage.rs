@@ -174,6 +174,7 @@ impl Hosts {
         }
         for ((at, steps), (_, outcome)) in (first.0..).zip(operations).zip(&completed) {
             if *outcome == (StoreOutcome::Failed { error: StoreError::Corrupt }) {
+                running.find_damaged_values();
                 steps.iter().for_each(|step| report_failed_step(cx, node, step));
                 host.failed_steps.extend(steps.iter().map(|step| (LogPosition(at), step.clone())));
             }
@@ -397,9 +398,9 @@ impl Hosts {
             Start::Blank => cx.hit_coverage_point("host: started without an identity"),
         }
         cx.outputs.push(NodeOutput::Started { node: node as u32 });
-        self.scrub(node);
         // The first tick starts the boot sequence.
         self.feed_input(cx, node, Input::Tick);
+        self.scrub(node);
     }
 
     /// Flushes a tree in which replay has marked rows as lost, as a server does.

@@ -16,7 +16,7 @@ use super::blobs::{DamagedBlobs, is_blob, metadata_of};
 use crate::oracle::RecordChange;
 use bytes::Bytes;
 use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
-use quorate_node::storage::store::{MapTree, Piece, Tree, TreeBatch};
+use quorate_node::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
 use quorate_node::types::id::LogPosition;
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::shared::Shared;

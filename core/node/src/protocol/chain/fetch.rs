@@ -15,7 +15,7 @@ use crate::state::context::Context;
 use crate::types::chain_update::{Forgotten, STUBS, Update, forget, row_at, update_range};
 use crate::types::id::{Key, NodeId, PartitionRef};
 use crate::types::row::{Row, RowRange, RowValue, key_before};
-use crate::types::version::Record;
+use crate::types::version::{Record, RecordMetadata};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

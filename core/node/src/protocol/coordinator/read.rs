@@ -17,7 +17,7 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, RequestId};
 use crate::types::keyspace::Versions;
 use crate::types::time::Duration;
-use crate::types::version::{CausalContext, Content, Hlc, Record, Summary};
+use crate::types::version::{CausalContext, Content, Hlc, Record, RecordMetadata, Summary};
 use alloc::vec::Vec;
 
 impl Coordinator {

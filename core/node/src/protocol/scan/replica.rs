@@ -14,7 +14,7 @@ use crate::types::config::Config;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::row::{RowRange, RowValue, key_before};
 use crate::types::time::Instant;
-use crate::types::version::Record;
+use crate::types::version::{Record, RecordMetadata};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;

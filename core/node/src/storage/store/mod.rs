@@ -45,7 +45,7 @@ pub(crate) use index::{decode_tombstone_count, decode_tombstone_entry, tombstone
 pub use index_check::{IndexStatus, check_index};
 pub use map::MapTree;
 pub(crate) use step::{decode_expiry_entry, decode_expiry_time};
-pub use tree::{Piece, Tree, TreeBatch};
+pub use tree::{MetadataPage, Piece, Tree, TreeBatch};
 
 use crate::io::storage_op::{
     DurableState, Fact, LostRows, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome,

@@ -13,7 +13,7 @@
 use super::buffer::WriteBuffer;
 use super::index::header_row;
 use super::index_update::{self, DataChange, IndexedState, RowAccess};
-use super::tree::{Piece, Tree, TreeBatch};
+use super::tree::{MetadataPage, Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError};
 use crate::types::chain_update::{ChainCheckpoint, STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
@@ -21,7 +21,7 @@ use crate::types::id::PartitionRef;
 use crate::types::id::{Key, LogPosition};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
-use crate::types::version::{Hlc, Put, Record, Siblings, Summary};
+use crate::types::version::{Hlc, Put, Record, RecordMetadata, Siblings, Summary};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

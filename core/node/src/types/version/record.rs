@@ -198,30 +198,6 @@ impl Record {
         }
     }
 
-    /// Replaces every value with an empty one. The record still joins as before, but must never be stored.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn with_empty_values(self) -> Self {
-        match self {
-            Self::Siblings(siblings) => siblings.with_empty_values().into(),
-            Self::Stamped(versioned @ VersionedValue { content: Content::Value(_), .. }) => {
-                Self::Stamped(VersionedValue { content: Content::Value(Bytes::new()), ..versioned })
-            }
-            Self::Stamped(_) => self,
-        }
-    }
-
-    /// Returns whether a value is empty. If the record was read as metadata, that value may have been left out.
-    #[doc(hidden)]
-    pub fn has_empty_value(&self) -> bool {
-        match self {
-            Self::Stamped(VersionedValue { content, .. }) => {
-                matches!(content, Content::Value(value) if value.is_empty())
-            }
-            Self::Siblings(siblings) => siblings.values().iter().any(|sibling| sibling.value.is_empty()),
-        }
-    }
-
     /// Takes each value from the same version in `source`. Returns `None` if that lacks one of them.
     pub(crate) fn with_values_of(self, source: &Self) -> Option<Self> {
         match (self, source) {
@@ -360,6 +336,37 @@ impl Record {
             Self::Stamped(versioned) => Self::Stamped(versioned),
             // Siblings share one buffer, so always copy them: one value must not keep the others alive.
             Self::Siblings(siblings) => siblings.detached().into(),
+        }
+    }
+}
+
+/// A record without its values. These methods are a trait, so that they are not part of the released [`Record`].
+pub trait RecordMetadata {
+    /// Replaces every value with an empty one. The record still joins as before, but must never be stored.
+    #[must_use]
+    fn with_empty_values(self) -> Self;
+
+    /// Returns whether a value is empty. If the record was read as metadata, that value may have been left out.
+    fn has_empty_value(&self) -> bool;
+}
+
+impl RecordMetadata for Record {
+    fn with_empty_values(self) -> Self {
+        match self {
+            Self::Siblings(siblings) => siblings.with_empty_values().into(),
+            Self::Stamped(versioned @ VersionedValue { content: Content::Value(_), .. }) => {
+                Self::Stamped(VersionedValue { content: Content::Value(Bytes::new()), ..versioned })
+            }
+            Self::Stamped(_) => self,
+        }
+    }
+
+    fn has_empty_value(&self) -> bool {
+        match self {
+            Self::Stamped(VersionedValue { content, .. }) => {
+                matches!(content, Content::Value(value) if value.is_empty())
+            }
+            Self::Siblings(siblings) => siblings.values().iter().any(|sibling| sibling.value.is_empty()),
         }
     }
 }

@@ -192,7 +192,7 @@ impl Siblings {
         self
     }
 
-    /// See [`super::Record::with_empty_values`].
+    /// See [`super::RecordMetadata::with_empty_values`].
     pub(super) fn with_empty_values(mut self) -> Self {
         self.values.iter_mut().for_each(|sibling| sibling.value = Bytes::new());
         self
