@@ -146,7 +146,7 @@ exemptions! {
     UnmeasuredFaults "unmeasured-faults" ModelGap fixed,
     /// A new hint restarts the deadline of its target's hints, and moves and voter changes have no deadline while a link is cut.
     LapsedDeadlines "lapsed-deadlines" ModelGap fixed,
-    /// Damage to a tree is a range of rows or single values, never both in one run, and never a file, an overwritten version or the node's own metadata.
+    /// Damage to a tree is a range of rows or single values, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.
     TreeSpace "tree-space" ModelGap fixed,

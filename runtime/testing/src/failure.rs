@@ -3,7 +3,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use quorate_sim::failure::{describe_faults, trace};
+use quorate_sim::failure::trace;
+use quorate_sim::internal::describe_faults;
 use quorate_traces::Origin;
 
 use crate::run::Run;

@@ -32,7 +32,7 @@ fn failure_shrinks_to_one_fault_and_its_trace_replays() {
     let failure = failure_of(every_write_is_fast);
     assert_says(&failure, "failures.rs:");
     let mut trace = PlanTrace::load(failure.trace().unwrap()).unwrap();
-    assert_eq!(quorate_sim::failure::describe_faults(&trace.plan).len(), 1, "{failure}");
+    assert_eq!(quorate_sim::internal::describe_faults(&trace.plan).len(), 1, "{failure}");
 
     let replayed = quorate_sim::run(&trace.plan);
     assert_eq!(replayed.digest, trace.end.unwrap().digest);

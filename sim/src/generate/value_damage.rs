@@ -6,11 +6,6 @@ use crate::rng::Stream;
 use quorate_traces::{FaultKind, Plan, WorkloadStep};
 
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
-    // See the exemption `row-damage`.
-    if plan.faults.iter().any(|record| record.fault.kind() == FaultKind::TreeRot) {
-        return;
-    }
-
     // Runs that keep all their disks have this fault too, because it costs no replica.
     if options.allows(FaultKind::ReadFails) && rng.one_in(5) && !has_timing_bounds(plan) {
         let per_million = rng.pick(&[20_000, 100_000, 300_000]);

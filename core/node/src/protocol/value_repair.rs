@@ -12,7 +12,7 @@
 use crate::cluster::ClusterVersion;
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, Sender};
-use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::protocol::hints::Hints;
 use crate::state::context::Context;
@@ -152,6 +152,10 @@ impl ValueRepair {
                 sometimes!(cx, "value repair: a damaged value is replaced");
                 // The row may have changed since the comparison, so only a read ends the repair.
                 self.waiting.insert((Instant::ZERO, attempt.partition, attempt.key));
+            }
+            // The row itself is lost. Only a rebuild restores it, and that must not wait for this repair.
+            (Stage::Comparing(..), StoreOutcome::Failed { error: StoreError::Corrupt }) => {
+                cx.shared.damaged_values.remove(&(attempt.partition, attempt.key));
             }
             _ if !is_serving || !attempt.may_write(cx, chain, hints) => self.retry_later(cx, attempt),
             (Stage::Verifying(_), StoreOutcome::Failed { .. }) => self.ask_next(cx, attempt, is_serving),

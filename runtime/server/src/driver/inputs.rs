@@ -4,7 +4,8 @@ use quorate_node::io::effect::{Effect, Notice};
 use quorate_node::io::input::Input;
 use quorate_node::io::message::Message;
 use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{NodeId, Owner, StoreToken};
+use quorate_node::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
+use quorate_node::types::row::Row;
 use quorate_storage::internal::Operations;
 
 use super::{Driver, traffic};
@@ -54,8 +55,20 @@ impl Driver {
         }
     }
 
+    /// Reports the damaged values that reads or the scrub have found since the last call.
+    pub(super) fn feed_damaged_values(&mut self) {
+        for Row { range, key } in self.engine.take_damaged_values() {
+            // No replica could return a row without a valid key.
+            let Ok(key) = Key::new(key) else { continue };
+            self.feed(Input::ValueDamaged { partition: PartitionRef::new(range.group, range.partition), key });
+        }
+    }
+
     /// Delivers storage completions, and executes their effects.
     pub(super) fn feed_completions(&mut self, completions: Vec<(StoreToken, StoreOutcome)>) {
+        // Otherwise the node would take a read that failed on such a value for a loss of rows.
+        self.feed_damaged_values();
+
         let synced = self.engine.synced();
         if !self.accepts_groups() || completions.iter().any(|(token, _)| token.owner == Owner::Host) {
             return self.feed_all(completions, |driver, (token, outcome)| match token.owner {

@@ -3,8 +3,6 @@
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::io::input::Input;
 use quorate_node::types::id::CallId;
-use quorate_node::types::id::{Key, PartitionRef};
-use quorate_node::types::row::Row;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_storage::Failure;
 use quorate_storage::internal::Operations;
@@ -131,6 +129,7 @@ impl Driver {
 
     fn finish_iteration(&mut self) -> Result<(), Failure> {
         self.engine.collect_completions(&mut self.completions)?;
+        // The node must know of a damaged value before it gets the outcome of the scan that has found it.
         self.exchange_disk_states();
         self.node.end_batch();
         if self.node.next_deadline().is_some_and(|deadline| deadline <= self.now.monotonic) {
@@ -179,11 +178,7 @@ impl Driver {
         if self.engine.has_disk_failed() && !std::mem::replace(&mut self.is_disk_failure_reported, true) {
             self.feed(Input::DiskFailed);
         }
-        for Row { range, key } in self.engine.take_damaged_values() {
-            // No replica could return a row without a valid key.
-            let Ok(key) = Key::new(key) else { continue };
-            self.feed(Input::ValueDamaged { partition: PartitionRef::new(range.group, range.partition), key });
-        }
+        self.feed_damaged_values();
         self.cluster.set_write_limits(self.node.write_limits());
     }
 

@@ -24,11 +24,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         if !self.is_checking {
             self.is_checking = true;
             // A pending flush or a rewrite gets any freed space before the reserve is refilled.
+            let needs_space = self.must_retry_flush || self.store.is_full() && self.compaction.is_reclaiming();
             let segments = self.store.segments().collect();
-            self.preparer.send(AllocatorJob::Check {
-                refill: !self.must_retry_flush && !(self.store.is_full() && self.compaction.is_reclaiming()),
-                segments,
-            });
+            self.preparer.send(AllocatorJob::Check { refill: !needs_space, segments });
         }
         if !self.has_metadata_backup && !self.is_stopped && self.applied > LogPosition::ZERO {
             self.has_metadata_backup = true;

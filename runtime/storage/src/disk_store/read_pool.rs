@@ -20,7 +20,7 @@ use quorate_node::storage::store::{self, Piece, Tree, TreeBatch};
 use quorate_node::types::id::{LogPosition, StoreToken};
 use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::Record;
+use quorate_node::types::version::{Record, RecordMetadata};
 
 use crate::tree::lsm::{Detail, LsmTree, Prefetched, TreeSnapshot};
 use crate::worker::{Priority, Wake, Worker};

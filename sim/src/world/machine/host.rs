@@ -489,7 +489,9 @@ impl Host {
 
 impl Running {
     pub(crate) fn find_damaged_values(&mut self) {
-        self.unreported_values = self.store.tree().damaged_values().cloned().collect();
+        let tree = self.store.tree();
+        // A value is found through its row.
+        self.unreported_values = tree.damaged_values().filter(|row| !tree.is_damaged(row)).cloned().collect();
     }
 
     /// Returns whether there are no pending disk operations and no requests in flight.

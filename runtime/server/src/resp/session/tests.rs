@@ -118,7 +118,7 @@ impl TestSession {
         let call = self.in_flight.remove(index);
         let (sequence, KeyRequest { key, command, .. }) = (call.sequence, call.node_request().clone());
         let outcome = match command {
-            NodeCommand::Get { .. } => self
+            NodeCommand::Get { .. } | NodeCommand::GetMetadata { .. } => self
                 .store
                 .get(key.bytes())
                 .cloned()
@@ -563,7 +563,7 @@ fn del_reads_then_deletes_and_reports_partial_progress() {
     assert_eq!(
         commands,
         [
-            NodeCommand::Get { context: None, newest_only: false },
+            NodeCommand::GetMetadata { context: None, newest_only: false },
             NodeCommand::Delete { context: None, presented: None }
         ]
     );

@@ -15,7 +15,7 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quorate_node::storage::store::Piece;
 use quorate_node::types::id::StoreToken;
 use quorate_node::types::row::{RowRange, RowValue};
-use quorate_node::types::version::Record;
+use quorate_node::types::version::{Record, RecordMetadata};
 
 use crate::packed::{PackedKey, PackedValue};
 

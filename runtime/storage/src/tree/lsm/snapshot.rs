@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_node::io::storage_op::StoreError;
-use quorate_node::storage::store::Piece;
+use quorate_node::storage::store::{MetadataPage, Piece};
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 
 use super::expiry_front::Front;
