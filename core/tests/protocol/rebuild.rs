@@ -1,6 +1,6 @@
 //! Replica rebuild and bulk replay tests: a replica gets its missing data without starving client requests.
 
-use super::harness::{TestCluster, key, scripted_config};
+use super::harness::{TestCluster, get, key, scripted_config};
 use quorate_node::cluster::Change;
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::config::{Config, Member};
@@ -20,8 +20,8 @@ fn has_all(cluster: &TestCluster, id: u32, keys: &[String]) -> bool {
 }
 
 #[test]
-fn bulk_replay_stays_within_its_disk_share() {
-    for share in [25, 100] {
+fn bulk_replay_stays_within_its_disk_share_while_there_are_clients() {
+    for (share, has_clients) in [(25, true), (25, false), (100, true)] {
         let config = Config { repair_interval: Duration::ZERO, refill_share: share, ..scripted_config() };
         let mut cluster = TestCluster::with(3, config);
         cluster.partition(&[3], &[1, 2]);
@@ -34,12 +34,15 @@ fn bulk_replay_stays_within_its_disk_share() {
         let (mut ticks, mut busy) = (0, 0);
         while !has_all(&cluster, 3, &keys) {
             assert!(ticks < 1_000, "the replay must finish");
-            let before = cluster.hosts[&3].disk.applied();
+                        if has_clients {
+                cluster.submit(3, get("missing"));
+            }
+let before = cluster.hosts[&3].disk.applied();
             cluster.run_for(Duration::from_millis(10));
             busy += usize::from(cluster.hosts[&3].disk.applied() > before);
             ticks += usize::from(busy > 0);
         }
-        assert_eq!(3 * busy < ticks, share == 25, "disk busy in {busy} of {ticks} ticks");
+        assert_eq!(3 * busy < ticks, share == 25 && has_clients, "disk busy in {busy} of {ticks} ticks");
     }
 }
 

@@ -31,8 +31,7 @@ use crate::types::id::{
     Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken,
 };
 use crate::types::non_empty::NonEmpty;
-use crate::types::time::Duration;
-use crate::types::time::{Instant, Now};
+use crate::types::time::{Duration, Instant, Now};
 use crate::types::version::{Actor, Hlc, Version};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -179,6 +178,12 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Returns whether the node has recently seen a client's request. If not, a copy need not leave time for clients.
+    pub(crate) fn has_clients(&self) -> bool {
+        const IDLE_AFTER: Duration = Duration::from_millis(500);
+        self.shared.last_request_at.is_some_and(|at| self.instant() < at + IDLE_AFTER)
+    }
+
     /// Returns the members that this node has seen down for `down_after`.
     pub(crate) fn abandoned_members(&self) -> impl Iterator<Item = NodeId> {
         self.shared

@@ -6,7 +6,8 @@
 //!
 //! After storing each batch, the node pauses before it acknowledges, and senders send no more until then. By default
 //! the pause is three times as long as the batch took ([`Config::refill_share`]). If the machine or the disk is busy, a
-//! batch takes longer and so does the pause, so the rate adapts without knowing the speed of either.
+//! batch takes longer and so does the pause, so the rate adapts without knowing the speed of either. A node without
+//! clients does not pause.
 //!
 //! State: the admitted senders and when their grants expire, the waiting senders, and the records stored since the last
 //! pause.
@@ -91,7 +92,7 @@ impl HintReceiver {
         let pause = cx.shared.config.background_pause(cx.instant().since(self.busy_since));
         // Cap the pause: a stalled disk has already been idle, and the sender must not time out.
         let pause = pause.min(cx.shared.config.resend_interval);
-        if pause == Duration::ZERO {
+        if pause == Duration::ZERO || !cx.has_clients() {
             return self.send_acks(cx);
         }
         sometimes!(cx, "hint receiver: acknowledgements are delayed to throttle replay");

@@ -18,8 +18,6 @@ pub(super) const STREAMS_MAX: usize = 32;
 /// The batch size of a node that keeps time for its clients, whose requests wait while a batch is applied. It is also
 /// the smallest batch from a distant source.
 const SHARED_BATCH_BYTES: u32 = 32 << 10;
-/// A node counts as idle once it has seen no client's request for this long.
-const IDLE_AFTER: Duration = Duration::from_millis(500);
 
 /// A pull that has not been answered.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -68,10 +66,9 @@ impl SentPull {
     }
 }
 
-/// Returns the percentage of its time that this node gives to streams. An idle one has nobody to keep time for.
+/// Returns the percentage of its time that this node gives to streams.
 pub(super) fn time_share(cx: &Context<'_>) -> u64 {
-    let has_clients = cx.shared.last_request_at.is_some_and(|at| cx.instant() < at + IDLE_AFTER);
-    if has_clients { cx.shared.config.refill_share.into() } else { 100 }
+    if cx.has_clients() { cx.shared.config.refill_share.into() } else { 100 }
 }
 
 /// Returns the number of partitions that may be streamed at once when another one starts from `source`.
