@@ -104,6 +104,21 @@ fn untouched_value_is_swept_after_a_restart_of_all_nodes() {
 }
 
 #[test]
+fn lag_ends_on_a_member_that_was_down_when_its_value_expired() {
+    for id in 1..=3 {
+        let mut cluster = finalized(3);
+        run(&mut cluster, 1, lock("a", 3));
+        cluster.run_for(Duration::from_secs(2));
+        exclude(&mut cluster, id);
+        cluster.run_for(Duration::from_secs(10));
+
+        cluster.restart(id);
+        cluster.run_for(Duration::from_secs(10));
+        assert_eq!(cluster.hosts[&id].node.expiry_lag(), Duration::ZERO, "n{id}");
+    }
+}
+
+#[test]
 fn new_head_waits_for_the_drift_bound_and_then_sweeps() {
     let mut cluster = finalized(3);
     let [head, next, _] = chain(&cluster, 1)[..] else { panic!("the chain has three members") };
