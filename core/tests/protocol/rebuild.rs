@@ -34,10 +34,10 @@ fn bulk_replay_stays_within_its_disk_share_while_there_are_clients() {
         let (mut ticks, mut busy) = (0, 0);
         while !has_all(&cluster, 3, &keys) {
             assert!(ticks < 1_000, "the replay must finish");
-                        if has_clients {
+            if has_clients {
                 cluster.submit(3, get("missing"));
             }
-let before = cluster.hosts[&3].disk.applied();
+            let before = cluster.hosts[&3].disk.applied();
             cluster.run_for(Duration::from_millis(10));
             busy += usize::from(cluster.hosts[&3].disk.applied() > before);
             ticks += usize::from(busy > 0);

@@ -27,7 +27,7 @@ fn reads_of_one_key_never_go_back_in_any_mode() {
         for (pipeline, replies, calls) in [
             ("get K; get K; get K; get K", "$1 1 $1 2 $1 2 $1 2", 2),
             ("mget K K K", "*3 $1 1 $1 2 $1 2", 2),
-                        // A read of metadata shares no call with the reads of the value.
+            // A read of metadata shares no call with the reads of the value.
             ("get K; mget K; strlen K; getrange K 0 0; exists K", "$1 1 *1 $1 2 :1 $1 2 :1", 3),
             // Reads with other options share no call, and the reads behind them keep their place.
             ("get K; get K; q.get K timeout 99; get K", "$1 1 $1 2 $1 3 $1 4", 4),
