@@ -22,6 +22,12 @@ fn seeds_and_their_replays_keep_their_digests() {
 }
 
 #[test]
+fn replay_keeps_the_order_of_events_with_equal_tie_breaks() {
+    let (recording, report) = run(&generate(0x76_8b94_2fe4, &GenerateOptions::default())).unwrap();
+    assert_eq!(quorate_sim::run(&recording.to_plan()).digest, report.digest);
+}
+
+#[test]
 #[ignore = "slow"]
 fn thirty_seeds_check_every_guarantee_of_the_request_path() {
     let mut checked = BTreeSet::new();

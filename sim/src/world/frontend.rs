@@ -33,7 +33,7 @@ pub(crate) fn schedule_next(cx: &mut Context) {
         (None, Some(end)) => (end.at, Event::FrontendEnd { traffic: end.traffic }),
         (None, None) => return,
     };
-    cx.queue.push(at.max(cx.now), u32::MAX, event);
+    cx.queue.set_external(at.max(cx.now), event);
 }
 
 pub(super) fn on_input(cx: &mut Context, hosts: &mut Hosts, index: u32, node: usize) {

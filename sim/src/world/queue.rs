@@ -24,11 +24,19 @@ pub(crate) struct Queue<E> {
     /// Empty slots; the last is reused first. Snapshots include this list, because events with equal tie-breaks run in
     /// slot order.
     free: Vec<u32>,
+    /// See [`Self::set_external`].
+    external: Option<(u64, E)>,
 }
 
 impl<E> Default for Queue<E> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), in_order: VecDeque::new(), events: Table::default(), free: Vec::new() }
+        Self {
+            heap: BinaryHeap::new(),
+            in_order: VecDeque::new(),
+            events: Table::default(),
+            free: Vec::new(),
+            external: None,
+        }
     }
 }
 
@@ -52,8 +60,21 @@ impl<E: Clone> Queue<E> {
         }
     }
 
+    /// Sets the one event that follows all others of its time. It takes no slot, so their order does not depend on how
+    /// early it is set. Only [`Self::pop`] and [`Self::peek`] see it.
+    pub(crate) fn set_external(&mut self, at: u64, event: E) {
+        self.external = Some((at, event));
+    }
+
+    fn is_external_next(&self) -> bool {
+        self.external.as_ref().is_some_and(|(at, _)| self.earliest_key().is_none_or(|key| *at < (key >> 64) as u64))
+    }
+
     /// Removes and returns the earliest event.
     pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
+        if self.is_external_next() {
+            return self.external.take();
+        }
         let is_in_order_queue = self.earliest_key()? == self.in_order.front().copied().unwrap_or(u128::MAX);
         let key = if is_in_order_queue { self.in_order.pop_front() } else { self.heap.pop().map(|Reverse(key)| key) }?;
         let slot = key as u32;
@@ -64,6 +85,9 @@ impl<E: Clone> Queue<E> {
 
     /// Returns the earliest event without removing it.
     pub(crate) fn peek(&self) -> Option<(u64, &E)> {
+        if self.is_external_next() {
+            return self.external.as_ref().map(|(at, event)| (*at, event));
+        }
         let key = self.earliest_key()?;
         Some(((key >> 64) as u64, self.events[key as u32 as usize].as_ref()?))
     }
