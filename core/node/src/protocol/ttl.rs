@@ -163,7 +163,7 @@ impl Expiry {
             }
             StoreOutcome::Scanned { rows, .. } if cx.shared.cluster.is_chain(partition.group) => {
                 let entries = rows.iter().filter_map(|(index_key, _)| decode_expiry_entry(index_key));
-                                let earliest = entries.clone().next().map(|(expires_at, _)| expires_at);
+                let earliest = entries.clone().next().map(|(expires_at, _)| expires_at);
                 chain.on_entries(cx, partition, entries.collect());
                 // Without another sweep, the values are another head's to delete, and nothing would clear the lag.
                 self.record_lag(cx, partition, earliest.filter(|_| cx.shared.next_expiry.contains(partition)));

@@ -47,11 +47,11 @@ impl NextExpiry {
             .min_by_key(|(partition, expires_at)| (*expires_at, *partition))
     }
 
-        pub(crate) fn contains(&self, partition: PartitionRef) -> bool {
+    pub(crate) fn contains(&self, partition: PartitionRef) -> bool {
         self.0.contains_key(&partition)
     }
 
-/// Discards the expiry time recorded for a partition.
+    /// Discards the expiry time recorded for a partition.
     pub(crate) fn forget(&mut self, partition: PartitionRef) {
         self.0.remove(&partition);
     }
