@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
-use quorate_client::internal::{ByteStream, Environment};
+use quorate_client::internal::{ByteStream, Environment, WithEnvironment};
 use quorate_client::{Builder, Client};
 use quorate_sim::internal::{CLIENTS_START, WALL_CLOCK_START};
 use quorate_traces::Plan;

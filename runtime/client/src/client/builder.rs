@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Client;
 use crate::cluster::Cluster;
 use crate::error::{Cause, Error};
-use crate::internal::{Environment, Tls};
+use crate::internal::{Environment, Tls, WithEnvironment};
 use crate::pool::{Connector, Login};
 use crate::sender::Sender;
 use crate::timers::Timers;
@@ -28,15 +28,15 @@ pub struct Builder {
     environment: Option<Arc<dyn Environment>>,
 }
 
+impl WithEnvironment for Builder {
+    fn environment(self, environment: Arc<dyn Environment>) -> Self {
+        Self { environment: Some(environment), ..self }
+    }
+}
+
 impl Builder {
     pub(super) fn new(addresses: Vec<String>) -> Self {
         Self { addresses, region: None, login: None, tls: None, timeout: Duration::from_secs(10), environment: None }
-    }
-
-    /// Replaces the network and the source of random numbers. This is not part of the stable API.
-    #[doc(hidden)]
-    pub fn environment(self, environment: Arc<dyn Environment>) -> Self {
-        Self { environment: Some(environment), ..self }
     }
 
     /// Sets the region whose nodes are preferred. The default is that of the first address that answers.

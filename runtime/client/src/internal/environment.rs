@@ -1,6 +1,7 @@
 //! What `quorate-testing` gives a client in place of the operating system. Timers and tasks stay Tokio's.
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -20,3 +21,10 @@ pub trait Environment: Send + Sync {
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// A setting of the client's builder that is not part of its stable API.
+pub trait WithEnvironment {
+    /// Replaces the network and the source of random numbers.
+    #[must_use]
+    fn environment(self, environment: Arc<dyn Environment>) -> Self;
+}

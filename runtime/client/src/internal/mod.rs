@@ -5,5 +5,5 @@ mod environment;
 mod tls;
 pub mod tls_errors;
 
-pub use environment::{ByteStream, Environment};
+pub use environment::{ByteStream, Environment, WithEnvironment};
 pub use tls::{Tls, handshake};
