@@ -59,8 +59,8 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 11] = [
 ];
 
 /// External crates that core may depend on. None of them may read a clock, use entropy or call the operating system.
-const CORE_LIBRARIES: [&str; 9] =
-    ["bytes", "crc32c", "postcard", "prost", "rand_chacha", "rand_core", "serde", "slab", "xxhash-rust"];
+const CORE_LIBRARIES: [&str; 10] =
+    ["bytes", "crc32c", "postcard", "prost", "rand_chacha", "rand_core", "serde", "slab", "smallvec", "xxhash-rust"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside a workspace").to_owned()

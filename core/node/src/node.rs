@@ -3,9 +3,8 @@
 mod inputs;
 pub mod saved;
 
-use crate::cluster::Metadata;
 use crate::cluster::availability::WriteLimits;
-use crate::cluster::{ClusterState, ClusterVersion};
+use crate::cluster::{ClusterState, ClusterVersion, Metadata};
 use crate::io::effect::FenceReason;
 use crate::io::message::Sender;
 use crate::io::storage_op::{DurableState, IdentityRecord, IdentityStage, Leases};
@@ -370,6 +369,12 @@ impl Node {
         }
     }
 
+    /// Returns whether [`Self::write_limits`] lists a faulty disk.
+    #[inline]
+    pub fn knows_faulty_disks(&self) -> bool {
+        matches!(&self.role, Role::Initialized(node) if !node.shared.faulty_disks.is_empty())
+    }
+
     /// Returns whether clients should avoid this node, because its disk has failed, hangs or is much slower than others.
     pub fn has_faulty_disk(&self) -> bool {
         matches!(&self.role, Role::Initialized(node) if node.shared.has_faulty_disk())
@@ -499,6 +504,14 @@ impl Node {
     pub fn set_chain_members_min(&mut self, members: u8) {
         if let Role::Initialized(node) = &mut self.role {
             node.shared.chain_members_min = members;
+        }
+    }
+
+    /// Lets most reads ask only as many replicas as they need. By default every read asks all, so that a recording of an
+    /// earlier release replays, and a host's lost message needs no timer.
+    pub fn enable_partial_reads(&mut self) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.coordinator.enable_partial_reads();
         }
     }
 

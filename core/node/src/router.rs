@@ -8,7 +8,7 @@ use crate::io::input::{Input, Request};
 use crate::io::message::scan::RowsReply;
 use crate::io::message::{
     Body, ConfigLogMessage, ConfigurationMessage, DiskMessage, ForwardMessage, HintMessage, IdentityMessage,
-    MembershipMessage, Message, ScanMessage, Sender,
+    MembershipMessage, Message, ReplicaReply, ReplicaRequest, ScanMessage, Sender,
 };
 use crate::io::storage_op::{StoreError, StoreOutcome};
 use crate::io::timers::Timer;
@@ -19,8 +19,6 @@ use crate::protocol::cleanup::Cleanup;
 use crate::protocol::config_apply::{Configuration, Reconfigured};
 use crate::protocol::coordinator::{Caller, Coordinator, EpochMismatch};
 use crate::protocol::data_loss::{self, DataLoss};
-use crate::protocol::disk_health;
-use crate::protocol::disk_space;
 use crate::protocol::gc::Gc;
 use crate::protocol::hints::{self, Hints};
 use crate::protocol::identity::{Identity, IdentityStatus};
@@ -35,6 +33,7 @@ use crate::protocol::swim::Membership;
 use crate::protocol::ttl::{ChainSweep, Expiry};
 use crate::protocol::value_repair::ValueRepair;
 use crate::protocol::version_gate::VersionGate;
+use crate::protocol::{disk_health, disk_space};
 use crate::state::context::{Context, NodeState, ToSelf};
 use crate::types::id::{EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken, Term};
 use crate::types::version::Hlc;
@@ -167,7 +166,7 @@ impl Protocols {
         self.end_input(cx, concerns_identity);
     }
 
-    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
+    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, mut message: Message) {
         let concerns_identity = matches!(message.body, Body::Identity(_));
         if self.config_log.is_changing_history(cx.shared) && !matches!(message.body, Body::Membership(_)) {
             // The snapshot of a later history may take a while to store. Only failure detection goes on meanwhile.
@@ -179,7 +178,9 @@ impl Protocols {
                 if message.epoch > cx.shared.cluster.epoch() {
                     self.config_log.on_peer_ahead(cx, from, message.epoch);
                 }
-                self.route(cx, from, (message.sender, message.epoch), message.body);
+                if !self.route_request_path(cx, from, &mut message.body) {
+                    self.route(cx, from, (message.sender, message.epoch), message.body);
+                }
             } else {
                 self.on_unadmitted_message(cx, from, message);
             }
@@ -306,8 +307,37 @@ impl Protocols {
         }
     }
 
-    // A separate call would copy the message once more.
+    /// Handles a message between a coordinator and a replica without moving it. Returns false for any other.
     #[inline(always)]
+    fn route_request_path(&mut self, cx: &mut Context<'_>, from: NodeId, body: &mut Body) -> bool {
+        // Every disk version admits these messages.
+        match body {
+            Body::Replica(request) => self.on_replica_request(cx, from, request),
+            Body::ReplicaReply(reply) => self.on_replica_reply(cx, from, reply),
+            _ => return false,
+        }
+        true
+    }
+
+    fn on_replica_request(&mut self, cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaRequest) {
+        cx.shared.last_request_at = Some(cx.instant());
+        let Some(admitted) = Replica::on_message(cx, from, request) else { return };
+        match self.hints.fallback_steps(cx, admitted.partition, request) {
+            Some(more) => self.replica.execute(cx, admitted, request, more),
+            None => Replica::reject_hint_quota(cx, admitted, request),
+        }
+    }
+
+    fn on_replica_reply(&mut self, cx: &mut Context<'_>, from: NodeId, reply: &ReplicaReply) {
+        match self.coordinator.on_message(cx, from, reply) {
+            EpochMismatch::None => {}
+            EpochMismatch::ReplicaAhead(config) => self.configuration.learn(cx, from, *config),
+            EpochMismatch::ReplicaBehind(group, partition) => {
+                self.configuration.on_replica_behind(cx, from, group, partition)
+            }
+        }
+    }
+
     fn route(&mut self, cx: &mut Context<'_>, from: NodeId, sender: (Sender, Epoch), body: Body) {
         match body {
             _ if !self.version_gate.admits_other(&body) => {}
@@ -327,21 +357,8 @@ impl Protocols {
                     self.scan_coordinator.on_replica_configured(cx, &configured);
                 }
             }
-            Body::Replica(mut request) => {
-                cx.shared.last_request_at = Some(cx.instant());
-                let Some(admitted) = Replica::on_message(cx, from, &mut request) else { return };
-                match self.hints.fallback_steps(cx, admitted.partition, &request) {
-                    Some(more) => self.replica.execute(cx, admitted, request, more),
-                    None => Replica::reject_hint_quota(cx, admitted, &request),
-                }
-            }
-            Body::ReplicaReply(reply) => match self.coordinator.on_message(cx, from, reply) {
-                EpochMismatch::None => {}
-                EpochMismatch::ReplicaAhead(config) => self.configuration.learn(cx, from, config),
-                EpochMismatch::ReplicaBehind(group, partition) => {
-                    self.configuration.on_replica_behind(cx, from, group, partition)
-                }
-            },
+            Body::Replica(mut request) => self.on_replica_request(cx, from, &mut request),
+            Body::ReplicaReply(reply) => self.on_replica_reply(cx, from, &reply),
             Body::Region(reply) => self.coordinator.on_regional_reply(cx, from, reply),
             // The write names a quorum that may be too small. Its sender catches up, and resends it.
             Body::Forward(ForwardMessage::Write { .. }) if cx.shared.cluster.has_outdated_replica_counts(sender.1) => {
@@ -413,7 +430,12 @@ impl Protocols {
     // Most inputs cause none, and should not pay for this function's stack frame.
     #[inline(never)]
     fn on_self_messages(&mut self, cx: &mut Context<'_>) {
-        while let Some(message) = cx.shared.to_self.pop_front() {
+        while let Some(mut message) = cx.shared.to_self.pop_front() {
+            if let ToSelf::Message(body) = &mut message
+                && self.route_request_path(cx, cx.shared.me, body)
+            {
+                continue;
+            }
             match message {
                 ToSelf::Message(body) => {
                     let (me, sender) = (cx.shared.me, (cx.shared.sender, cx.shared.cluster.epoch()));

@@ -22,6 +22,7 @@ mod metadata_reads;
 mod moves;
 mod one_partition;
 mod online_changes;
+mod partial_reads;
 mod quorum;
 mod raft;
 mod read_errors;

@@ -95,7 +95,7 @@ fn write_is_sent_once_per_remote_region() {
 fn region_without_replicas_rejects_local_levels() {
     let mut cluster = TestCluster::in_regions();
     let refused = cluster.execute(3, at_level(Regional::LocalOne, put("two/k", "v"))).unwrap();
-    assert_eq!(refused.outcome, Outcome::Refused(RequestRefusal::NoLocalCopies));
+    assert_eq!(refused.outcome, Outcome::Refused(RequestRefusal::NoLocalReplicas));
     let stored = cluster.execute(3, at_level(Regional::EachQuorum, put("two/k", "v"))).unwrap();
     assert_eq!(stored.outcome, Outcome::Stored, "each_quorum ignores a region without replicas");
     assert_eq!(value(&cluster.execute(1, at_level(Regional::LocalQuorum, get("two/k"))).unwrap()), "v");

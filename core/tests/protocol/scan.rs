@@ -330,7 +330,7 @@ fn bad_requests_are_refused() {
     for query in [at(0, 16), at(0, u16::MAX), at(2, 1), at(255, 0), only(at(0, 0), 16), only(at(0, 2), 3)] {
         assert_eq!(error(&mut cluster, query), Some(ScanError::InvalidCursor));
     }
-    let too_many = Outcome::Refused(RequestRefusal::HomesOutOfRange { asked: 4, n: 3 });
+    let too_many = Outcome::Refused(RequestRefusal::ReplicasOutOfRange { asked: 4, n: 3 });
     assert_eq!(page(&mut cluster, 1, &ALL_KEYS, Consistency::Homes(4)), Err(too_many));
     let long = format!("0-0-{}", "61".repeat(4_097));
     for text in ["", "1", "0-0", "-1", "00", "0-1-", "0-1-6", "0-1-+6", "0-1-aé1", "0-1-6A", "256-0", "0-65536", &long]

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_node::types::row::{Row, RowValue};
-use quorate_node::types::version::Record;
+use quorate_node::types::version::{Content, Record, Version, plain_value_version};
 use smallvec::SmallVec;
 
 /// A larger value is shared with its readers instead of being copied for each.
@@ -16,9 +16,15 @@ const CACHE_LINE_BYTES: usize = 64;
 pub(crate) type PackedKey = SmallVec<[u8; 32]>;
 
 pub(crate) fn pack_key(row: &Row) -> PackedKey {
-    let mut key = PackedKey::from_slice(&row.range.encode());
-    key.extend_from_slice(&row.key);
-    key
+    let range = row.range.encode();
+    let mut inline = [0; 32];
+    let Some(rest) = inline[range.len()..].get_mut(..row.key.len()) else {
+        return [&range[..], &row.key].concat().into();
+    };
+
+    rest.copy_from_slice(&row.key);
+    inline[..range.len()].copy_from_slice(&range);
+    PackedKey::from_buf_and_len(inline, range.len() + row.key.len())
 }
 
 /// Encodes a record in a buffer that is used again and again.
@@ -70,6 +76,19 @@ impl PackedValue {
             Self::Number(bytes) => RowValue::Bytes(Bytes::copy_from_slice(bytes)),
             Self::Shared(value) => RowValue::clone(value),
         }
+    }
+
+    /// Like [`Self::unpack`], but a record's value may be empty, which saves its copy.
+    pub(crate) fn unpack_metadata(&self) -> RowValue {
+        match self.plain_version() {
+            Some(version) => RowValue::Record(Record::versioned(version, Content::Value(Bytes::new()))),
+            None => self.unpack(),
+        }
+    }
+
+    /// Returns the version of a small single value without an expiry.
+    pub(crate) fn plain_version(&self) -> Option<Version> {
+        if let Self::Record(bytes) = self { plain_value_version(bytes) } else { None }
     }
 
     /// Reads the first cache lines of a record, and its last one.

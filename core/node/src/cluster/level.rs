@@ -6,7 +6,6 @@
 
 use super::ClusterState;
 use super::layout::ClusterVersion;
-use crate::types::id::Key;
 use crate::types::keyspace::{Consistency, Keyspace, Levels, Need, Regional};
 use serde::{Deserialize, Serialize};
 
@@ -133,13 +132,8 @@ impl ClusterState {
             .unwrap_or(Consistency::All)
     }
 
-    /// Returns the scaling of a level that the key's keyspace supports. A request that both reads and writes uses the
-    /// larger quorum.
-    pub(crate) fn scaling(&self, key: &Key, consistency: Consistency, access: (bool, bool)) -> Scaling {
-        self.scaling_of(self.keyspace_number(key.bytes()).expect("the caller has located the key"), consistency, access)
-    }
-
-    /// Like [`Self::scaling`], for the keyspace with this number.
+    /// Returns the scaling of a level that the keyspace with this number supports. A request that both reads and writes
+    /// uses the larger quorum.
     pub(crate) fn scaling_of(&self, at: usize, consistency: Consistency, (reads, writes): (bool, bool)) -> Scaling {
         let (declared, _) = &self.layout().keyspaces[at];
         match (declared.rules().levels, consistency, declared.level) {

@@ -62,6 +62,7 @@ use crate::cluster::placement::Placement;
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, PartitionRef, Term};
 use crate::types::keyspace::{Keyspace, Versions};
+use crate::types::partition_map::PartitionMap;
 use crate::types::shared::Shared;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -142,7 +143,7 @@ pub struct ClusterRows {
     pub(crate) replaced: BTreeSet<(NodeId, Incarnation)>,
     /// Partition configurations as of the applied changes. They are the input to the next change, and identical on
     /// every node at this epoch.
-    pub(crate) partitions: BTreeMap<PartitionRef, PartitionConfig>,
+    pub(crate) partitions: PartitionMap<PartitionConfig>,
     /// Partition configurations learned from peers, ahead of the applied changes.
     pub(crate) learned: BTreeMap<PartitionRef, PartitionConfig>,
 }
@@ -348,7 +349,7 @@ impl ClusterRows {
     fn newest(&self, group: GroupId, partition: PartitionId) -> Option<&PartitionConfig> {
         let key = PartitionRef::new(group, partition);
         let learned = if self.learned.is_empty() { None } else { self.learned.get(&key) };
-        learned.or_else(|| if self.partitions.is_empty() { None } else { self.partitions.get(&key) })
+        learned.or_else(|| self.partitions.get(&key))
     }
 }
 
@@ -530,6 +531,7 @@ impl ClusterState {
     }
 
     /// Returns the index of a key's keyspace in [`Self::keyspaces`]. It can change when a keyspace is added.
+    #[inline]
     pub fn keyspace_number(&self, key: &[u8]) -> Option<usize> {
         self.keyspaces().iter().position(|keyspace| keyspace.matches_key(key))
     }
@@ -591,9 +593,14 @@ impl ClusterState {
 
     /// Returns a key's keyspace and partition, or `None` if it is in no keyspace.
     pub fn locate(&self, key: &Key) -> Option<KeyLocation<'_>> {
-        let at = self.keyspace_number(key.bytes())?;
-        let (keyspace, group) = (&self.keyspaces()[at], self.layout().keyspaces[at].1);
-        Some(KeyLocation { keyspace, group, partition: self.partition_of(key) })
+        Some(self.locate_in(self.keyspace_number(key.bytes())?, key))
+    }
+
+    /// Like [`Self::locate`], for a key of the keyspace with this number.
+    #[inline]
+    pub(crate) fn locate_in(&self, number: usize, key: &Key) -> KeyLocation<'_> {
+        let (_, group) = self.layout().keyspaces[number];
+        KeyLocation { keyspace: &self.keyspaces()[number], group, partition: self.partition_of(key) }
     }
 
     /// Returns the partition of a key.

@@ -1,7 +1,7 @@
 //! The replica set of one partition: the replicas on both sides of a move, and which of them are in sync.
 
 use super::{ClusterState, ClusterVersion};
-use crate::cluster::quorum::{Requirement, Tally, Target};
+use crate::cluster::quorum::{Requirement, Tally, Target, Targets};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
 use crate::types::version::Hlc;
@@ -268,10 +268,13 @@ impl<'a> Replicas<'a> {
     pub(super) fn tally_by_size(self, needed_of: impl Fn(u8) -> u8) -> Tally {
         match self.stage() {
             Stage::Settled => {
-                let targets: Vec<Target> = self.old.iter().map(|replica| Target::replica(replica.node)).collect();
-                let in_sync = self.old.iter().enumerate().filter(|(_, replica)| replica.counted);
-                let set = in_sync.fold(0, |bits, (index_of, _)| bits | 1 << index_of);
-                Tally::new(targets, Requirement { set, needed: needed_of(self.size()) }, Vec::new())
+                let mut targets = Targets::new();
+                let mut set = 0;
+                for (at, replica) in self.old.iter().enumerate() {
+                    targets.push(Target::replica(replica.node));
+                    set |= u32::from(replica.counted) << at;
+                }
+                Tally::of_targets(targets, Requirement { set, needed: needed_of(self.size()) }, Vec::new())
             }
             Stage::WriteBoth => {
                 let targets: Vec<Target> = self.replicas().map(|replica| Target::replica(replica.node)).collect();

@@ -67,8 +67,9 @@ pub fn slot(key: &[u8]) -> u16 {
 }
 
 fn hashtag(key: &[u8]) -> Option<&[u8]> {
-    // Fast path: most keys have no hashtag, and `contains` checks sixteen bytes at a time.
-    if !key.contains(&b'{') {
+    // Most keys have no hashtag. This test takes eight bytes at a time, which `contains` does only for longer keys.
+    let has_brace = |word: &[u8; 8]| word.iter().fold(false, |found, byte| found | (*byte == b'{'));
+    if key.last_chunk().is_some_and(|last| !has_brace(last)) && !key.as_chunks().0.iter().any(has_brace) {
         return None;
     }
     let open = key.iter().position(|&byte| byte == b'{')?;

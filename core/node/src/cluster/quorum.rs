@@ -10,6 +10,7 @@
 use crate::types::id::NodeId;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 /// A node that a request phase contacts, and the replica that its response counts for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,10 +37,14 @@ pub struct Requirement {
     pub needed: u8,
 }
 
+/// A bitmap with one bit for each target of a tally.
+pub(crate) type TargetSet = u32;
+pub(crate) type Targets = SmallVec<[Target; 3]>;
+
 /// The responses to one request phase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    targets: Vec<Target>,
+    targets: Targets,
     /// The first requirement is inline, because most phases have only one.
     first: Requirement,
     more: Vec<Requirement>,
@@ -69,6 +74,11 @@ impl Tally {
     /// Creates a tally that needs every requirement to be met. A requirement that needs more acks than its set has
     /// targets is unreachable.
     pub fn new(targets: Vec<Target>, first: Requirement, more: Vec<Requirement>) -> Self {
+        Self::of_targets(targets.into(), first, more)
+    }
+
+    #[inline]
+    pub(crate) fn of_targets(targets: Targets, first: Requirement, more: Vec<Requirement>) -> Self {
         assert!(!targets.is_empty() && targets.len() <= Self::TARGETS_MAX);
         let tally = Self { targets, first, more, acks: 0, nacks: 0, fallback_count: 0 };
         for requirement in tally.requirements() {
@@ -81,9 +91,9 @@ impl Tally {
     /// Creates a tally that needs `needed` acks from these replicas.
     pub fn simple(needed: u8, replicas: &[NodeId]) -> Self {
         assert!(usize::from(needed) <= replicas.len(), "a quorum larger than the replica set can never be reached");
-        let targets: Vec<Target> = replicas.iter().copied().map(Target::replica).collect();
+        let targets: Targets = replicas.iter().copied().map(Target::replica).collect();
         let set = low_bits(targets.len());
-        Self::new(targets, Requirement { set, needed }, Vec::new())
+        Self::of_targets(targets, Requirement { set, needed }, Vec::new())
     }
 
     /// Adds `node` as a fallback whose ack counts for the given replica. Returns false if the tally is full, `node` is
@@ -149,28 +159,53 @@ impl Tally {
 
     /// The verdict given the responses so far.
     pub fn verdict(&self) -> Verdict {
-        let mut verdict = Verdict::Reached;
         // Fast path: there are almost never any fallbacks.
         let (filled, closed) = if self.fallback_count == 0 {
             (self.acks, self.nacks)
         } else {
             (self.filled_slots(self.acks), self.failed_slots())
         };
-        for Requirement { set, needed } in self.requirements() {
-            if ((set & !closed).count_ones()) < u32::from(*needed) {
-                return Verdict::Unreachable;
-            }
-            if (set & filled).count_ones() < u32::from(*needed) {
-                verdict = Verdict::Pending;
+        if !self.is_met_by_set(!closed) {
+            Verdict::Unreachable
+        } else if self.is_met_by_set(filled) {
+            Verdict::Reached
+        } else {
+            Verdict::Pending
+        }
+    }
+
+    #[inline]
+    fn is_met_by_set(&self, acks: TargetSet) -> bool {
+        self.first.is_met_by(acks) && self.more.iter().all(|requirement| requirement.is_met_by(acks))
+    }
+
+    /// Returns the targets that a quorum of the cheapest ones leaves out. There are none if the quorum needs a target
+    /// without a cost.
+    pub(crate) fn spares(&self, cost: impl Fn(NodeId) -> Option<u32>) -> TargetSet {
+        let targets = self.targets();
+        let mut costs = [u32::MAX; Self::TARGETS_MAX];
+        let mut usable: TargetSet = 0;
+        for (at, target) in targets.iter().enumerate() {
+            if let Some(cost) = cost(target.node) {
+                costs[at] = cost;
+                usable |= 1 << at;
             }
         }
-        verdict
+
+        let mut chosen = 0;
+        for requirement in self.requirements() {
+            while !requirement.is_met_by(chosen) {
+                let candidates = positions(requirement.set & usable & !chosen);
+                let Some(cheapest) = candidates.min_by_key(|at| costs[*at]) else { return 0 };
+                chosen |= 1 << cheapest;
+            }
+        }
+        self.all_targets() & !chosen
     }
 
     /// Returns whether acks from these nodes alone would meet every requirement.
     pub fn is_met_by(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
-        let acks = self.filled_slots(self.bits_of(nodes));
-        self.requirements().all(|Requirement { set, needed }| (set & acks).count_ones() >= u32::from(*needed))
+        self.is_met_by_set(self.filled_slots(self.bits_of(nodes)))
     }
 
     /// Returns whether a node is a target.
@@ -190,7 +225,11 @@ impl Tally {
 
     /// Returns the targets that have not responded yet, in order.
     pub fn unanswered(&self) -> impl Iterator<Item = Target> + '_ {
-        self.targets_in(!(self.acks | self.nacks))
+        self.unanswered_among(TargetSet::MAX)
+    }
+
+    pub(crate) fn unanswered_among(&self, set: TargetSet) -> impl Iterator<Item = Target> + '_ {
+        self.targets_in(set & !(self.acks | self.nacks))
     }
 
     /// Returns the replicas that have not acked, in order.
@@ -206,17 +245,21 @@ impl Tally {
 
     /// Returns the number of replica slots acked only by a fallback.
     pub fn hints(&self) -> u8 {
-        self.hinted_slots(self.acks)
+        if self.fallback_count == 0 { 0 } else { self.hinted_slots(self.acks) }
     }
 
     /// Returns the number of replica slots that these nodes cover only through a fallback.
     pub fn hints_among(&self, nodes: impl Iterator<Item = NodeId>) -> u8 {
-        self.hinted_slots(self.bits_of(nodes))
+        if self.fallback_count == 0 { 0 } else { self.hinted_slots(self.bits_of(nodes)) }
     }
 
     fn hinted_slots(&self, acks: u32) -> u8 {
         let hinted = self.fallback_bits().filter(|(bit, replica)| acks & bit != 0 && acks & replica == 0);
         hinted.fold(0, |replicas, (_, replica)| replicas | replica).count_ones() as u8
+    }
+
+    pub(crate) fn set_of(&self, is_included: impl Fn(Target) -> bool) -> TargetSet {
+        self.targets.iter().enumerate().fold(0, |set, (at, target)| set | u32::from(is_included(*target)) << at)
     }
 
     fn bits_of(&self, nodes: impl Iterator<Item = NodeId>) -> u32 {
@@ -229,8 +272,9 @@ impl Tally {
         self.targets_in(self.acks & counting).map(|target| target.node)
     }
 
-    fn targets_in(&self, low_bits: u32) -> impl Iterator<Item = Target> + '_ {
-        self.targets.iter().enumerate().filter(move |(at, _)| low_bits & (1 << at) != 0).map(|(_, &target)| target)
+    fn targets_in(&self, set: TargetSet) -> impl Iterator<Item = Target> + '_ {
+        let targets = self.targets();
+        positions(set).map_while(|at| targets.get(at).copied())
     }
 
     /// Returns the number of acks from targets that belong to a requirement.
@@ -251,6 +295,28 @@ impl Tally {
     pub fn targets(&self) -> &[Target] {
         &self.targets
     }
+}
+
+impl Requirement {
+    #[inline]
+    fn is_met_by(self, acks: TargetSet) -> bool {
+        // Most quorums are this small, and baseline x86-64 has no instruction that counts bits.
+        let counted = self.set & acks;
+        match self.needed {
+            1 => counted != 0,
+            2 => counted & counted.wrapping_sub(1) != 0,
+            needed => counted.count_ones() >= u32::from(needed),
+        }
+    }
+}
+
+/// Returns the position of each target in a set.
+fn positions(mut set: TargetSet) -> impl Iterator<Item = usize> {
+    core::iter::from_fn(move || {
+        let lowest = set.trailing_zeros() as usize;
+        set &= set.checked_sub(1)?;
+        Some(lowest)
+    })
 }
 
 fn low_bits(count: usize) -> u32 {

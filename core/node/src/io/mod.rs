@@ -3,6 +3,7 @@
 pub mod effect;
 pub mod input;
 pub mod message;
+mod request_timers;
 pub mod scan;
 pub mod storage_op;
 pub mod timers;

@@ -3,10 +3,11 @@
 //! Setting a timer that is already set moves its deadline. Due timers fire in deadline order, with ties broken by the
 //! order of [`Timer`], so a run never depends on how they are stored.
 
-use crate::types::fifo_map::FifoMap;
+use super::request_timers::RequestTimers;
 use crate::types::id::RequestId;
 use crate::types::time::Instant;
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// A timer, grouped by the protocol that owns it.
@@ -255,28 +256,32 @@ impl Timer {
 pub struct Timers {
     /// Timers with a single instance. Invariant checks query them often.
     singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
-    singles_by_deadline: BTreeSet<(Instant, Timer)>,
-    requests: FifoMap<RequestId, Instant>,
-    requests_by_deadline: FifoMap<(Instant, RequestId), ()>,
+    /// The earliest is last. The number sorts like the timer, and is faster to compare.
+    singles_by_deadline: Vec<(Instant, u8, Timer)>,
+    requests: RequestTimers,
 }
 
 impl Timers {
     /// Sets or moves a timer.
+    #[inline]
     pub fn set(&mut self, timer: impl Into<Timer>, at: Instant) {
         let timer = timer.into();
         match timer.slot() {
-            Slot::Single(protocol, kind) => {
-                if let Some(before) = self.singles[protocol][kind].replace(at) {
-                    self.singles_by_deadline.remove(&(before, timer));
-                }
-                self.singles_by_deadline.insert((at, timer));
-            }
-            Slot::Request(request) => {
-                if let Some(before) = self.requests.insert(request, at) {
-                    self.requests_by_deadline.remove(&(before, request));
-                }
-                self.requests_by_deadline.insert((at, request), ());
-            }
+            Slot::Single(protocol, kind) => self.replace_single(timer, (protocol, kind), Some(at)),
+            Slot::Request(request) => self.requests.set(request, at),
+        }
+    }
+
+    fn replace_single(&mut self, timer: Timer, (protocol, kind): (usize, usize), at: Option<Instant>) {
+        let order = (protocol * KINDS_MAX + kind) as u8;
+        let sorted = &mut self.singles_by_deadline;
+
+        if core::mem::replace(&mut self.singles[protocol][kind], at).is_some() {
+            sorted.remove(sorted.iter().rposition(|(_, other, _)| *other == order).expect("a set timer is sorted"));
+        }
+        if let Some(at) = at {
+            let position = sorted.partition_point(|&(other_at, other, _)| (other_at, other) > (at, order));
+            sorted.insert(position, (at, order, timer));
         }
     }
 
@@ -292,19 +297,12 @@ impl Timers {
     }
 
     /// Cancels a timer. Does nothing if it is not set.
+    #[inline]
     pub fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
         match timer.slot() {
-            Slot::Single(protocol, kind) => {
-                if let Some(at) = self.singles[protocol][kind].take() {
-                    self.singles_by_deadline.remove(&(at, timer));
-                }
-            }
-            Slot::Request(request) => {
-                if let Some(at) = self.requests.remove(&request) {
-                    self.requests_by_deadline.remove(&(at, request));
-                }
-            }
+            Slot::Single(protocol, kind) => self.replace_single(timer, (protocol, kind), None),
+            Slot::Request(request) => self.requests.cancel(request),
         }
     }
 
@@ -317,13 +315,14 @@ impl Timers {
     pub(crate) fn deadline(&self, timer: Timer) -> Option<Instant> {
         match timer.slot() {
             Slot::Single(protocol, kind) => self.singles[protocol][kind],
-            Slot::Request(request) => self.requests.get(&request).copied(),
+            Slot::Request(request) => self.requests.deadline(request),
         }
     }
 
     /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.earliest().map(|(at, _)| at)
+        let single = self.singles_by_deadline.last().map(|(at, ..)| *at);
+        single.into_iter().chain(self.requests.earliest().map(|(at, _)| at)).min()
     }
 
     /// Removes and returns the earliest timer that is due.
@@ -335,16 +334,17 @@ impl Timers {
 
     /// Returns all timers with their deadlines.
     pub(crate) fn pending(&self) -> BTreeSet<(Instant, Timer)> {
-        self.singles_by_deadline.iter().copied().chain(self.requests_by_deadline.keys().map(request_timer)).collect()
+        let singles = self.singles_by_deadline.iter().map(|&(at, _, timer)| (at, timer));
+        singles.chain(self.requests.iter().map(request_timer)).collect()
     }
 
     fn earliest(&self) -> Option<(Instant, Timer)> {
-        let request = self.requests_by_deadline.first_key().map(request_timer);
-        self.singles_by_deadline.first().copied().into_iter().chain(request).min()
+        let single = self.singles_by_deadline.last().map(|&(at, _, timer)| (at, timer));
+        single.into_iter().chain(self.requests.earliest().map(request_timer)).min()
     }
 }
 
-fn request_timer(&(at, request): &(Instant, RequestId)) -> (Instant, Timer) {
+fn request_timer((at, request): (Instant, RequestId)) -> (Instant, Timer) {
     (at, CoordinatorTimer::Request(request).into())
 }
 
@@ -354,7 +354,13 @@ mod tests {
     use crate::types::id::{Boot, Incarnation};
 
     fn request(counter: u64) -> Timer {
-        CoordinatorTimer::Request(RequestId { incarnation: Incarnation(1), boot: Boot(1), counter, slot: 0 }).into()
+        CoordinatorTimer::Request(RequestId {
+            incarnation: Incarnation(1),
+            boot: Boot(1),
+            counter,
+            slot: counter as u32,
+        })
+        .into()
     }
     const fn at(micros: u64) -> Instant {
         Instant::from_micros(micros)

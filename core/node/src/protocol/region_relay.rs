@@ -21,9 +21,6 @@ use alloc::vec::Vec;
 /// lists gets the write directly.
 pub(crate) fn plan_relays(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeId, Vec<NodeId>> {
     let mut relays = BTreeMap::new();
-    if !cx.shared.cluster.has_regions() {
-        return relays;
-    }
     let cluster = &cx.shared.cluster;
     let local_region = cluster.region(cx.shared.me);
     let mut regions: BTreeMap<Option<&str>, Vec<NodeId>> = BTreeMap::new();

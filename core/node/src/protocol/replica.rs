@@ -24,13 +24,12 @@ use crate::state::restart::Service;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::fifo_map::FifoMap;
-use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
+use crate::types::id::{Boot, Incarnation, Key, NodeId, Owner, PartitionRef, StoreToken};
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::{Record, Summary, check_drift};
-use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -64,41 +63,37 @@ impl From<SavedReplica> for Replica {
 /// A set of writes. Those of one coordinator mostly arrive and complete in the order of their ids.
 #[derive(Clone, Default, Debug)]
 struct WriteIndex {
-    by_coordinator: BTreeMap<NodeId, FifoMap<(RequestId, u32), ()>>,
+    by_coordinator: BTreeMap<NodeId, FifoMap<WriteId, ()>>,
+    len: usize,
 }
 
 impl WriteIndex {
     /// Returns whether the write is new.
-    fn insert(&mut self, WriteId { from, request, phase }: WriteId) -> bool {
-        self.by_coordinator.entry(from).or_default().insert((request, phase), ()).is_none()
+    fn insert(&mut self, id: WriteId) -> bool {
+        let is_new = self.by_coordinator.entry(id.from).or_default().insert(id, ()).is_none();
+        self.len += usize::from(is_new);
+        is_new
     }
 
-    fn remove(&mut self, WriteId { from, request, phase }: WriteId) {
-        if let Entry::Occupied(mut writes) = self.by_coordinator.entry(from) {
-            writes.get_mut().remove(&(request, phase));
-            if writes.get().len() == 0 {
-                writes.remove();
-            }
-        }
-    }
-
-    fn len(&self) -> usize {
-        self.by_coordinator.values().map(FifoMap::len).sum()
+    fn remove(&mut self, id: WriteId) {
+        let removed = self.by_coordinator.get_mut(&id.from).and_then(|writes| writes.remove(&id));
+        self.len -= usize::from(removed.is_some());
     }
 }
 
-/// Identifies a write and its resends.
-#[derive(Clone, Copy, Debug)]
+/// Identifies a write and its resends. The counter comes first, because it decides most comparisons.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct WriteId {
-    from: NodeId,
-    request: RequestId,
+    counter: u64,
     phase: u32,
+    from: NodeId,
+    boot: (Incarnation, Boot),
 }
 
 impl WriteId {
     /// Returns `None` for a write that wants no reply, and is therefore never resent.
     fn of(from: NodeId, Round { request, phase, .. }: Round) -> Option<Self> {
-        (phase > 0).then_some(Self { from, request, phase })
+        (phase > 0).then_some(Self { counter: request.counter, phase, from, boot: (request.incarnation, request.boot) })
     }
 }
 
@@ -155,17 +150,19 @@ impl Replica {
         &mut self,
         cx: &mut Context<'_>,
         admitted: Admitted,
-        request: ReplicaRequest,
+        request: &ReplicaRequest,
         more: Vec<Step>,
     ) {
         let Admitted { from, partition: partition_ref @ PartitionRef { group, id: partition } } = admitted;
         let (round, within) = (request.round(), request.within());
         let deadline = cx.instant() + within;
         let kind = if request.is_hint() { RowKind::Hint } else { RowKind::Data };
-        let row = |key: Key| RowRange { kind, group, partition }.row(key.into_bytes());
-        let (op, bytes, kind) = match request {
-            ReplicaRequest::Query { key, wanted, .. } => {
-                (StoreOp::read(row(key), wanted == QueryDetail::Record), 0, PendingKind::Query { wanted })
+        let row = |key: &Key| RowRange { kind, group, partition }.row(key.bytes().clone());
+
+        let (token, bytes, kind) = match request {
+            &ReplicaRequest::Query { ref key, wanted, .. } => {
+                let token = cx.store(Owner::Replica, StoreOp::read(row(key), wanted == QueryDetail::Record));
+                (token, 0, PendingKind::Query { wanted })
             }
             ReplicaRequest::Store { key, record, .. } => {
                 let bytes = key.bytes().len() + record.value_bytes();
@@ -186,12 +183,12 @@ impl Replica {
                 }
                 cx.shared.restart.on_write();
                 let sent = record.summary();
-                let steps = NonEmpty { first: Step::Merge { row: row(key), record }, more };
-                (StoreOp::Apply { steps }, bytes, PendingKind::Store { sent })
+                let steps = NonEmpty { first: Step::Merge { row: row(key), record: record.clone() }, more };
+                (cx.store(Owner::Replica, StoreOp::Apply { steps }), bytes, PendingKind::Store { sent })
             }
         };
         cx.shared.store_bytes_waiting += bytes;
-        let token = cx.store(Owner::Replica, op);
+
         assert!(self.pending.back().is_none_or(|(last, _)| *last < token), "store tokens are never reused");
         self.pending
             .push_back((token, PendingRequest { from, round, partition: partition_ref, deadline, bytes, kind }));
@@ -245,8 +242,10 @@ impl Replica {
             }
             (kind, outcome) => unreachable!("{kind:?} cannot have the outcome {outcome:?}"),
         };
-        let is_regional = cx.shared.restart.limited == Service::Region;
-        cx.send(from, if is_regional { Body::regional(reply) } else { Body::ReplicaReply(reply) });
+        match cx.shared.restart.limited == Service::Region {
+            true => cx.send(from, Body::regional(reply)),
+            false => cx.send_with(from, || Body::ReplicaReply(reply)),
+        }
     }
 
     /// Returns the reads whose outcome will be ignored.
@@ -255,18 +254,14 @@ impl Replica {
         self.pending.iter().filter(move |(_, request)| is_expired(request)).map(|(token, _)| *token)
     }
 
-    /// Removes a pending operation. Writes complete in order and most reads complete immediately, so it is usually the
-    /// first or the last.
+    /// Removes a pending operation. Most complete in order.
     fn take_pending(&mut self, token: StoreToken) -> PendingRequest {
-        let has_token = |entry: Option<&(StoreToken, PendingRequest)>| entry.is_some_and(|(entry, _)| *entry == token);
-        let taken = match (has_token(self.pending.back()), has_token(self.pending.front())) {
-            (true, _) => self.pending.pop_back(),
-            (false, true) => self.pending.pop_front(),
-            (false, false) => {
-                let at = self.pending.binary_search_by_key(&token, |(entry, _)| *entry);
-                at.ok().and_then(|at| self.pending.remove(at))
-            }
+        let at = match self.pending.front() {
+            Some((first, _)) if *first == token => Ok(0),
+            _ => self.pending.binary_search_by_key(&token.number, |(entry, _)| entry.number),
         };
+        let taken = if at == Ok(0) { self.pending.pop_front() } else { at.ok().and_then(|at| self.pending.remove(at)) };
+
         let (_, request) = taken.expect("each storage operation completes exactly once");
         if let Some(id) = request.write_id() {
             self.writes.remove(id);
@@ -277,7 +272,7 @@ impl Replica {
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
         let last = self.pending.back().map_or(0, |(token, _)| token.number);
         assert!(last <= shared.stores_issued, "every pending operation was issued in this boot");
-        assert!(self.writes.len() <= self.pending.len(), "a resend joins only a write that will be answered");
+        assert!(self.writes.len <= self.pending.len(), "a resend joins only a write that will be answered");
     }
 }
 
@@ -302,13 +297,13 @@ fn peer_write_bytes_max(config: &Config) -> usize {
 fn admit(cx: &mut Context<'_>, from: NodeId, request: &ReplicaRequest) -> Result<PartitionRef, ReplicaRefusal> {
     let cluster = &cx.shared.cluster;
     let Some(KeyLocation { keyspace, group, partition }) = cluster.locate_served(request.key()) else {
-        return Err(ReplicaRefusal::NotAHome);
+        return Err(ReplicaRefusal::NotAReplica);
     };
     if let ReplicaRequest::Store { record, .. } = request
         && matches!(record, Record::Siblings(_)) != (keyspace.rules().versions == Versions::Home)
     {
         // The record type does not match the keyspace's mode; a correct peer never sends this.
-        return Err(ReplicaRefusal::NotAHome);
+        return Err(ReplicaRefusal::NotAReplica);
     }
     let replicas = cluster.replicas(group, partition);
     let epoch = request.round().epoch;
@@ -325,7 +320,7 @@ fn admit(cx: &mut Context<'_>, from: NodeId, request: &ReplicaRequest) -> Result
     // Only a non-replica accepts a fallback request, and only in a sloppy keyspace.
     let is_allowed = if request.is_hint() { keyspace.sloppy } else { true };
     if replicas.replica_on(cx.shared.me).is_some() == request.is_hint() || !is_allowed {
-        return Err(ReplicaRefusal::NotAHome);
+        return Err(ReplicaRefusal::NotAReplica);
     }
     if let ReplicaRequest::Store { record, stamp: TimestampRule::Fresh, .. } = request
         && let Err(ahead) = check_drift(cx.now.wall, record.summary().newest().hlc, cx.shared.config.clock_drift_max)

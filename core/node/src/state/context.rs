@@ -215,18 +215,23 @@ impl Context<'_> {
 
     /// Sends a message to a peer. A message to this node itself is handled within the current input.
     pub(crate) fn send(&mut self, to: NodeId, body: Body) {
+        self.send_with(to, || body);
+    }
+
+    /// Like [`Self::send`], but builds the message in its queue. The request path uses it to save two copies.
+    #[inline(always)]
+    pub(crate) fn send_with(&mut self, to: NodeId, body: impl FnOnce() -> Body) {
         if to == self.shared.me {
-            self.shared.to_self.push_back(ToSelf::Message(body));
-            return;
+            return self.shared.to_self.push_back(ToSelf::Message(body()));
         }
+
         let NodeState { sender, cluster, timestamps, .. } = &*self.shared;
         let (clock, epoch) = (timestamps.reading_for_peers(self.now.monotonic), cluster.epoch());
         let sender = match self.shared.restart.unconfirmed_position {
             Some(position) if !self.shared.is_in_region(to) => Sender { position, ..*sender },
             Some(_) | None => *sender,
         };
-        let message = Message { sender, clock, epoch, body };
-        self.effects.push(Effect::Send { to, message });
+        self.effects.push_with(|| Effect::Send { to, message: Message { sender, clock, epoch, body: body() } });
     }
 
     /// Issues a storage operation. The returned token comes back with the outcome.
@@ -244,7 +249,7 @@ impl Context<'_> {
             self.shared.write_times.on_issued(token, self.now.monotonic);
             self.schedule_disk_check();
         }
-        self.effects.push(Effect::Store { token, op });
+        self.effects.push_with(|| Effect::Store { token, op });
         token
     }
 
@@ -277,12 +282,12 @@ impl Context<'_> {
 
     /// Replies to a client call.
     pub(crate) fn reply(&mut self, call: CallId, response: ClientResponse) {
-        self.effects.push(Effect::Reply { call, response });
+        self.effects.push_with(|| Effect::Reply { call, response });
     }
 
     /// Emits a notice for observers.
     pub(crate) fn notice(&mut self, notice: impl Into<Notice>) {
-        self.effects.push(Effect::Notice(notice.into()));
+        self.effects.push_with(|| Effect::Notice(notice.into()));
     }
 
     /// Emits a per-request notice, if the host has enabled request tracing.

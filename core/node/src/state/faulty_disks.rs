@@ -33,6 +33,10 @@ impl FaultyDisks {
         self.faulty.contains(&member)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.faulty.is_empty()
+    }
+
     pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.faulty.iter().copied()
     }

@@ -17,9 +17,10 @@
 use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::types::id::{LogPosition, PartitionRef, StoreToken};
 use crate::types::key_hash::KeyHash;
+use crate::types::partition_map::PartitionMap;
 use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::{Record, Summary};
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Bound;
@@ -94,7 +95,7 @@ pub(crate) struct MerkleHashes {
     seed: u64,
     /// The disk was empty at the start of this boot, so a partition without a tree is empty.
     is_new: bool,
-    trees: BTreeMap<PartitionRef, PartitionTree>,
+    trees: PartitionMap<PartitionTree>,
     /// Exceptions to `is_new`: partitions that must be scanned.
     unscanned: BTreeSet<PartitionRef>,
     /// Partitions with unreadable rows. No hashes are reported for them.
@@ -172,13 +173,15 @@ impl MerkleHashes {
     /// Updates the hashes for a completed storage operation.
     pub(crate) fn on_completed(&mut self, token: StoreToken, outcome: &StoreOutcome) {
         let first = match self.in_flight.front() {
+            None => return,
             Some(first) if first.token == token => 0,
             // Most operations complete in order, but a write that changes nothing may complete early.
             _ => self.in_flight.partition_point(|write| write.token.number < token.number),
         };
         let mut step = 0_usize;
         while self.in_flight.get(first).is_some_and(|write| write.token == token) {
-            let write = self.in_flight.remove(first).expect("the index was just checked");
+            let write = if first == 0 { self.in_flight.pop_front() } else { self.in_flight.remove(first) };
+            let write = write.expect("the index was just checked");
             match outcome {
                 StoreOutcome::Applied { done, at } => {
                     self.on_written(write, step.checked_sub(1).map_or(&done.first, |later| &done.more[later]), *at);
@@ -206,10 +209,11 @@ impl MerkleHashes {
         if old == new {
             return;
         }
-        if self.was_empty(partition) {
-            self.trees.entry(partition).or_default();
-        }
-        let Some(state) = self.trees.get_mut(&partition) else { return };
+        let state = match self.was_empty(partition) {
+            true => Some(self.trees.get_or_default(partition)),
+            false => self.trees.get_mut(&partition),
+        };
+        let Some(state) = state else { return };
         let hash = KeyHash::of(self.seed, &key);
         let (leaf, number) = (hash.leaf(), hash.entry_hash(old) ^ hash.entry_hash(new));
         state.apply(LeafChange { key, at, leaf, number });
@@ -264,7 +268,7 @@ impl MerkleHashes {
         bytes_max: u32,
     ) -> StoreOp {
         self.unscanned.remove(&partition_ref);
-        let state = self.trees.entry(partition_ref).or_default();
+        let state = self.trees.get_or_default(partition_ref);
         state.is_scanning = true;
         // A scan issued now includes every write that has completed so far.
         state.deferred.clear();
@@ -299,7 +303,7 @@ impl MerkleHashes {
         if self.is_invalidated(partition) {
             return;
         }
-        let state = self.trees.entry(partition).or_default();
+        let state = self.trees.get_or_default(partition);
         hashes.for_each(|(leaf, hash)| state.tree.toggle(leaf, hash));
         state.is_scanning = resume.is_some();
         state.chunks.push((resume, at));
@@ -330,6 +334,7 @@ mod tests {
     use crate::types::id::{GroupId, Owner, PartitionId};
     use crate::types::non_empty::NonEmpty;
     use crate::types::version::{Content, Version};
+    use alloc::collections::BTreeMap;
     use proptest::prelude::*;
 
     const PARTITION: PartitionRef = PartitionRef::new(GroupId(0), PartitionId(3));

@@ -14,17 +14,47 @@ use serde::{Deserialize, Serialize};
 pub(crate) const REMOTE_RATE_MIN: u64 = 250_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct RoundTrips(BTreeMap<NodeId, [Duration; 3]>);
+#[serde(from = "Samples", into = "Samples")]
+pub(crate) struct RoundTrips {
+    samples: Samples,
+    longest: Duration,
+}
+
+type Samples = BTreeMap<NodeId, [Duration; 3]>;
+
+impl From<Samples> for RoundTrips {
+    fn from(samples: Samples) -> Self {
+        Self { longest: samples.values().map(median).max().unwrap_or_default(), samples }
+    }
+}
+
+impl From<RoundTrips> for Samples {
+    fn from(round_trips: RoundTrips) -> Self {
+        round_trips.samples
+    }
+}
 
 impl RoundTrips {
     pub(crate) fn on_sample(&mut self, peer: NodeId, round_trip: Duration) {
-        let samples = self.0.entry(peer).or_insert([round_trip; 3]);
+        let samples = self.samples.entry(peer).or_insert([round_trip; 3]);
+        let was_longest = median(samples) == self.longest;
         *samples = [samples[1], samples[2], round_trip];
+
+        if median(samples) >= self.longest {
+            self.longest = median(samples);
+        } else if was_longest {
+            *self = core::mem::take(&mut self.samples).into();
+        }
+    }
+
+    /// Returns the usual round trip to the most distant peer.
+    pub(crate) fn longest(&self) -> Duration {
+        self.longest
     }
 
     /// Returns the usual round trip to a peer, or zero if none has been measured.
     pub(crate) fn to(&self, peer: NodeId) -> Duration {
-        self.0.get(&peer).map_or(Duration::ZERO, |&[a, b, c]| c.clamp(a.min(b), a.max(b)))
+        self.samples.get(&peer).map_or(Duration::ZERO, median)
     }
 
     /// Returns how long to wait for a peer's reply: two round trips, and at least the configured `minimum`.
@@ -37,4 +67,8 @@ impl RoundTrips {
 /// Returns how long `bytes` may take to cross to another region, beyond the latency.
 pub(crate) fn remote_transfer_time(bytes: usize) -> Duration {
     Duration::from_micros(bytes as u64 * 1_000_000 / REMOTE_RATE_MIN)
+}
+
+fn median(&[a, b, c]: &[Duration; 3]) -> Duration {
+    c.clamp(a.min(b), a.max(b))
 }

@@ -23,26 +23,13 @@ impl<K, V> Default for FifoMap<K, V> {
 }
 
 impl<K: Ord, V> FifoMap<K, V> {
-    pub(crate) fn len(&self) -> usize {
-        self.queue.len() + self.rest.len()
-    }
-
-    pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        self.find(key).map_or_else(|_| self.rest.get(key), |at| Some(&self.queue[at].1))
-    }
-
-    /// Returns the smallest key.
-    pub(crate) fn first_key(&self) -> Option<&K> {
-        self.queue.front().map(|(key, _)| key).into_iter().chain(self.rest.keys().next()).min()
-    }
-
-    /// Returns the keys in no particular order.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
-        self.queue.iter().map(|(key, _)| key).chain(self.rest.keys())
-    }
-
     /// Sets a key's value, and returns the previous one.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        if self.rest.is_empty() && self.queue.back().is_none_or(|(last, _)| *last < key) {
+            self.queue.push_back((key, value));
+            return None;
+        }
+
         match self.find(&key) {
             Ok(at) => Some(core::mem::replace(&mut self.queue[at].1, value)),
             Err(at) if self.is_near_an_end(at) => {
@@ -73,10 +60,12 @@ impl<K: Ord, V> FifoMap<K, V> {
 
     /// Searches the queue, starting with its ends.
     fn find(&self, key: &K) -> Result<usize, usize> {
+        if self.queue.front().is_some_and(|(first, _)| first == key) {
+            return Ok(0);
+        }
         match self.queue.back().map(|(last, _)| last.cmp(key)) {
             None | Some(Ordering::Less) => Err(self.queue.len()),
             Some(Ordering::Equal) => Ok(self.queue.len() - 1),
-            Some(Ordering::Greater) if self.queue[0].0 == *key => Ok(0),
             Some(Ordering::Greater) => self.queue.binary_search_by(|(queued, _)| queued.cmp(key)),
         }
     }
@@ -89,7 +78,6 @@ impl<K: Ord, V> FifoMap<K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::BTreeSet;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -102,10 +90,8 @@ mod tests {
                     Some(value) => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
                     None => prop_assert_eq!(map.remove(&key), model.remove(&key)),
                 }
-                prop_assert_eq!((map.len(), map.first_key()), (model.len(), model.keys().next()));
-                prop_assert_eq!(map.get(&(key / 2)), model.get(&(key / 2)));
             }
-            prop_assert!(map.keys().collect::<BTreeSet<_>>().into_iter().eq(model.keys()));
+            prop_assert!((0..=u8::MAX).all(|key| map.remove(&key) == model.remove(&key)));
         }
     }
 }

@@ -270,8 +270,10 @@ pub enum NoSuchLevel {
 
 impl Keyspace {
     /// Returns whether a key starts with this keyspace's prefix. If several keyspaces match, the longest prefix wins.
+    #[inline]
     pub fn matches_key(&self, key: &[u8]) -> bool {
-        key.starts_with(&self.prefix)
+        // With AVX-512, `memcmp` takes 100 ns on the dangling pointer of an empty slice.
+        self.prefix.is_empty() || key.first() == self.prefix.first() && key.starts_with(&self.prefix)
     }
 
     /// Returns the rules of the keyspace's mode.

@@ -16,6 +16,7 @@ pub mod keyspace;
 pub mod member_state;
 pub mod non_empty;
 pub mod operation;
+pub(crate) mod partition_map;
 pub mod row;
 pub mod shared;
 pub mod time;

@@ -8,7 +8,7 @@
 //!
 //! This module does no I/O.
 
-use crate::types::id::{GroupId, Key, PartitionId};
+use crate::types::id::{GroupId, Key, PartitionId, PartitionRef};
 use crate::types::version::Record;
 use bytes::{BufMut, Bytes, BytesMut};
 use core::cmp::Ordering;
@@ -138,6 +138,11 @@ impl RowRange {
     /// Returns the row with this key in the range.
     pub fn row(self, key: Bytes) -> Row {
         Row { range: self, key }
+    }
+
+    #[inline]
+    pub(crate) fn partition_ref(self) -> PartitionRef {
+        PartitionRef::new(self.group, self.partition)
     }
 
     /// Returns all fields as one number that sorts like the range.

@@ -405,7 +405,7 @@ struct StoredRows {
     voters: Option<Voters>,
     members: BTreeMap<NodeId, MemberRow>,
     replaced: BTreeSet<(NodeId, Incarnation)>,
-    partitions: BTreeMap<PartitionRef, new::PartitionConfig>,
+    partitions: crate::types::partition_map::PartitionMap<new::PartitionConfig>,
     learned: BTreeMap<PartitionRef, new::PartitionConfig>,
 }
 

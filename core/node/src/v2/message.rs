@@ -385,7 +385,7 @@ mirror! {
         ClockAhead { by_micros },
         StaleEpoch { config },
         Behind { current },
-        NotAHome,
+        NotAHome => NotAReplica,
         DiskFull,
         StorageFailed,
     }

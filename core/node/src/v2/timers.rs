@@ -1,11 +1,14 @@
 //! The form in which node recordings hold the timers.
 
 use super::mirror::serde_as;
-use crate::io::timers::{Timer, Timers};
+use crate::io::timers::{CoordinatorTimer, Timer, Timers};
 use crate::types::id::RequestId;
 use crate::types::time::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
+
+/// Twice the highest `in_flight_max`, which leaves room for the requests that linger.
+const SLOT_MAX: u32 = 1 << 21;
 
 /// Only the first field is read. The others follow from it, and keep their place in the positional format.
 #[derive(Default, Serialize, Deserialize)]
@@ -25,7 +28,12 @@ impl From<Timers> for StoredTimers {
 impl From<StoredTimers> for Timers {
     fn from(stored: StoredTimers) -> Self {
         let mut timers = Self::default();
-        stored.by_deadline.into_iter().for_each(|(at, timer)| timers.set(timer, at));
+        for (at, timer) in stored.by_deadline {
+            // A damaged recording must not exhaust the memory. No request has such a slot.
+            if !matches!(timer, Timer::Coordinator(CoordinatorTimer::Request(request)) if request.slot > SLOT_MAX) {
+                timers.set(timer, at);
+            }
+        }
         timers
     }
 }

@@ -25,6 +25,7 @@ use crate::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, Re
 use crate::types::time::Duration;
 use crate::types::version::{Record, Summary, Version, put_version, take_version};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use core::iter::once_with;
 
 const ORIGIN: u8 = 1;
 const QUERY_RECORD: u8 = 2;
@@ -83,7 +84,9 @@ impl Batch {
         let Some(entry) = Entry::of(body).filter(|_| !self.is_full()) else { return false };
         let (out, Round { request, phase, .. }) = (&mut self.payload, entry.round);
         let origin = [sender.incarnation.0, sender.boot.0, epoch.0, request.incarnation.0, request.boot.0];
-        if self.origin.replace(origin) != Some(origin) {
+        // Comparing the arrays would call `memcmp`.
+        if self.origin.as_ref().is_none_or(|last| last.iter().zip(&origin).any(|(old, new)| old != new)) {
+            self.origin = Some(origin);
             put_words(out, ORIGIN, origin);
         }
         let slot_and_phase = u64::from(request.slot) | u64::from(*phase) << 32;
@@ -93,8 +96,8 @@ impl Batch {
             [sender.position.0, clock.as_ticks(), request.counter, entry.round.epoch.0, slot_and_phase],
         );
         if let Some((within, key)) = entry.request {
-            out.extend_from_slice(&within.as_micros().to_le_bytes());
-            out.extend_from_slice(&(key.bytes().len() as u16).to_le_bytes());
+            let timeout_and_length = u128::from(within.as_micros()) | (key.bytes().len() as u128) << 64;
+            out.extend_from_slice(&timeout_and_length.to_le_bytes()[..10]);
             out.extend_from_slice(key.bytes());
         }
         if let Some(record) = entry.record {
@@ -159,9 +162,11 @@ impl<'a> Entry<'a> {
     }
 }
 
+#[inline]
 fn put_words(out: &mut BytesMut, tag: u8, words: Words) {
-    out.extend_from_slice(&[tag]);
-    out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+    let mut bytes = [tag; 1 + size_of::<Words>()];
+    bytes[1..].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
+    out.extend_from_slice(&bytes);
 }
 
 /// The entries of a received batch that have not been decoded yet.
@@ -176,15 +181,16 @@ impl BatchReader {
         Self { rest: payload, origin: None }
     }
 
-    /// Decodes the next message. Its key and value are slices of the frame.
-    // A separate call would copy the message once more.
+    /// Decodes the next message and passes it to `sink`, which saves a copy. Its key and value are slices of the frame.
+    /// Returns false at the end of the batch.
     #[inline(always)]
-    pub(super) fn next(&mut self) -> Result<Option<Message>, FrameError> {
+    pub(super) fn next(&mut self, sink: &mut impl Extend<Message>) -> Result<bool, FrameError> {
         if self.rest.is_empty() {
             // Release the read buffer.
             self.rest = Bytes::new();
-            return Ok(None);
+            return Ok(false);
         }
+
         let (mut tag, mut words) = self.take_words()?;
         if tag == ORIGIN {
             self.origin = Some(words);
@@ -200,37 +206,45 @@ impl BatchReader {
             slot: slot_and_phase as u32,
         };
         let round = Round { request, phase: (slot_and_phase >> 32) as u32, epoch: Epoch(round_epoch) };
-        Ok(Some(Message {
-            sender: Sender { incarnation: Incarnation(incarnation), boot: Boot(boot), position: LogPosition(position) },
-            clock: decode_hlc(clock, "head.clock")?,
-            epoch: Epoch(epoch),
-            body: self.take_body(tag, round)?,
-        }))
-    }
+        let sender =
+            Sender { incarnation: Incarnation(incarnation), boot: Boot(boot), position: LogPosition(position) };
+        let clock = decode_hlc(clock, "head.clock")?;
+        let message = |body: Body| Message { sender, clock, epoch: Epoch(epoch), body };
+        let request = |request: ReplicaRequest| message(Body::Replica(request));
+        let reply = |reply: ReplicaReply| message(Body::ReplicaReply(reply));
 
-    #[inline(always)]
-    fn take_body(&mut self, tag: u8, round: Round) -> Result<Body, FrameError> {
-        Ok(match tag {
+        match tag {
             QUERY_RECORD | QUERY_SUMMARY => {
                 let (within, key) = self.take_request()?;
                 let wanted = if tag == QUERY_RECORD { QueryDetail::Record } else { QueryDetail::Summary };
-                Body::Replica(ReplicaRequest::Query { round, within, key, wanted, of_hints: false })
+                sink.extend(once_with(|| {
+                    request(ReplicaRequest::Query { round, within, key, wanted, of_hints: false })
+                }));
             }
             STORE_FRESH | STORE_EXISTING => {
-                let ((within, key), record) = (self.take_request()?, self.take_record()?);
+                let (within, key) = self.take_request()?;
+                let record = self.take_record()?;
                 let stamp = if tag == STORE_FRESH { TimestampRule::Fresh } else { TimestampRule::Existing };
                 let (keep_for, route) = Default::default();
-                Body::Replica(ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route })
+                sink.extend(once_with(|| {
+                    request(ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route })
+                }));
             }
             FOUND_RECORD => {
-                Body::ReplicaReply(ReplicaReply::Found { round, found: Found::Record(self.take_record()?) })
+                let record = self.take_record()?;
+                sink.extend(once_with(|| reply(ReplicaReply::Found { round, found: Found::Record(record) })));
             }
             FOUND_SUMMARY => {
-                Body::ReplicaReply(ReplicaReply::Found { round, found: Found::Summary(self.take_summary()?) })
+                let summary = self.take_summary()?;
+                sink.extend(once_with(|| reply(ReplicaReply::Found { round, found: Found::Summary(summary) })));
             }
-            STORED => Body::ReplicaReply(ReplicaReply::Stored { round, held: self.take_summary()? }),
+            STORED => {
+                let held = self.take_summary()?;
+                sink.extend(once_with(|| reply(ReplicaReply::Stored { round, held })));
+            }
             _ => return Err(malformed("entry", Fault::UnknownNumber)),
-        })
+        }
+        Ok(true)
     }
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
@@ -239,6 +253,7 @@ impl BatchReader {
         Ok(bytes)
     }
 
+    #[inline]
     fn take_words(&mut self) -> Result<(u8, Words), FrameError> {
         let [tag, bytes @ ..] = self.take::<{ 1 + size_of::<Words>() }>()?;
         Ok((tag, core::array::from_fn(|at| u64::from_le_bytes(bytes.as_chunks().0[at]))))
@@ -249,14 +264,17 @@ impl BatchReader {
         if length <= self.rest.len() { Ok(self.rest.split_to(length)) } else { Err(malformed("entry", Fault::Length)) }
     }
 
+    #[inline]
     fn take_request(&mut self) -> Result<(Duration, Key), FrameError> {
         Ok((Duration::from_micros(u64::from_le_bytes(self.take()?)), decode_key(self.take_bytes()?)?))
     }
 
+    #[inline]
     fn take_record(&mut self) -> Result<Record, FrameError> {
         Record::decode(self.take_bytes()?).ok_or(malformed("record", Fault::Unreadable))
     }
 
+    #[inline]
     fn take_summary(&mut self) -> Result<Summary, FrameError> {
         take_version(&mut self.rest).map(Summary::of).ok_or(malformed("version", Fault::Unreadable))
     }

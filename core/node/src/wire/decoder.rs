@@ -19,6 +19,7 @@ use crate::types::config::Config;
 use crate::types::id::ClusterId;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
+use smallvec::SmallVec;
 
 /// Limits on the memory that one peer can occupy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,9 +94,7 @@ impl Decoder {
     pub fn decode_all(&mut self, input: &mut BytesMut, messages: &mut Vec<Message>) -> Result<(), FrameError> {
         while let Some(message) = self.next(input)? {
             messages.push(message);
-            while let Some(message) = self.batch.next().map_err(|error| self.fail(error))? {
-                messages.push(message);
-            }
+            while self.batch.next(messages).map_err(|error| self.fail(error))? {}
         }
         Ok(())
     }
@@ -119,8 +118,9 @@ impl Decoder {
 
     fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
         loop {
-            if let Some(message) = self.batch.next()? {
-                return Ok(Some(message));
+            let mut next = SmallVec::<[Message; 1]>::new();
+            if self.batch.next(&mut next)? {
+                return Ok(next.pop());
             }
             let Some(header) = Header::read(input, self.limits.message_bytes_max)? else { return Ok(None) };
             let Some(frame) = input.get(..header.frame_bytes()) else { return Ok(None) };

@@ -7,11 +7,10 @@ use super::fields::{
     decode_version, encode_version, malformed,
 };
 use super::frame::Encoded;
-use crate::io::message::RegionalReplyKind;
 use crate::io::message::{
-    Body, Found, Message, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest,
+    Body, Found, Message, QueryDetail, RegionalReplyKind, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind,
+    ReplicaRequest, Round, Route, TimestampRule,
 };
-use crate::io::message::{QueryDetail, Round, Route, TimestampRule};
 use crate::types::id::{Boot, Epoch, Incarnation, NodeId, RequestId};
 use crate::types::time::Duration;
 use alloc::vec::Vec;
@@ -109,7 +108,7 @@ pub(super) fn encode_reply(outgoing: &Outgoing, message: &ReplicaReply) -> Encod
                     meta.current = Some(current.0);
                     meta::Reason::Behind
                 }
-                ReplicaRefusal::NotAHome => meta::Reason::NotAReplica,
+                ReplicaRefusal::NotAReplica => meta::Reason::NotAReplica,
                 ReplicaRefusal::DiskFull => meta::Reason::DiskFull,
                 ReplicaRefusal::StorageFailed => meta::Reason::StorageFailed,
             };
@@ -230,7 +229,7 @@ fn decode_refusal(meta: meta::Refused) -> Result<ReplicaRefusal, FrameError> {
         (_, Some(_)) => Err(malformed("config", Fault::Unexpected)),
         (meta::Reason::ClockAhead, None) => Ok(ReplicaRefusal::ClockAhead { by_micros }),
         (meta::Reason::Behind, None) => Ok(ReplicaRefusal::Behind { current }),
-        (meta::Reason::NotAReplica, None) => Ok(ReplicaRefusal::NotAHome),
+        (meta::Reason::NotAReplica, None) => Ok(ReplicaRefusal::NotAReplica),
         (meta::Reason::DiskFull, None) => Ok(ReplicaRefusal::DiskFull),
         (meta::Reason::StorageFailed, None) => Ok(ReplicaRefusal::StorageFailed),
     }

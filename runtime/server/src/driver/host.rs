@@ -2,14 +2,13 @@
 
 use quorate_storage::internal::Operations;
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::future::poll_fn;
-use std::io;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::{fmt, io};
 
 use quorate_core::internal::{unwrap_node, wrap_node};
 use quorate_node::Node;
@@ -78,13 +77,15 @@ impl Host {
 
     /// Like [`Self::new`], with the node's users and TLS configuration in place of the endpoint's password.
     pub(crate) fn with_security(
-        node: Node,
+        mut node: Node,
         engine: Engine<FileDisk>,
         peers: Peers,
         endpoint: Rc<Endpoint>,
         wakeup: Arc<Notify>,
         security: Arc<Security>,
     ) -> Rc<Self> {
+        node.enable_partial_reads();
+
         let (service, queue) =
             Service::new(&endpoint.cluster, endpoint.tokens.clone(), Arc::clone(&security), Arc::clone(&wakeup));
         let SessionLimits { batch_max, all_bytes_max, idle, .. } = endpoint.limits.get();

@@ -2,7 +2,7 @@
 
 use quorate_node::io::effect::{Effect, Notice};
 use quorate_node::io::input::Input;
-use quorate_node::io::message::Message;
+use quorate_node::io::message::{Body, Message};
 use quorate_node::io::storage_op::StoreOutcome;
 use quorate_node::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
 use quorate_node::types::row::Row;
@@ -40,8 +40,15 @@ impl Driver {
     pub(super) fn feed_messages(&mut self, from: NodeId, messages: &mut Vec<Message>) {
         self.now = self.clock.now();
         for Message { body, .. } in &*messages {
-            self.replica_requests.on_message(from, body, self.now.monotonic, &self.cluster);
-            traffic::count(body, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics);
+            match body {
+                Body::Replica(_) => {}
+                Body::ReplicaReply(_) => {
+                    self.replica_requests.on_message(from, body, self.now.monotonic, &self.cluster)
+                }
+                other => {
+                    traffic::count(other, Direction::In, self.peers.me(), self.node.cluster(), &self.cluster.metrics)
+                }
+            }
         }
         if !self.accepts_groups() {
             return self
@@ -112,34 +119,46 @@ impl Driver {
     fn execute_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
         self.engine.warm_cpu_cache(effects.as_slice());
-        for effect in effects.drain() {
-            match effect {
-                Effect::Send { to, message } => {
-                    self.replica_requests.on_send(to, &message.body, self.now.monotonic, &self.cluster);
-                    traffic::count(&message.body, Direction::Out, to, self.node.cluster(), &self.cluster.metrics);
-                    self.peers.enqueue(to, &message);
+        effects.drain_in_place(|effect| match effect {
+            Effect::Send { to, message } => self.send(*to, message),
+            other => self.execute(other.take()),
+        });
+        self.effects = effects;
+    }
+
+    #[inline(always)]
+    fn send(&mut self, to: NodeId, message: &Message) {
+        match &message.body {
+            Body::Replica(_) => self.replica_requests.on_send(to, &message.body, self.now.monotonic, &self.cluster),
+            Body::ReplicaReply(_) => {}
+            other => traffic::count(other, Direction::Out, to, self.node.cluster(), &self.cluster.metrics),
+        }
+        self.peers.enqueue(to, message);
+    }
+
+    #[inline(always)]
+    fn execute(&mut self, effect: Effect) {
+        match effect {
+            Effect::Send { .. } => unreachable!("a message is sent in place"),
+            Effect::Reply { call, response } => self.deliver_response(call, response),
+            Effect::Store { token, mut op } => {
+                if token.owner == Owner::Identity {
+                    self.known_admissions.on_store(&op);
                 }
-                Effect::Reply { call, response } => self.deliver_response(call, response),
-                Effect::Store { token, mut op } => {
-                    if token.owner == Owner::Identity {
-                        self.known_admissions.on_store(&op);
-                    }
-                    self.frontend.shared.restored_puts.raise_limits(&mut op);
-                    if let Some(outcome) = self.engine.issue(token, op) {
-                        self.immediate_completions.push((token, outcome));
-                    }
-                }
-                Effect::Notice(notice) => {
-                    match &notice {
-                        Notice::Configuration(notice) => self.on_configuration_notice(notice),
-                        Notice::Identity(notice) => self.on_identity_notice(*notice),
-                        Notice::Clock(_) => self.publish_clock_status(),
-                        _ => {}
-                    }
-                    self.notice_logger.on_notice(notice, self.now, &self.cluster);
+                self.frontend.shared.restored_puts.raise_limits(&mut op);
+                if let Some(outcome) = self.engine.issue(token, op) {
+                    self.immediate_completions.push((token, outcome));
                 }
             }
+            Effect::Notice(notice) => {
+                match &notice {
+                    Notice::Configuration(notice) => self.on_configuration_notice(notice),
+                    Notice::Identity(notice) => self.on_identity_notice(*notice),
+                    Notice::Clock(_) => self.publish_clock_status(),
+                    _ => {}
+                }
+                self.notice_logger.on_notice(notice, self.now, &self.cluster);
+            }
         }
-        self.effects = effects;
     }
 }

@@ -365,7 +365,17 @@ fn is_http(line: &[u8]) -> bool {
 
 /// Parses a decimal number followed by CR LF, starting at `at`. Returns the number and the next offset, or `None` if
 /// the line is incomplete.
+#[inline]
 fn parse_length_line(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, ()> {
+    let digit = |byte: u8| i64::from(byte - b'0');
+    match input[at..] {
+        [a @ b'0'..=b'9', b'\r', b'\n', ..] => Ok(Some((digit(a), at + 3))),
+        [a @ b'0'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => Ok(Some((10 * digit(a) + digit(b), at + 4))),
+        _ => parse_long_length_line(input, at),
+    }
+}
+
+fn parse_long_length_line(input: &[u8], at: usize) -> Result<Option<(i64, usize)>, ()> {
     let line = &input[at..input.len().min(at + LENGTH_LINE_BYTES_MAX)];
     let (is_negative, digits) = match line.split_first() {
         Some((b'-', digits)) => (true, digits),

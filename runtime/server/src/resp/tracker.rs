@@ -5,14 +5,13 @@
 //! State: the commands in flight, and the start of their keys in one buffer, so that a command allocates nothing.
 
 use super::command::{Action, Command};
-use super::commands;
 use super::decode::Request;
 use super::exchange::Exchange;
-use super::pipeline;
 use super::registry::{Connection, Identity};
 use super::shared::SharedState;
 use super::slowlog::{SlowCommand, Slowlog};
 use super::stats::add;
+use super::{commands, pipeline};
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::time::{Instant, Now};
 use std::collections::VecDeque;
@@ -83,7 +82,11 @@ impl Tracker {
             Outcome::Missing => &self.shared.stats.misses,
             _ => return,
         };
-        let found = self.in_flight.binary_search_by_key(&pipeline::slot_and_part(sequence).0, |started| started.slot);
+        let (slot, _) = pipeline::slot_and_part(sequence);
+        let found = match self.in_flight.front() {
+            Some(oldest) if oldest.slot == slot => Ok(0),
+            _ => self.in_flight.binary_search_by_key(&slot, |started| started.slot),
+        };
         if found.is_ok_and(|at| matches!(self.in_flight[at].command.action, Action::Read(_))) {
             add(counter, 1);
         }

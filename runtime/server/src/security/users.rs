@@ -65,7 +65,9 @@ pub(crate) struct User {
 
 impl User {
     pub(crate) fn has(&self, right: Right<'_>) -> bool {
-        let covers = |prefixes: &[String], key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+        let covers = |prefixes: &[String], key: &[u8]| {
+            prefixes.iter().any(|prefix| prefix.is_empty() || key.starts_with(prefix.as_bytes()))
+        };
         match right {
             Right::Read(key) => covers(&self.read, key),
             Right::Write(key) => covers(&self.write, key),

@@ -278,7 +278,7 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
             "ERR",
             &format!("the value has {bytes} bytes, but the limit is {bytes_max} (storage.max_value)"),
         ),
-        RequestRefusal::HomesOutOfRange { asked, n } => {
+        RequestRefusal::ReplicasOutOfRange { asked, n } => {
             error(Invalid, "LEVEL", &format!("{asked} replicas were requested, but this key's keyspace has only {n}"))
         }
         RequestRefusal::NotLinearizable => error(
@@ -313,7 +313,7 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
             "register keyspaces do not support a TTL; nothing was written: use a keyspace with mode \"chain\", which \
              is linearizable too, or with mode \"lww\" or \"siblings\"",
         ),
-        RequestRefusal::NoLocalCopies => error(
+        RequestRefusal::NoLocalReplicas => error(
             Unsupported,
             "LEVEL",
             "this key has no replicas in this node's region; use each_quorum, a number of replicas, or another node",
@@ -403,7 +403,7 @@ mod tests {
                 "TRYAGAIN overloaded, nothing was done; retry after 50 ms",
             ),
             (
-                Outcome::Refused(RequestRefusal::HomesOutOfRange { asked: 4, n: 3 }),
+                Outcome::Refused(RequestRefusal::ReplicasOutOfRange { asked: 4, n: 3 }),
                 "LEVEL 4 replicas were requested, but this key's keyspace has only 3",
             ),
         ] {

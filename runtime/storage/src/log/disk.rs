@@ -228,7 +228,7 @@ impl fmt::Display for Failure {
 #[derive(Debug)]
 pub struct FileDisk {
     directory: Arc<Directory>,
-    open: Option<(SegmentId, File)>,
+    open: Option<(SegmentId, File, PathBuf)>,
     failure: Option<Failure>,
     gathered: Vec<u8>,
 }
@@ -296,15 +296,15 @@ impl FileDisk {
     }
 
     /// Returns the file of a segment, opening it if necessary.
-    fn file(&mut self, segment: SegmentId) -> Result<&mut File, DiskError> {
-        if self.open.as_ref().is_none_or(|(open, _)| *open != segment) {
+    fn file(&mut self, segment: SegmentId) -> Result<(&mut File, &Path), DiskError> {
+        if self.open.as_ref().is_none_or(|(open, ..)| *open != segment) {
             let path = self.path(segment, "wal");
             let opened = OpenOptions::new().read(true).write(true).open(&path);
-            let file = opened.map_err(|error| self.record_failure("open", path, error))?;
-            self.open = Some((segment, file));
+            let file = opened.map_err(|error| self.record_failure("open", path.clone(), error))?;
+            self.open = Some((segment, file, path));
         }
-        let (_, file) = self.open.as_mut().expect("the segment file was just opened");
-        Ok(file)
+        let (_, file, path) = self.open.as_mut().expect("the segment file was just opened");
+        Ok((file, path))
     }
 
     fn record_failure(&mut self, operation: &'static str, path: PathBuf, error: io::Error) -> DiskError {
@@ -368,7 +368,7 @@ impl Disk for FileDisk {
     }
 
     fn delete(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        self.open = self.open.take().filter(|(open, _)| *open != segment);
+        self.open = self.open.take().filter(|(open, ..)| *open != segment);
         let path = self.path(segment, "wal");
         let removed = self.directory.newest.clear_if_last(segment.sequence).and_then(|()| fs::remove_file(&path));
         removed.map_err(|error| self.record_failure("delete", path, error))
@@ -384,7 +384,7 @@ impl Disk for FileDisk {
         let available = self.len(segment)?.saturating_sub(offset);
         let bytes = available.min(bytes as u64);
         let mut buffer = Vec::with_capacity(bytes as usize);
-        let file = self.file(segment)?;
+        let (file, _) = self.file(segment)?;
         let read = file.seek(SeekFrom::Start(offset)).and_then(|_| file.take(bytes).read_to_end(&mut buffer));
         read.map_err(|error| self.record_failure("read", self.path(segment, "wal"), error))?;
         Ok(buffer.into())
@@ -397,7 +397,7 @@ impl Disk for FileDisk {
             return Err(self.record_failure("write", self.path(segment, "wal"), ErrorKind::FileTooLarge.into()));
         }
         let mut gathered = std::mem::take(&mut self.gathered);
-        let file = self.file(segment)?;
+        let (file, _) = self.file(segment)?;
         let written =
             file.seek(SeekFrom::Start(offset)).and_then(|_| write_chunks(file, chunks, length as usize, &mut gathered));
         // Shrink the buffer so that one large batch does not hold its memory forever.
@@ -408,9 +408,8 @@ impl Disk for FileDisk {
     }
 
     fn sync(&mut self, segment: SegmentId) -> Result<(), DiskError> {
-        let path = self.path(segment, "wal");
-        let file = self.file(segment)?;
-        let synced = file.sync_data().and_then(|()| match is_at_path(file, &path) {
+        let (file, path) = self.file(segment)?;
+        let synced = file.sync_data().and_then(|()| match is_at_path(file, path) {
             true => Ok(()),
             false => {
                 Err(io::Error::other("the file is no longer at its path: the directory was deleted, moved or replaced"))

@@ -18,6 +18,7 @@ use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
 use quorate_node::types::id::LogPosition;
 use quorate_node::types::row::{Row, RowRange, RowValue};
+use quorate_node::types::version::{Record, Version};
 
 use crate::expiring::ExpiringKeys;
 use crate::packed::{PackedKey, PackedValue, encode_in, pack_key};
@@ -104,6 +105,21 @@ impl Rows {
 impl Tree for Rows {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
         Ok(self.by_key.get(row.into()).map(PackedValue::unpack))
+    }
+
+    fn get_metadata(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
+        Ok(self.by_key.get(row.into()).map(PackedValue::unpack_metadata))
+    }
+
+    fn overwrite_value(&mut self, row: &Row, below: Version, record: &Record, at: LogPosition) -> Option<Version> {
+        let stored = self.by_key.get_mut(row.into())?;
+        let old = stored.plain_version().filter(|old| *old < below)?;
+
+        let scratch = &mut self.scratch;
+        stored.overwrite(record.encoded_bytes(), || encode_in(scratch, record)).then(|| {
+            self.applied = at;
+            old
+        })
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {

@@ -4,7 +4,7 @@
 //! [`RowTable::warm_cpu_cache`] lets the misses of a whole batch overlap. See Chen et al., *Improving Hash Join
 //! Performance through Prefetching* (ICDE 2004).
 
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hasher};
 use std::hint::black_box;
 
 use foldhash::fast::RandomState;
@@ -44,7 +44,10 @@ impl<'a> From<&'a PackedKey> for SplitKey<'a> {
 impl SplitKey<'_> {
     fn hash(self, hasher: &RandomState) -> u64 {
         let [kind, range @ ..] = self.range;
-        hasher.hash_one((kind, u32::from_ne_bytes(range), self.key))
+        let mut hasher = hasher.build_hasher();
+        hasher.write(self.key);
+        hasher.write_u64(u64::from(kind) << 32 | u64::from(u32::from_ne_bytes(range)));
+        hasher.finish()
     }
 
     fn matches(self, (stored, _): &(PackedKey, PackedValue)) -> bool {

@@ -56,6 +56,18 @@ pub enum Effect {
     Notice(Notice),
 }
 
+impl Effect {
+    /// Moves the effect out, and leaves one that a host may drop.
+    #[inline]
+    #[must_use]
+    pub fn take(&mut self) -> Self {
+        core::mem::replace(self, Self::Notice(Notice::CoveragePoint("".into())))
+    }
+}
+
+// Every effect and input has the size of the largest, so box the fields of any variant that would exceed this.
+const _: () = assert!(size_of::<Effect>() <= 296 && size_of::<Message>() <= 288);
+
 /// The response to a client call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientResponse {
@@ -210,7 +222,7 @@ pub enum RequestRefusal {
         bytes_max: usize,
     },
     /// The number of replicas requested is zero or greater than the keyspace's N.
-    HomesOutOfRange {
+    ReplicasOutOfRange {
         /// The number requested.
         asked: u8,
         /// The keyspace's N.
@@ -234,7 +246,7 @@ pub enum RequestRefusal {
     /// transactions.
     NoExpiry,
     /// The level counts only replicas in the coordinator's region, and the key has none there.
-    NoLocalCopies,
+    NoLocalReplicas,
     /// Atomic conditional writes are supported only by chain keyspaces.
     NotAChain,
     /// Chains recognize a retry only by a `ClientId` that a node has issued, and the request used another kind of id,
@@ -254,7 +266,7 @@ pub enum RequestRefusal {
 impl From<NoSuchLevel> for RequestRefusal {
     fn from(level: NoSuchLevel) -> Self {
         match level {
-            NoSuchLevel::HomesOutOfRange { asked, n } => Self::HomesOutOfRange { asked, n },
+            NoSuchLevel::HomesOutOfRange { asked, n } => Self::ReplicasOutOfRange { asked, n },
             NoSuchLevel::NotLinearizable => Self::NotLinearizable,
             NoSuchLevel::LevelFixed => Self::LevelFixed,
         }
@@ -282,9 +294,21 @@ impl Effects {
     pub fn push(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
+    /// Like [`Self::push`], but builds the effect after making room for it, so that it need not be copied.
+    #[inline(always)]
+    pub(crate) fn push_with(&mut self, effect: impl FnOnce() -> Effect) {
+        self.effects.extend(core::iter::once_with(effect));
+    }
     /// Removes all effects in order, keeping the allocation for the next input.
     pub fn drain(&mut self) -> Drain<'_, Effect> {
         self.effects.drain(..)
+    }
+    /// Like [`Self::drain`], but shows each effect to `execute` in place. A host only reads a message, which is the
+    /// largest effect, and calls [`Effect::take`] for the others.
+    #[inline]
+    pub fn drain_in_place(&mut self, execute: impl FnMut(&mut Effect)) {
+        self.effects.iter_mut().for_each(execute);
+        self.effects.clear();
     }
     /// Returns all effects in order.
     pub fn as_slice(&self) -> &[Effect] {

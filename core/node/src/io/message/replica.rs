@@ -82,14 +82,6 @@ impl ReplicaRequest {
         key
     }
 
-    /// Adapts the request for a fallback replica. `missing` are the replicas for which a write must be held as a hint.
-    pub fn address_to_fallback(&mut self, missing: impl Iterator<Item = NodeId>) {
-        match self {
-            Self::Query { of_hints, .. } => *of_hints = true,
-            Self::Store { keep_for, .. } => keep_for.extend(missing),
-        }
-    }
-
     /// Returns whether the request is addressed to a fallback replica.
     pub fn is_hint(&self) -> bool {
         match self {
@@ -228,7 +220,7 @@ pub enum ReplicaRefusal {
         current: Epoch,
     },
     /// The node is not a replica of this key, or the key belongs to none of its keyspaces.
-    NotAHome,
+    NotAReplica,
     /// The replica's disk is full. It may accept the write later.
     DiskFull,
     /// The replica's storage failed or detected corruption.

@@ -77,7 +77,8 @@ impl<'de> Reader<'de> {
             ("SavedNode", "outages") => Field::End,
             ("SavedNode", "value_repair")
             | ("ChainRequest" | "ReadRequest", "is_for_metadata")
-            | ("Coordinator", "write_order")
+            | ("Coordinator", "write_order" | "partial_reads")
+            | ("Query", "spares" | "has_asked_spares")
             | ("Expiry", "lags")
             | ("Gc", "lag")
             | ("Job", "unwritten")

@@ -2,8 +2,7 @@
 //! run here, once, before anything is sent.
 
 use super::{RequestKind, Write};
-use crate::cluster::KeyLocation;
-use crate::cluster::Scaling;
+use crate::cluster::{KeyLocation, Scaling};
 use crate::io::effect::{ClientResponse, Notice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::TimestampRule;
@@ -28,7 +27,7 @@ pub(super) struct Admitted {
     pub(super) scaling: Scaling,
     pub(super) is_sloppy: bool,
     pub(super) timeout: Duration,
-    pub(super) goal: RequestKind,
+    pub(super) kind: RequestKind,
     pub(super) presented: Option<Version>,
 }
 
@@ -110,15 +109,16 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
     if cx.shared.cluster.is_fenced(&key) {
         return Err(Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }));
     }
-    let Some(location) = cx.shared.cluster.locate(&key) else { return refuse(RequestRefusal::NoKeyspace) };
-    let KeyLocation { keyspace, group, partition } = location;
+    let cluster = &cx.shared.cluster;
+    let Some(number) = cluster.keyspace_number(key.bytes()) else { return refuse(RequestRefusal::NoKeyspace) };
+    let KeyLocation { keyspace, group, partition } = cluster.locate_in(number, &key);
     if keyspace.rules().versions == Versions::Head {
         // The write was forwarded before its key went to a new chain keyspace.
         return refuse(RequestRefusal::LevelFixed);
     }
     let is_read = command.is_read();
     let reads = is_read || matches!(command, Command::Expire { .. });
-    let scaling = cx.shared.cluster.scaling(&key, consistency, (reads, !is_read));
+    let scaling = cluster.scaling_of(number, consistency, (reads, !is_read));
     let own_need = keyspace.need(consistency, is_read);
     let need = match command {
         // An expire is a read followed by a write.
@@ -142,40 +142,32 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
     let need = need.map_err(|level| Outcome::Refused(level.into()))?;
     if need.is_local() && !cx.shared.cluster.has_local_replica((group, partition), cx.shared.me) {
         sometimes!(cx, "coordinator: a local level is requested in a region without replicas");
-        return refuse(RequestRefusal::NoLocalCopies);
+        return refuse(RequestRefusal::NoLocalReplicas);
     }
     let config = &cx.shared.config;
     let timeout = timeout.unwrap_or(config.request_timeout).min(Config::REQUEST_TIMEOUT_LIMIT);
-    let without_write = |goal| {
-        Ok(Admitted {
-            id: None,
-            key: key.clone(),
-            group,
-            partition,
-            need,
-            scaling,
-            is_sloppy,
-            timeout,
-            goal,
-            presented: None,
-        })
+    let without_write = |key: Key, kind: RequestKind| {
+        Ok(Admitted { id: None, key, group, partition, need, scaling, is_sloppy, timeout, kind, presented: None })
     };
     let (content, lifetime, context, presented) = match command {
         Command::Get { context, newest_only } | Command::GetMetadata { context, newest_only } => {
             let client_context = context.filter(|context| *context != CausalContext::EMPTY);
             let client_context = client_context.map(|context| Box::new(context.summary().clone()));
-            return without_write(RequestKind::Get {
-                blocking_repair,
-                client_context,
-                is_behind: false,
-                newest_only,
-                has_local_failed: false,
-                is_local_only: consistency == Consistency::Own,
-            });
+            return without_write(
+                key,
+                RequestKind::Get {
+                    blocking_repair,
+                    client_context,
+                    is_behind: false,
+                    newest_only,
+                    has_local_failed: false,
+                    is_local_only: consistency == Consistency::Own,
+                },
+            );
         }
         Command::Attempt(_) | Command::Transaction(_) => return refuse(RequestRefusal::NotAChain),
         Command::Expire { .. } if !expires => return refuse(RequestRefusal::NoExpiry),
-        Command::Expire { after } => return without_write(RequestKind::Expire { after }),
+        Command::Expire { after } => return without_write(key, RequestKind::Expire { after }),
         Command::Put { ttl: lifetime, .. } if !expires && lifetime != Lifetime::Forever => {
             return refuse(RequestRefusal::NoExpiry);
         }
@@ -185,7 +177,8 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         Command::Delete { context, presented } => (Content::Tombstone, Lifetime::Forever, context, presented),
     };
     let config = &cx.shared.config;
-    let (bytes, bytes_max) = (content.len(), config.value_bytes_max);
+    let bytes = content.len();
+    let bytes_max = config.value_bytes_max;
     if bytes > bytes_max {
         sometimes!(cx, "coordinator: a value is too large");
         return refuse(RequestRefusal::ValueTooLarge { bytes, bytes_max });
@@ -213,7 +206,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
             (TimestampRule::Existing, None, false)
         }
     };
-    let goal = RequestKind::Write(Write {
+    let kind = RequestKind::Write(Write {
         content,
         lifetime,
         seen,
@@ -227,7 +220,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         declined_by: Vec::new(),
         assigned: None,
     });
-    Ok(Admitted { id, key, group, partition, need, scaling, is_sloppy, timeout, goal, presented })
+    Ok(Admitted { id, key, group, partition, need, scaling, is_sloppy, timeout, kind, presented })
 }
 
 /// Assumed bound on clock skew within a cluster, deliberately measured in years. A register is correct under any

@@ -12,6 +12,7 @@
 //! Sources: riak_kv#679 (a lost event whose counter was reused), #1046 and #1188 (sibling explosion from one put that
 //! several replicas had assigned dots to).
 
+use super::pending::PendingRequest;
 use super::{Coordinator, Phase, RequestKind, sloppy};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
@@ -20,9 +21,7 @@ use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome
 use crate::state::context::{Context, FallbackRecord, ToSelf};
 use crate::state::restart::Service;
 use crate::types::coverage::sometimes;
-use crate::types::id::Incarnation;
-use crate::types::id::PartitionRef;
-use crate::types::id::{NodeId, Owner, RequestId, StoreToken};
+use crate::types::id::{Incarnation, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::version::{Actor, Put, Record, Siblings, Summary, Version};
@@ -34,8 +33,7 @@ use super::admission::rejection;
 impl Coordinator {
     /// Returns the actor that assigns dots for the request's partition on this node: the local replica if it is in
     /// sync, or the node itself if it acts as a fallback because no replica is reachable.
-    pub(super) fn dot_actor(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Actor> {
-        let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
+    pub(super) fn dot_actor(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> Option<Actor> {
         let partition = PartitionRef::new(pending.group, pending.partition);
         let actor = match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
             Some(_) if !cx.is_screened(partition) => None,
@@ -54,19 +52,18 @@ impl Coordinator {
     }
 
     /// Stores a put that has its version. On a fallback, hints for the replicas must be written with it.
-    pub(super) fn assign_dot(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
+    pub(super) fn assign_dot(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
         let partition = PartitionRef::new(pending.group, pending.partition);
         let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
         pending.epoch = replicas.epoch;
         pending.phase = Phase::AssignDot;
         if replicas.replica_on(cx.shared.me).is_some() {
-            return self.store_put_locally(cx, request, version, Vec::new());
+            return self.store_put_locally(cx, pending, version, Vec::new());
         }
         let replicas = replicas.replicas().map(|replica| replica.node).collect();
         let fallback =
             FallbackRecord { partition, key: pending.key.clone(), bytes: pending.write_bytes(), targets: replicas };
-        cx.shared.to_self.push_back(ToSelf::AssignDot { request, version, fallback });
+        cx.shared.to_self.push_back(ToSelf::AssignDot { request: pending.request, version, fallback });
     }
 
     /// Continues on a fallback with the hint steps, or forwards the put if the hint quota is exhausted.
@@ -77,16 +74,22 @@ impl Coordinator {
         version: Version,
         hint_steps: Option<Vec<Step>>,
     ) {
-        match hint_steps {
-            Some(hint_steps) => self.store_put_locally(cx, request, version, hint_steps),
-            None => self.withdraw_and_forward(cx, request, version),
-        }
+        let handled = self.with_request(request, |this, pending| match hint_steps {
+            Some(hint_steps) => this.store_put_locally(cx, pending, version, hint_steps),
+            None => this.withdraw_and_forward(cx, pending, version),
+        });
+        handled.expect("the request has asked for the hints in this input");
     }
 
     /// Issues a put to local storage, atomically with the steps in `more`.
-    fn store_put_locally(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version, more: Vec<Step>) {
-        let pending = self.pending(request).expect("only a request in flight can be assigned a dot");
-        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are assigned a dot") };
+    fn store_put_locally(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        version: Version,
+        more: Vec<Step>,
+    ) {
+        let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are assigned a dot") };
         let expires_at = Self::expiry_time(cx, write.lifetime);
         let config = &cx.shared.config;
         let is_replica =
@@ -104,50 +107,60 @@ impl Coordinator {
             is_alone: !is_replica,
         };
         let kind = if is_replica { RowKind::Data } else { RowKind::Hint };
-        let (group, partition) = (pending.group, pending.partition);
+        let group = pending.group;
+        let partition = pending.partition;
         let row = RowRange { kind, group, partition }.row(pending.key.bytes().clone());
         let steps = NonEmpty { first: Step::AssignDot { row, put: Box::new(put) }, more };
         let token = cx.store(Owner::Coordinator, StoreOp::Apply { steps });
-        self.assigning_dots.insert(token, (request, version));
+        self.assigning_dots.insert(token, (pending.request, version));
     }
 
     /// Forwards a put that this node has no space for and has stored nothing of.
-    fn withdraw_and_forward(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        cx.trace_request(|| CoordinatorNotice::Withdrawn { request, version });
-        let pending = self.pending(request).expect("a request is kept while its put is in storage");
+    fn withdraw_and_forward(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
+        cx.trace_request(|| CoordinatorNotice::Withdrawn { request: pending.request, version });
         let need = pending.need.at_least();
         pending.phase = Phase::AwaitTimestamp { floor: Version::ABSENT };
-        self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
+        self.forward(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
     }
 
     /// Handles completion of a dot assignment in local storage.
     pub(crate) fn on_dot_assigned(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: StoreOutcome) {
         let (request, version) =
             self.assigning_dots.remove(&token).expect("each storage operation completes exactly once");
+        self.with_request(request, |this, pending| this.on_put_stored(cx, pending, version, outcome))
+            .expect("a request is kept while its put is in storage");
+    }
+
+    fn on_put_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        version: Version,
+        outcome: StoreOutcome,
+    ) {
         let assigned = match outcome {
             StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Minted(assigned), .. }, .. } => *assigned,
             StoreOutcome::Failed { error: StoreError::Full } => {
                 sometimes!(cx, "dots: the disk is full");
-                return self.withdraw_and_forward(cx, request, version);
+                return self.withdraw_and_forward(cx, pending, version);
             }
             // The put is in the log and may still appear after a restart.
             StoreOutcome::Failed { error: StoreError::Corrupt | StoreError::Io } => {
                 sometimes!(cx, "dots: a storage error leaves a put's outcome unknown");
-                let need =
-                    self.pending(request).expect("a request is kept while its put is in storage").need.at_least();
-                return self.fail(cx, request, Unavailable::TooManyRefusals { have: 0, need });
+                let need = pending.need.at_least();
+                return self.fail(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
             }
             other => unreachable!("a dot assignment cannot have the outcome {other:?}"),
         };
         match assigned.seen {
-            Some(seen) => self.replicate_put(cx, request, assigned.record, (version, seen)),
+            Some(seen) => self.replicate_put(cx, pending, assigned.record, (version, seen)),
             None => {
                 sometimes!(cx, "dots: a key has too many siblings");
-                cx.trace_request(|| CoordinatorNotice::Withdrawn { request, version });
+                cx.trace_request(|| CoordinatorNotice::Withdrawn { request: pending.request, version });
                 let values = assigned.record.values().len();
                 let refusal = Outcome::Refused(RequestRefusal::TooManySiblings { values });
-                self.answer(cx, request, rejection(refusal, None));
-                self.finish(cx, request);
+                self.answer(cx, pending, rejection(refusal, None));
+                self.finish(cx, pending);
             }
         }
     }
@@ -156,11 +169,10 @@ impl Coordinator {
     fn replicate_put(
         &mut self,
         cx: &mut Context<'_>,
-        request: RequestId,
+        pending: &mut PendingRequest,
         record: Siblings,
         assigned: (Version, Summary),
     ) {
-        let pending = self.pending(request).expect("a request is kept while its put is in storage");
         let assigned_epoch = pending.epoch;
         let mut tally = Self::new_tally(cx, pending);
         if pending.epoch == assigned_epoch {
@@ -169,22 +181,21 @@ impl Coordinator {
             sometimes!(cx, "dots: the replicas changed during the assignment");
         }
         let is_from_replica = pending.epoch == assigned_epoch && tally.is_replica(cx.shared.me);
-        self.begin_store_with_dot(cx, request, assigned, tally, record.into(), is_from_replica);
+        self.begin_store_with_dot(cx, pending, assigned, tally, record.into(), is_from_replica);
     }
 
     /// Starts the store phase for a record that contains the put, sending it to the replicas that have not acked.
     fn begin_store_with_dot(
         &mut self,
         cx: &mut Context<'_>,
-        request: RequestId,
+        pending: &mut PendingRequest,
         assigned: (Version, Summary),
         tally: Tally,
         record: Record,
         is_from_replica: bool,
     ) {
-        let pending = self.pending(request).expect("only a request in flight can be stored");
         let is_forwarded = pending.is_forwarded();
-        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes are assigned a dot") };
+        let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes are assigned a dot") };
         let (version, mut context) = assigned;
         // The reply to a forwarded put has one field for its version and for the newest version of its context.
         if is_forwarded && context.newest() != version {
@@ -197,35 +208,38 @@ impl Coordinator {
             self.operations.set_version(&id, version);
         }
         if must_verify {
-            return self.store_or_verify(cx, request, record, false);
+            return self.store_or_verify(cx, pending, record, false);
         }
         let has_quorum = tally.verdict() == Verdict::Reached;
-        self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
+        self.begin_phase(cx, pending, Phase::Store { tally, record, write_back: false });
         if has_quorum {
-            self.on_store_quorum(cx, request);
+            self.on_store_quorum(cx, pending);
         }
     }
 
     /// Starts the retry of a put that already has a dot. The existing event is looked up, not recreated: the retry may
     /// lack the original causal context, and without it the put would supersede nothing.
-    pub(super) fn begin_retry_lookup(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight can be retried");
-        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
+    pub(super) fn begin_retry_lookup(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
+        let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes have a version") };
         write.presented = Some(version);
-        self.begin_query(cx, request, QueryDetail::Record);
+        self.begin_query(cx, pending, QueryDetail::Record);
     }
 
     /// Continues a retry after its query phase. If a replica has the put, the merged record is stored on a quorum;
     /// otherwise the outcome is unknown.
-    pub(super) fn on_retry_lookup_done(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let pending = self.pending(request).expect("only a request in flight can finish a query");
+    pub(super) fn on_retry_lookup_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        version: Version,
+    ) {
         let Phase::Query(query) = &pending.phase else { unreachable!("the request is in its query phase") };
         let event = Summary::of_event(version);
         let found = query.record.clone().filter(|record| record.summary().covers(&event));
         let Some(Record::Siblings(record)) = found else {
             let rejection = rejection(Outcome::Unknown, Some(version));
-            self.answer(cx, request, rejection);
-            return self.finish(cx, request);
+            self.answer(cx, pending, rejection);
+            return self.finish(cx, pending);
         };
         let is_from_replica = pending.may_store_result(cx);
         let holders: Vec<NodeId> = query.up_to_date_nodes().collect();
@@ -233,15 +247,14 @@ impl Coordinator {
         for holder in holders {
             tally.ack(holder);
         }
-        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes have a version") };
+        let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes have a version") };
         let seen = record.context_after_write(version, &write.seen);
-        self.begin_store_with_dot(cx, request, (version, seen), tally, Record::Siblings(record), is_from_replica);
+        self.begin_store_with_dot(cx, pending, (version, seen), tally, Record::Siblings(record), is_from_replica);
     }
 
     /// Replies `Unknown` to the callers of a put whose deadline passed while it was in storage. The put itself
     /// continues.
-    pub(super) fn respond_unknown(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight has a timer");
+    pub(super) fn respond_unknown(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let calls = core::mem::take(&mut pending.callers);
         for call in calls {
             self.respond(cx, call, ClientResponse::of(Outcome::Unknown, Version::ABSENT));

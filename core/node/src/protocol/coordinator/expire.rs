@@ -6,14 +6,13 @@
 //! In a `siblings` keyspace the expiry time is part of the write event. There the value is rewritten with a context
 //! that covers it, and a concurrent write becomes its sibling.
 
-use super::pending::{Phase, RequestKind, Write};
+use super::pending::{PendingRequest, Phase, RequestKind, Write};
 use super::{Coordinator, admission};
 use crate::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use crate::io::input::Lifetime;
 use crate::io::message::TimestampRule;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::RequestId;
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Duration;
@@ -22,20 +21,26 @@ use alloc::vec::Vec;
 
 impl Coordinator {
     /// Continues an expire after its query phase: sets the TTL to `after`, or removes it.
-    pub(super) fn update_expiry(&mut self, cx: &mut Context<'_>, request: RequestId, after: Option<Duration>) {
+    pub(super) fn update_expiry(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        after: Option<Duration>,
+    ) {
         let now = cx.ttl_now();
-        let pending = self.pending(request).expect("only a request in flight can finish a query");
         let Phase::Query(query) = &pending.phase else { unreachable!("the request is in its query phase") };
-        let (record, seen) = (query.record.clone(), query.seen.clone());
-        let (acks, hints) = (query.tally.acks(), query.tally.hints());
+        let record = query.record.clone();
+        let seen = query.seen.clone();
+        let acks = query.tally.acks();
+        let hints = query.tally.hints();
         let values = record.as_ref().and_then(|record| record.values(now));
         let has_no_ttl = record.as_ref().is_some_and(|record| record.newest_value_expiry(now).is_none());
         let (Some(record), Some(values)) = (record.clone(), values.filter(|_| after.is_some() || !has_no_ttl)) else {
             sometimes!(cx, "expire: there is no value, or no TTL to remove");
             // The client was shown no value, so it gets no context that would overwrite one.
             let response = ClientResponse { acks, hints, ..ClientResponse::of(Outcome::Missing, Version::ABSENT) };
-            self.answer(cx, request, response);
-            return self.finish(cx, request);
+            self.answer(cx, pending, response);
+            return self.finish(cx, pending);
         };
         let expires_at = after.map(|after| now.expiry_after(after));
         if let Record::Stamped(versioned) = &record {
@@ -43,20 +48,20 @@ impl Coordinator {
             let record =
                 record.with_expiry(Some(Expiry { said: now.max(previous_change.successor()), ends: expires_at }));
             if !pending.may_store_result(cx) {
-                return self.store_or_verify(cx, request, record, false);
+                return self.store_or_verify(cx, pending, record, false);
             }
             let tally = Self::new_tally(cx, pending);
-            return self.begin_phase(cx, request, Phase::Store { tally, record, write_back: false });
+            return self.begin_phase(cx, pending, Phase::Store { tally, record, write_back: false });
         }
         let NonEmpty { first: value, more } = values;
         if !more.is_empty() {
             sometimes!(cx, "expire: the key has multiple siblings");
             let refusal = Outcome::Refused(RequestRefusal::TooManySiblings { values: 1 + more.len() });
-            self.answer(cx, request, admission::rejection(refusal, None));
-            return self.finish(cx, request);
+            self.answer(cx, pending, admission::rejection(refusal, None));
+            return self.finish(cx, pending);
         }
         let floor = seen.newest();
-        pending.goal = RequestKind::Write(Write {
+        pending.kind = RequestKind::Write(Write {
             content: Content::Value(value),
             lifetime: after.map_or(Lifetime::Forever, Lifetime::For),
             seen,
@@ -70,15 +75,14 @@ impl Coordinator {
             superseded: None,
             assigned: None,
         });
-        self.write_bytes += self.pending(request).expect("checked above").write_bytes();
-        self.choose_version(cx, request, floor);
+        self.write_bytes += pending.write_bytes();
+        self.choose_version(cx, pending, floor);
     }
 
     /// Gives a write that keeps the existing TTL the remaining lifetime found by its query phase.
-    pub(super) fn inherit_lifetime(&mut self, cx: &mut Context<'_>, request: RequestId) {
+    pub(super) fn inherit_lifetime(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let now = cx.ttl_now();
-        let pending = self.pending(request).expect("only a request in flight can finish a query");
-        let (Phase::Query(query), RequestKind::Write(write)) = (&pending.phase, &mut pending.goal) else {
+        let (Phase::Query(query), RequestKind::Write(write)) = (&pending.phase, &mut pending.kind) else {
             unreachable!("the request is a write in its query phase")
         };
         let expires_at = query.record.as_ref().and_then(|record| record.newest_value_expiry(now));

@@ -19,6 +19,7 @@
 //! `forwarded`.
 
 use super::forwarded::ForwardStatus;
+use super::pending::{Caller, Delegate, PendingRequest};
 use super::{Coordinator, Phase, RequestKind, Write, queued_values, sloppy};
 use crate::cluster::ReplicaSlot;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
@@ -26,113 +27,87 @@ use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
-use crate::types::id::PartitionRef;
-use crate::types::id::{Boot, CallId, Incarnation, NodeId, RequestId};
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::keyspace::Versions;
-use crate::types::version::Hlc;
-use crate::types::version::{CausalContext, Content, Version};
-use serde::{Deserialize, Serialize};
-
-/// The recipient of a request's response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Caller {
-    /// A client of this node.
-    Client(CallId),
-    /// A node that forwarded the write, with its id for that write.
-    Node { node: NodeId, origin: RequestId },
-}
-
-/// The boot of the replica that coordinates a forwarded write, and the id under which it knows the write.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Delegate {
-    pub(super) replica: NodeId,
-    incarnation: Incarnation,
-    boot: Boot,
-    origin: RequestId,
-}
+use crate::types::version::{CausalContext, Content, Hlc, Version};
 
 impl Coordinator {
     /// Starts a write that has no version yet. It queries the replicas first if its version depends on theirs, and
     /// otherwise uses the local clock.
-    pub(super) fn begin_write(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight can start a write");
-        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes get a version") };
+    pub(super) fn begin_write(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes get a version") };
         let &Write { versions, lifetime, has_future_context, has_queried, ref content, ref seen, .. } = write;
         let floor = seen.newest();
         let is_blind_delete = *content == Content::Tombstone && seen.is_absent() && !has_queried;
-        let key = pending.key.clone();
         // All writes above a floor that is ahead of the clock would get the same timestamp.
         let is_floor_ahead = pending.gc_floor(cx) > Hlc::of_wall_clock(cx.now.wall);
         let has_future_version = has_future_context
             || is_floor_ahead
             || cx.shared.timestamps.is_behind_earlier_timestamps(cx.now.wall)
-            || self.future_versions.get(&key).is_some();
+            || self.future_versions.get(&pending.key).is_some();
         match versions {
-            _ if lifetime == Lifetime::AsBefore => self.begin_query(cx, request, QueryDetail::Record),
-            Versions::Quorum | Versions::Head => self.begin_query(cx, request, QueryDetail::Summary),
+            _ if lifetime == Lifetime::AsBefore => self.begin_query(cx, pending, QueryDetail::Record),
+            Versions::Quorum | Versions::Head => self.begin_query(cx, pending, QueryDetail::Summary),
             Versions::Clock if has_future_version => {
                 sometimes!(cx, "forward: a write queries first because of a future version");
-                self.begin_query(cx, request, QueryDetail::Summary);
+                self.begin_query(cx, pending, QueryDetail::Summary);
             }
             Versions::Home if is_blind_delete => {
                 sometimes!(cx, "forward: a delete without context queries first");
-                self.begin_query(cx, request, QueryDetail::Summary);
+                self.begin_query(cx, pending, QueryDetail::Summary);
             }
-            Versions::Clock | Versions::Home => self.choose_version(cx, request, floor),
+            Versions::Clock | Versions::Home => self.choose_version(cx, pending, floor),
         }
     }
 
     /// Forwards a write for which this node cannot assign a version in time. Without a delegate, it fails with `reason`.
-    pub(super) fn forward(&mut self, cx: &mut Context<'_>, request: RequestId, reason: Unavailable) {
-        let Some(delegate) = self.choose_delegate(cx, request) else { return self.fail(cx, request, reason) };
-        let pending = self.pending(request).expect("only a request in flight can be forwarded");
-        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
+    pub(super) fn forward(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, reason: Unavailable) {
+        let Some(delegate) = self.choose_delegate(cx, pending) else { return self.fail(cx, pending, reason) };
+        let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are forwarded") };
         if !write.declined_by.is_empty() && !cx.shared.reachability.is_reachable(delegate.replica) {
             // Trying an unreachable node would only turn a definite failure into an unknown outcome.
-            return self.fail(cx, request, reason);
+            return self.fail(cx, pending, reason);
         }
         sometimes!(cx, !write.declined_by.is_empty(), "forward: a second delegate is tried");
-        self.forward_to(cx, request, delegate);
+        self.forward_to(cx, pending, delegate);
     }
 
     /// Forwards a write whose timestamp lease is overdue. Without a reachable delegate, it keeps waiting.
-    pub(super) fn forward_waiting(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        if let Some(delegate) = self.choose_delegate(cx, request)
+    pub(super) fn forward_waiting(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        if let Some(delegate) = self.choose_delegate(cx, pending)
             && cx.shared.reachability.is_reachable(delegate.replica)
         {
             sometimes!(cx, "forward: a write gives up waiting for a slow disk");
-            self.awaiting_timestamp.retain(|&waiting| waiting != request);
-            self.forward_to(cx, request, delegate);
+            self.awaiting_timestamp.retain(|&waiting| waiting != pending.request);
+            self.forward_to(cx, pending, delegate);
         }
     }
 
     /// Forwards a write to a replica with a better disk, or fails one that needs the failed local disk. Returns false if
     /// this node should coordinate it all the same.
-    pub(super) fn avoid_faulty_disk(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
-        if let Some(delegate) = self.choose_delegate(cx, request)
+    pub(super) fn avoid_faulty_disk(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
+        if let Some(delegate) = self.choose_delegate(cx, pending)
             && cx.shared.reachability.is_reachable(delegate.replica)
             && cx.shared.faulty_disks.is_better_than_local(delegate.replica)
         {
             sometimes!(cx, "forward: a node with a faulty disk forwards a write");
-            self.forward_to(cx, request, delegate);
+            self.forward_to(cx, pending, delegate);
             return true;
         }
 
-        let pending = self.pending(request).expect("only a request in flight can be forwarded");
-        let needs_dot = matches!(pending.goal, RequestKind::Write(Write { versions: Versions::Home, .. }));
+        let needs_dot = matches!(pending.kind, RequestKind::Write(Write { versions: Versions::Home, .. }));
         if !needs_dot || !cx.shared.faulty_disks.has_local_failed() {
             return false;
         }
         let need = pending.need.at_least();
-        self.fail(cx, request, Unavailable::TooManyRefusals { have: 0, need });
+        self.fail(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
         true
     }
 
     /// Returns a node that is in sync, has an accepted boot, and has not declined before. There is none for a write that
     /// was itself forwarded here.
-    fn choose_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) -> Option<Delegate> {
-        let pending = self.pending(request).expect("only a request in flight can be forwarded");
-        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes are forwarded") };
+    fn choose_delegate(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> Option<Delegate> {
+        let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are forwarded") };
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         let is_eligible = |replica: &ReplicaSlot| {
             cx.shared.cluster.counts_in_region(PartitionRef::new(pending.group, pending.partition), *replica)
@@ -149,7 +124,7 @@ impl Coordinator {
         let delegates =
             fallbacks.chain(replicas).filter(|node| !pending.need.is_local() || is_local(node)).filter_map(|node| {
                 let &(incarnation, boot) = cx.shared.accepted_peers.get(&node)?;
-                Some(Delegate { replica: node, incarnation, boot, origin: request })
+                Some(Delegate { replica: node, incarnation, boot, origin: pending.request })
             });
         // Prefer a responsive delegate with a working disk, since no other may be tried while it is silent; then one with
         // space; then the local region.
@@ -167,23 +142,21 @@ impl Coordinator {
         delegates.min_by_key(rank)
     }
 
-    pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, request: RequestId, delegate: Delegate) {
-        let pending = self.pending(request).expect("only a request in flight can be forwarded");
+    pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, delegate: Delegate) {
         pending.phase = Phase::Forwarded(delegate);
-        cx.trace_request(|| CoordinatorNotice::Forwarded { request, request_id: delegate.origin });
-        self.send_to_delegate(cx, request);
-        self.extend_timer(cx, request);
+        cx.trace_request(|| CoordinatorNotice::Forwarded { request: pending.request, request_id: delegate.origin });
+        self.send_to_delegate(cx, pending);
+        self.extend_timer(cx, pending);
     }
 
     /// Sends or resends the write to its delegate.
-    pub(super) fn send_to_delegate(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight can send");
-        let (Phase::Forwarded(delegate), RequestKind::Write(write)) = (&pending.phase, &pending.goal) else {
+    pub(super) fn send_to_delegate(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        let (Phase::Forwarded(delegate), RequestKind::Write(write)) = (&pending.phase, &pending.kind) else {
             unreachable!("the request is a forwarded write")
         };
         let Delegate { replica, incarnation, boot, origin } = *delegate;
         let message = ForwardMessage::Write {
-            request,
+            request: pending.request,
             request_id: origin,
             incarnation,
             boot,
@@ -198,7 +171,7 @@ impl Coordinator {
             need: pending.scaling.to_forwarded(pending.need, cx.shared.cluster.version()),
             is_sloppy: pending.is_sloppy,
         };
-        queued_values::on_value_sent(cx, replica, request, pending.write_bytes());
+        queued_values::on_value_sent(cx, replica, pending.request, pending.write_bytes());
         cx.send(replica, Body::Forward(message));
     }
 
@@ -246,24 +219,31 @@ impl Coordinator {
                     }
                 }
             }
-            ForwardMessage::Ended { request, end } => self.on_forwarded_end(cx, from, request, end),
+            ForwardMessage::Ended { request, end } => {
+                // A late reply to a request that has finished needs no action.
+                self.with_request(request, |this, pending| this.on_forwarded_end(cx, from, pending, end));
+            }
         }
     }
 
-    fn on_forwarded_end(&mut self, cx: &mut Context<'_>, from: NodeId, request: RequestId, end: ForwardOutcome) {
-        let Sender { incarnation, boot, .. } = cx.shared.sender;
-        // Ignore a reply for a request that has finished or has moved on.
-        let Some(pending) = self.pending(request) else { return };
-        let is_from_delegate = matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.replica == from);
-        if !is_from_delegate || (request.incarnation, request.boot) != (incarnation, boot) {
+    fn on_forwarded_end(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        pending: &mut PendingRequest,
+        end: ForwardOutcome,
+    ) {
+        // The request may have moved on to another delegate.
+        if !matches!(&pending.phase, Phase::Forwarded(delegate) if delegate.replica == from) {
             return;
         }
-        queued_values::on_value_received(cx, from, request);
+        queued_values::on_value_received(cx, from, pending.request);
 
         let response = match end {
             ForwardOutcome::Stored { held: stored, acks, hints } => {
                 sometimes!(cx, "forward: the delegate stores the write");
-                let (version, context) = (stored.newest(), CausalContext::of(stored));
+                let version = stored.newest();
+                let context = CausalContext::of(stored);
                 ClientResponse { context, acks, hints, ..ClientResponse::of(Outcome::Stored, version) }
             }
             ForwardOutcome::Unknown { version } => {
@@ -277,16 +257,16 @@ impl Coordinator {
             }
             ForwardOutcome::NotDone => {
                 sometimes!(cx, "forward: the delegate declines");
-                let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes are forwarded") };
+                let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes are forwarded") };
                 write.declined_by.push(from);
                 // Back to the initial state: nothing was stored, so the write fails definitely if no other node can
                 // take it.
                 pending.phase = Phase::AwaitTimestamp { floor: write.seen.newest() };
-                return self.begin_write(cx, request);
+                return self.begin_write(cx, pending);
             }
         };
-        self.answer(cx, request, response);
-        self.finish(cx, request);
+        self.answer(cx, pending, response);
+        self.finish(cx, pending);
     }
 
     /// Sends a response to a client or to the node that forwarded the write.

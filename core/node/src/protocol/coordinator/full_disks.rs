@@ -5,11 +5,12 @@
 //! refused: if they are a quorum, their result is as valid as that of any other.
 
 use super::admission::Admitted;
+use super::pending::{PendingRequest, Query};
 use super::{Coordinator, Phase, RequestKind, Write};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::message::QueryDetail;
 use crate::state::context::Context;
-use crate::types::id::{PartitionRef, RequestId};
+use crate::types::id::PartitionRef;
 use crate::types::version::Content;
 
 /// A read starts no further query after this many phases, because the replicas that refused may disagree too.
@@ -17,10 +18,9 @@ const PHASES_MAX: u32 = 6;
 
 impl Coordinator {
     /// Repeats the query of a read whose write-back has failed. Returns false if that cannot help.
-    pub(super) fn query_full_replicas(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
-        let pending = self.pending(request).expect("only a request in flight is refused");
+    pub(super) fn query_full_replicas(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
         let (RequestKind::Get { .. }, Phase::Store { tally: refused, write_back: true, .. }) =
-            (&pending.goal, &pending.phase)
+            (&pending.kind, &pending.phase)
         else {
             return false;
         };
@@ -32,14 +32,14 @@ impl Coordinator {
         if tally.verdict() == Verdict::Unreachable || pending.phase_number >= PHASES_MAX {
             return false;
         }
-        self.begin_query_with(cx, request, tally, QueryDetail::Record, None);
+        self.begin_phase(cx, pending, Phase::Query(Query::new(tally, QueryDetail::Record, cx.instant())));
         true
     }
 }
 
 /// Returns whether a request is a put whose level cannot be met without a full disk.
 pub(super) fn lacks_space(cx: &Context<'_>, admitted: &Admitted) -> bool {
-    let is_put = matches!(admitted.goal, RequestKind::Write(Write { content: Content::Value(_), .. }));
+    let is_put = matches!(admitted.kind, RequestKind::Write(Write { content: Content::Value(_), .. }));
     // A fallback may have space.
     if cx.shared.full_disks.is_empty() || !is_put || admitted.is_sloppy {
         return false;

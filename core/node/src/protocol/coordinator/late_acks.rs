@@ -7,7 +7,7 @@
 //!
 //! State: none of its own. A lingering write keeps its key and its tally, but not its value.
 
-use super::pending::{Phase, RequestKind};
+use super::pending::{PendingRequest, Phase, RequestKind, Write};
 use super::resends::reply_timeout;
 use super::{Coordinator, LINGERING_WRITES_MAX};
 use crate::cluster::quorum::Tally;
@@ -15,15 +15,15 @@ use crate::io::message::{Body, HintMessage};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::{Key, NodeId, RequestId};
-use crate::types::version::Summary;
+use crate::types::id::{Key, NodeId};
+use crate::types::version::{Content, Summary};
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 impl Coordinator {
     /// Starts waiting for late acks after a write has been answered.
-    pub(super) fn await_late_acks(&mut self, cx: &mut Context<'_>, request: RequestId, sent: Summary) {
+    pub(super) fn await_late_acks(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, sent: Summary) {
         let has_capacity = self.lingering < LINGERING_WRITES_MAX;
-        let pending = self.pending(request).expect("only a request in flight can be answered");
         let Phase::Store { tally, record, .. } = &pending.phase else {
             unreachable!("the request is in its store phase")
         };
@@ -34,24 +34,19 @@ impl Coordinator {
             "late acks: a replica is known to be unreachable"
         );
         if !is_response_possible || !has_capacity {
-            return self.finish_with_hints(cx, request);
+            return self.finish_with_hints(cx, pending);
         }
         let timeout = reply_timeout(cx, tally.missing(), record.value_bytes());
         if timeout > cx.shared.config.resend_interval {
-            cx.shared.timers.set(CoordinatorTimer::Request(request), cx.instant() + timeout);
+            cx.shared.timers.set(CoordinatorTimer::Request(pending.request), cx.instant() + timeout);
         }
         let bytes = pending.write_bytes();
-        let phase = core::mem::replace(&mut pending.phase, Phase::AssignDot);
+        let phase = core::mem::replace(&mut pending.phase, Phase::Finished);
         let Phase::Store { tally, .. } = phase else { unreachable!("checked above") };
         pending.phase = Phase::AwaitLateAcks { sent, tally };
-        pending.goal = RequestKind::Get {
-            blocking_repair: false,
-            client_context: None,
-            is_behind: false,
-            newest_only: false,
-            has_local_failed: false,
-            is_local_only: false,
-        };
+        if let RequestKind::Write(Write { content: Content::Value(value), .. }) = &mut pending.kind {
+            *value = Bytes::new();
+        }
         self.write_bytes -= bytes;
         self.lingering += 1;
     }
@@ -60,11 +55,10 @@ impl Coordinator {
     pub(super) fn on_late_response(
         &mut self,
         cx: &mut Context<'_>,
-        request: RequestId,
+        pending: &mut PendingRequest,
         from: NodeId,
         stored: Option<&Summary>,
     ) {
-        let pending = self.pending(request).expect("checked by the caller");
         let Phase::AwaitLateAcks { sent, tally } = &mut pending.phase else { unreachable!("checked by the caller") };
         match stored {
             Some(stored) if stored.covers(sent) => tally.ack(from),
@@ -72,21 +66,21 @@ impl Coordinator {
             None => tally.nack(from),
         };
         if tally.unanswered().next().is_none() {
-            self.finish_with_hints(cx, request);
+            self.finish_with_hints(cx, pending);
         }
     }
 
     /// Finishes a write, and creates hints for the replicas that have not acked it.
-    pub(super) fn finish_with_hints(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let finished = self.remove_request(cx, request);
-        if let Phase::Store { tally, .. } | Phase::AwaitLateAcks { tally, .. } = finished.phase {
-            request_hints(cx, finished.key, &tally);
+    pub(super) fn finish_with_hints(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        if let Phase::Store { tally, .. } | Phase::AwaitLateAcks { tally, .. } = &pending.phase {
+            request_hints(cx, &pending.key, tally);
         }
+        self.finish(cx, pending);
     }
 }
 
 /// Asks one replica that has the write, preferably this node, to hold hints for those that may have missed it.
-fn request_hints(cx: &mut Context<'_>, key: Key, tally: &Tally) {
+fn request_hints(cx: &mut Context<'_>, key: &Key, tally: &Tally) {
     let replicas: Vec<NodeId> = tally.missing().collect();
     if replicas.is_empty() {
         return;
@@ -96,6 +90,6 @@ fn request_hints(cx: &mut Context<'_>, key: Key, tally: &Tally) {
         tally.acked().min_by_key(|&replica| (replica != me, !cx.shared.reachability.is_reachable(replica)))
     {
         sometimes!(cx, hint_holder != me, "late acks: another node is asked to hold the hint");
-        cx.send(hint_holder, Body::Hint(HintMessage::Keep { key, replicas }));
+        cx.send(hint_holder, Body::Hint(HintMessage::Keep { key: key.clone(), replicas }));
     }
 }

@@ -16,18 +16,22 @@ impl Coordinator {
     /// asked again: a majority may confirm it before the deadline.
     pub(crate) fn on_regional_reply(&mut self, cx: &mut Context<'_>, from: NodeId, reply: RegionalReply) {
         let reply = ReplicaReply::from(reply);
-        let Some(pending) = self.pending(reply.round().request) else { return };
-        let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
-        if is_regional_level(pending.need, pending.scaling, replicas) && cx.shared.is_in_region(from) {
-            // Only a refusal reports an epoch mismatch.
-            self.on_message(cx, from, reply);
-        }
+        self.with_request(reply.round().request, |this, pending| {
+            let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
+            if is_regional_level(pending.need, pending.scaling, replicas) && cx.shared.is_in_region(from) {
+                // Only a refusal reports an epoch mismatch.
+                this.on_reply(cx, pending, from, &reply);
+            } else {
+                this.ask_spares(cx, pending);
+            }
+        });
     }
 }
 
 /// Returns whether this node may coordinate a request. Without any confirmation, a read is kept to the local replica.
 pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
-    let (group, partition) = (admitted.group, admitted.partition);
+    let group = admitted.group;
+    let partition = admitted.partition;
     let replicas = || cx.shared.cluster.replicas(group, partition);
     let is_served = match cx.shared.restart.limited {
         Service::None | Service::Full => return true,
@@ -39,7 +43,7 @@ pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
                 replicas().stage() == Stage::Settled || replicas().new_replicas().any(|it| it.node == cx.shared.me);
             let is_one = is_regional_level(admitted.need, admitted.scaling, replicas())
                 && admitted.need != Need::Regional(Regional::LocalQuorum);
-            let RequestKind::Get { client_context: None, is_local_only, .. } = &mut admitted.goal else { return false };
+            let RequestKind::Get { client_context: None, is_local_only, .. } = &mut admitted.kind else { return false };
             *is_local_only = true;
             is_in_sync && stays && is_one
         }

@@ -5,7 +5,7 @@
 //!
 //! | request | first phase | second phase |
 //! |---|---|---|
-//! | get | query the replicas' records | write back the result, unless enough replicas have it |
+//! | get | query the records of a quorum (see `partial_reads`) | write back the result, unless enough replicas have it |
 //! | put, delete (`lww`) | store with a local timestamp | |
 //! | put, delete (`register`) | query the highest version | store with a higher version |
 //! | put (`siblings`) | assign a dot on this replica alone | store the resulting record (see `dots`) |
@@ -42,9 +42,11 @@ mod late_acks;
 mod limited;
 mod old_values;
 mod operations;
+mod partial_reads;
 mod pending;
 mod phase;
 mod queued_values;
+mod quorum_check;
 mod read;
 mod repair_budget;
 mod resends;
@@ -61,13 +63,13 @@ use crate::io::message::{QueryDetail, ReplicaRefusal, ReplicaReply, Round, Sende
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
-use crate::types::id::PartitionRef;
 use crate::types::id::{CallId, Epoch, GroupId, NodeId, PartitionId, RequestId, StoreToken};
-use crate::types::keyspace::Need;
 use crate::types::version::{CausalContext, Summary, Version};
-pub(crate) use forward::Caller;
+use partial_reads::PartialReads;
+pub(crate) use pending::Caller;
 
 use admission::Load;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use forwarded::ForwardedWrites;
@@ -109,13 +111,14 @@ pub(crate) struct Coordinator {
     hedging: LatencyEstimate,
     repair_budget: RepairBudget,
     write_order: WriteOrder,
+    partial_reads: PartialReads,
 }
 
 /// An epoch mismatch revealed by a replica's reply, for the router to act on.
 pub(crate) enum EpochMismatch {
     None,
     /// The replica has a newer partition configuration.
-    ReplicaAhead(PartitionConfig),
+    ReplicaAhead(Box<PartitionConfig>),
     /// The replica has an older partition configuration.
     ReplicaBehind(GroupId, PartitionId),
 }
@@ -170,52 +173,30 @@ impl Coordinator {
             RetryAction::Attempted(attempt) => Some(attempt),
             RetryAction::Handled => return,
         };
-        // A retry needs no space on the replicas that its first attempt has reached.
-        if attempt.is_none() && full_disks::lacks_space(cx, &admitted) {
-            let reason = Unavailable::TooManyRefusals { have: 0, need: admitted.need.at_least() };
+        if let Err(reason) = quorum_check::check_replicas(cx, &admitted, attempt.is_some()) {
             return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
         }
-        let (partition, need, scaling) =
-            (PartitionRef::new(admitted.group, admitted.partition), admitted.need, admitted.scaling);
-        let NodeState { cluster, reachability, me, .. } = &mut *cx.shared;
-        let replicas = cluster.replicas(partition.group, partition.id);
-        if let Need::Homes(need) = need
-            && !replicas.can_reach_quorum_by_size(|size| scaling.needed(need, size))
-        {
-            sometimes!(cx, "coordinator: too few replicas are in sync");
-            let reason = Unavailable::TooManyRefusals { have: 0, need };
-            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
-        }
-        let is_replica = replicas.replica_on(*me).is_some();
-        let is_read = matches!(admitted.goal, RequestKind::Get { .. });
-        let tally = || {
-            cluster
-                .scaled_tally(partition, (need, scaling), *me, is_read)
-                .expect("admission has checked that the level is possible")
-        };
-        if let Err((have, required)) = reachability.check_quorum_reachable(partition, tally, cx.now.monotonic)
-            && !(admitted.is_sloppy && sloppy::is_quorum_reachable(cx, partition, (need, scaling), is_read))
-        {
-            let reason = Unavailable::Silent { have, need: required };
-            return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
-        }
-        let slot = self.in_flight.vacant();
+
+        let mut pending = self.open(cx, call, admitted);
+        self.begin_first_phase(cx, &mut pending, attempt, needs_values);
+        self.put_back(pending);
+    }
+
+    /// Reserves a slot for an admitted request, and returns the request's state.
+    fn open(&mut self, cx: &mut Context<'_>, call: Caller, admitted: admission::Admitted) -> Box<PendingRequest> {
         self.request_counter += 1;
         let Sender { incarnation, boot, .. } = cx.shared.sender;
-        let request = RequestId { incarnation, boot, counter: self.request_counter, slot: slot as u32 };
+        let request = RequestId { incarnation, boot, counter: self.request_counter, slot: self.in_flight.reserve() };
         cx.trace_request(|| match call {
             Caller::Client(call) => CoordinatorNotice::Begun { call, request },
             Caller::Node { origin, .. } => CoordinatorNotice::TakenOver { request_id: origin, request },
         });
         if let Some(id) = &admitted.id {
-            self.operations.begin(id.clone(), request, &admitted.key, admitted.goal.write_hash());
+            self.operations.begin(id.clone(), request, &admitted.key, admitted.kind.write_hash());
         }
-        if !is_replica {
-            sometimes!(cx, "coordinator: the coordinator is not a replica");
-        }
-        let pending = PendingRequest {
+        let pending = Box::new(PendingRequest {
             request,
-            callers: alloc::vec![call],
+            callers: [call].into(),
             id: admitted.id,
             key: admitted.key,
             group: admitted.group,
@@ -223,24 +204,37 @@ impl Coordinator {
             // Each phase sets its own epoch.
             epoch: Epoch(0),
             need: admitted.need,
-            scaling,
+            scaling: admitted.scaling,
             is_sloppy: admitted.is_sloppy,
             hints: 0,
             deadline: cx.instant() + admitted.timeout,
-            goal: admitted.goal,
+            kind: admitted.kind,
             // A placeholder; the first phase replaces it within this input.
             phase: Phase::AwaitTimestamp { floor: Version::ABSENT },
             phase_number: 0,
             unverified: None,
-        };
+        });
         self.write_bytes += pending.write_bytes();
-        self.in_flight.insert(pending);
-        self.arm_timer(cx, request);
         let is_full = self.in_flight.len() == cx.shared.config.in_flight_max;
         sometimes!(cx, is_full, "coordinator: the in-flight limit is reached");
-        match (&mut self.in_flight[slot].goal, attempt) {
-            (RequestKind::Get { .. }, _) => self.begin_read(cx, request, needs_values),
-            (RequestKind::Expire { .. }, _) => self.begin_query(cx, request, QueryDetail::Record),
+        pending
+    }
+
+    fn begin_first_phase(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        attempt: Option<PriorAttempt>,
+        needs_values: bool,
+    ) {
+        // A read sets its own timer, for the hedge.
+        if !matches!(pending.kind, RequestKind::Get { .. }) {
+            pending.set_timer(cx, cx.instant() + cx.shared.config.resend_interval);
+        }
+
+        match (&mut pending.kind, attempt) {
+            (RequestKind::Get { .. }, _) => self.begin_read(cx, pending, needs_values),
+            (RequestKind::Expire { .. }, _) => self.begin_query(cx, pending, QueryDetail::Record),
             (RequestKind::Write(write), Some(PriorAttempt::Chosen(version))) => {
                 let is_far_future = write.future_bound.is_some_and(|bound| version.hlc > bound);
                 let keeps_expiry = write.lifetime == Lifetime::AsBefore;
@@ -248,19 +242,19 @@ impl Coordinator {
                     write.presented = Some(version);
                     self.begin_query(
                         cx,
-                        request,
+                        pending,
                         if keeps_expiry { QueryDetail::Record } else { QueryDetail::Summary },
                     );
                 } else {
-                    self.store_chosen(cx, request, version);
+                    self.store_chosen(cx, pending, version);
                 }
             }
-            (RequestKind::Write(_), Some(PriorAttempt::Forwarded(delegate))) => self.forward_to(cx, request, delegate),
+            (RequestKind::Write(_), Some(PriorAttempt::Forwarded(delegate))) => self.forward_to(cx, pending, delegate),
             (RequestKind::Write(_), Some(PriorAttempt::Lost)) => {
-                self.answer(cx, request, admission::rejection(Outcome::Unknown, None));
-                self.finish(cx, request);
+                self.answer(cx, pending, admission::rejection(Outcome::Unknown, None));
+                self.finish(cx, pending);
             }
-            (RequestKind::Write(_), None) => self.begin_write_in_order(cx, request, call),
+            (RequestKind::Write(_), None) => self.begin_write_in_order(cx, pending),
         }
     }
 
@@ -279,23 +273,21 @@ impl Coordinator {
             Command::Put { presented, value, ttl, .. } => (*presented, Some(&value[..]), *ttl),
             Command::Delete { presented, .. } => (*presented, None, Lifetime::Forever),
         };
-        presented
-            .or_else(|| self.operations.attempt_version(id.as_ref()?, key, operations::write_hash(value, lifetime)))
+        presented.or_else(|| self.operations.attempt_version(id.as_ref()?, key, pending::write_hash(value, lifetime)))
     }
 
     /// Looks up the request's operation id. A retry of a request in flight is joined to it.
     fn look_up_operation(&mut self, cx: &mut Context<'_>, call: Caller, admitted: &admission::Admitted) -> RetryAction {
         let Some(id) = &admitted.id else { return RetryAction::New };
-        match self.operations.find(id, &admitted.key, admitted.goal.write_hash()) {
+        match self.operations.find(id, &admitted.key, admitted.kind.write_hash()) {
             Ok(operations::OperationStatus::Unseen) => RetryAction::New,
             Ok(operations::OperationStatus::InFlight(request)) => {
                 sometimes!(cx, "coordinator: a retry joined its first attempt");
                 if let Caller::Client(call) = call {
                     cx.trace_request(|| CoordinatorNotice::Joined { call, request });
                 }
-                let pending = &mut self.in_flight[request.slot as usize];
-                assert!(pending.request == request);
-                pending.callers.push(call);
+                self.with_request(request, |_, pending| pending.callers.push(call))
+                    .expect("the operation is in flight");
                 RetryAction::Handled
             }
             Ok(operations::OperationStatus::Attempted(attempt)) => {
@@ -315,9 +307,8 @@ impl Coordinator {
     }
 
     /// Handles a replica's reply.
-    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, reply: ReplicaReply) -> EpochMismatch {
-        let round = reply.round();
-        let Round { request, phase, epoch } = round;
+    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, reply: &ReplicaReply) -> EpochMismatch {
+        let request = reply.round().request;
         let Sender { incarnation, boot, .. } = cx.shared.sender;
         if (request.incarnation, request.boot) != (incarnation, boot) {
             sometimes!(cx, "coordinator: a reply is for an earlier boot");
@@ -325,15 +316,28 @@ impl Coordinator {
         }
         if let ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. } = reply {
             sometimes!(cx, "coordinator: a replica has a newer epoch");
-            return EpochMismatch::ReplicaAhead(config);
+            return EpochMismatch::ReplicaAhead(Box::new(config.clone()));
         }
-        let Some(pending) = self.pending(request) else { return EpochMismatch::None };
+
+        self.with_request(request, |this, pending| this.on_reply(cx, pending, from, reply))
+            .unwrap_or(EpochMismatch::None)
+    }
+
+    fn on_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        from: NodeId,
+        reply: &ReplicaReply,
+    ) -> EpochMismatch {
+        let Round { phase, epoch, .. } = reply.round();
         let is_target = match &pending.phase {
             Phase::Query(Query { tally, .. })
             | Phase::Store { tally, .. }
             | Phase::AwaitLateReads { tally, .. }
             | Phase::AwaitLateAcks { tally, .. } => tally.is_target(from),
             Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } | Phase::AssignDot | Phase::Forwarded(_) => true,
+            Phase::Finished => unreachable!("a finished request has no slot"),
         };
         if !is_target {
             return EpochMismatch::None;
@@ -343,54 +347,53 @@ impl Coordinator {
             return EpochMismatch::None;
         }
         match reply {
-            ReplicaReply::Found { found, .. } => self.on_found(cx, request, from, found),
-            ReplicaReply::Stored { held: stored, .. } => self.on_store_ack(cx, request, from, stored),
+            ReplicaReply::Found { found, .. } => self.on_found(cx, pending, from, found),
+            ReplicaReply::Stored { held: stored, .. } => self.on_store_ack(cx, pending, from, stored),
             ReplicaReply::Refused { refusal: ReplicaRefusal::Behind { .. }, .. } => {
                 sometimes!(cx, "coordinator: a replica has an older epoch");
+                self.ask_spares(cx, pending);
                 return EpochMismatch::ReplicaBehind(pending.group, pending.partition);
             }
-            ReplicaReply::Refused { .. } => self.on_refused(cx, request, from),
+            ReplicaReply::Refused { .. } => self.on_refused(cx, pending, from),
         }
         EpochMismatch::None
     }
 
-    fn on_refused(&mut self, cx: &mut Context<'_>, request: RequestId, from: NodeId) {
-        let pending = self.pending(request).expect("checked by the caller");
+    fn on_refused(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, from: NodeId) {
         if matches!(pending.phase, Phase::AwaitLateAcks { .. }) {
-            return self.on_late_response(cx, request, from, None);
+            return self.on_late_response(cx, pending, from, None);
         }
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return };
         if tally.nack(from) != Verdict::Unreachable {
+            self.ask_spares(cx, pending);
             return sometimes!(cx, "coordinator: a replica refuses but a quorum is still possible");
         }
-        if self.widen_local_read(cx, request) {
+        if self.widen_local_read(cx, pending) {
             return;
         }
-        if self.replace_silent(cx, request) {
-            return self.send_phase(cx, request, Recipients::Silent);
+        if self.replace_silent(cx, pending) {
+            return self.send_phase(cx, pending, Recipients::Silent);
         }
-        if self.query_full_replicas(cx, request) {
+        if self.query_full_replicas(cx, pending) {
             return;
         }
-        let pending = self.pending(request).expect("checked above");
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &pending.phase else { return };
         sometimes!(cx, "coordinator: too many refusals");
         let (have, need) = tally.progress();
-        self.fail(cx, request, Unavailable::TooManyRefusals { have, need });
+        self.fail(cx, pending, Unavailable::TooManyRefusals { have, need });
     }
 
     /// Fails a request. The outcome depends on whether anything may have been stored.
-    fn fail(&mut self, cx: &mut Context<'_>, request: RequestId, reason: Unavailable) {
-        let pending = self.pending(request).expect("only a request in flight can fail");
-        let (outcome, version, acks) = match (&pending.goal, &pending.phase) {
-            (goal @ (RequestKind::Write(_) | RequestKind::Expire { .. }), Phase::Store { tally, record, .. }) => {
+    fn fail(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, reason: Unavailable) {
+        let (outcome, version, acks) = match (&pending.kind, &pending.phase) {
+            (kind @ (RequestKind::Write(_) | RequestKind::Expire { .. }), Phase::Store { tally, record, .. }) => {
                 sometimes!(cx, "coordinator: a write has an unknown outcome");
-                (Outcome::Unknown, goal.stored_version(record.summary()).0, tally.acks())
+                (Outcome::Unknown, kind.stored_version(record.summary()).0, tally.acks())
             }
             // The record may have been stored under an earlier epoch, or by an earlier attempt.
-            (goal, _) if pending.unverified.is_some() => {
+            (kind, _) if pending.unverified.is_some() => {
                 let sent = pending.unverified.as_ref().expect("checked by the match guard").summary();
-                (Outcome::Unknown, goal.stored_version(sent).0, 0)
+                (Outcome::Unknown, kind.stored_version(sent).0, 0)
             }
             // A retry: the earlier attempt may have taken effect, whatever happens to this one.
             (RequestKind::Write(Write { presented: Some(version), .. }), Phase::Query(_)) => {
@@ -398,7 +401,7 @@ impl Coordinator {
                 (Outcome::Unknown, *version, 0)
             }
             (_, Phase::Query(Query { seen, tally, .. })) => {
-                let is_read = matches!(pending.goal, RequestKind::Get { .. });
+                let is_read = matches!(pending.kind, RequestKind::Get { .. });
                 sometimes!(cx, is_read, "coordinator: a read fails in its query phase");
                 sometimes!(cx, !is_read, "coordinator: a write fails before it stored anything");
                 (Outcome::Unavailable(reason), seen.newest(), tally.acks())
@@ -416,35 +419,28 @@ impl Coordinator {
                 sometimes!(cx, "coordinator: a write fails before it stored anything");
                 (Outcome::Unavailable(reason), Version::ABSENT, 0)
             }
-            (_, Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. }) => {
+            (_, Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. } | Phase::Finished) => {
                 unreachable!("an answered request cannot fail")
             }
         };
-        let (context, superseded) = (CausalContext::EMPTY, pending.goal.superseded());
-        let is_write = !matches!(pending.goal, RequestKind::Get { .. });
-        self.answer(cx, request, ClientResponse { context, acks, superseded, ..ClientResponse::of(outcome, version) });
+        let context = CausalContext::EMPTY;
+        let superseded = pending.kind.superseded();
+        let is_write = !matches!(pending.kind, RequestKind::Get { .. });
+        self.answer(cx, pending, ClientResponse { context, acks, superseded, ..ClientResponse::of(outcome, version) });
         if is_write {
             // Some replicas may have the write, so make sure that the others get it too.
-            self.finish_with_hints(cx, request);
+            self.finish_with_hints(cx, pending);
         } else {
-            self.finish(cx, request);
+            self.finish(cx, pending);
         }
     }
 
     /// Sends the response to every call that waits for the request.
-    fn answer(&mut self, cx: &mut Context<'_>, request: RequestId, response: ClientResponse) {
+    fn answer(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, response: ClientResponse) {
         let stored = if response.outcome == Outcome::Stored { response.version } else { Version::ABSENT };
-        self.write_order.release(request, stored);
+        self.write_order.release(pending.request, stored);
 
-        let pending = self.pending(request).expect("only a request in flight can be answered");
-        let calls = core::mem::take(&mut pending.callers);
-        sometimes!(cx, calls.is_empty(), "coordinator: a request completes with no client waiting");
-        sometimes!(cx, calls.len() > 1, "coordinator: one response goes to multiple calls");
-        for call in calls {
-            self.respond(cx, call, response.clone());
-        }
-        let pending = self.pending(request).expect("checked above");
-        if let Some(id) = pending.id.clone() {
+        if let Some(id) = &pending.id {
             let attempt = match (&response.outcome, &pending.phase) {
                 (Outcome::Unknown, Phase::Forwarded(delegate)) if response.version.is_absent() => {
                     Some(PriorAttempt::Forwarded(*delegate))
@@ -455,120 +451,153 @@ impl Coordinator {
             };
             let limit = cx.shared.config.remembered_operations_max;
             sometimes!(cx, attempt.is_none(), "coordinator: an operation id is released");
-            let has_evicted = self.operations.finish(&id, attempt, limit);
+            let has_evicted = self.operations.finish(id, attempt, limit);
             sometimes!(cx, has_evicted, "coordinator: the oldest operation id is evicted");
         }
+
+        let Some((last, earlier)) = pending.callers.split_last() else {
+            return sometimes!(cx, "coordinator: a request completes with no client waiting");
+        };
+        sometimes!(cx, !earlier.is_empty(), "coordinator: one response goes to multiple calls");
+        for call in earlier {
+            self.respond(cx, *call, response.clone());
+        }
+        self.respond(cx, *last, response);
+        pending.callers.clear();
     }
 
-    /// Removes a finished request.
-    fn finish(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        self.remove_request(cx, request);
-    }
+    /// Ends a request that has been answered.
+    fn finish(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        assert!(pending.callers.is_empty() && !pending.is_finished(), "a request finishes once, after its answer");
 
-    /// Removes a finished request and returns its state.
-    fn remove_request(&mut self, cx: &mut Context<'_>, request: RequestId) -> PendingRequest {
-        let pending = self.in_flight.remove(request.slot as usize);
-        assert!(
-            pending.request == request && pending.callers.is_empty(),
-            "a request is removed only after it has been answered"
-        );
         self.lingering -= usize::from(pending.is_answered());
         self.write_bytes -= pending.write_bytes();
-        self.awaiting_timestamp.retain(|&waiting| waiting != request);
-        cx.shared.timers.cancel(CoordinatorTimer::Request(request));
-        pending
+        self.awaiting_timestamp.retain(|&waiting| waiting != pending.request);
+        cx.shared.timers.cancel(CoordinatorTimer::Request(pending.request));
+        pending.phase = Phase::Finished;
     }
 
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, timer: CoordinatorTimer) {
         match timer {
             CoordinatorTimer::Wall => self.retry_waiting_writes(cx, true),
-            CoordinatorTimer::Request(request) => self.on_request_due(cx, request),
+            CoordinatorTimer::Request(request) => self
+                .with_request(request, |this, pending| this.on_request_due(cx, pending))
+                .expect("a finished request has no timer"),
         }
     }
 
     /// Handles a request's timer: resends to silent replicas, or fails the request at its deadline.
-    fn on_request_due(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("a finished request has no timer");
+    fn on_request_due(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         if matches!(pending.phase, Phase::AwaitLateReads { .. }) {
             sometimes!(cx, "coordinator: a lingering read ends before all replicas respond");
-            return self.finish(cx, request);
+            return self.finish(cx, pending);
         }
         if let Phase::AwaitLateAcks { tally, .. } = &pending.phase {
             // A hint would send the value again.
-            if tally.unanswered().any(|target| queued_values::is_value_queued(cx, target.node, request)) {
+            if tally.unanswered().any(|target| queued_values::is_value_queued(cx, target.node, pending.request)) {
                 let retry_at = cx.instant() + cx.shared.config.resend_interval;
-                return cx.shared.timers.set(CoordinatorTimer::Request(request), retry_at);
+                return cx.shared.timers.set(CoordinatorTimer::Request(pending.request), retry_at);
             }
             sometimes!(cx, "coordinator: a replica stays silent after a write is answered");
-            return self.finish_with_hints(cx, request);
+            return self.finish_with_hints(cx, pending);
         }
         if matches!(pending.phase, Phase::AssignDot) {
             if cx.instant() >= pending.deadline {
-                self.respond_unknown(cx, request);
+                self.respond_unknown(cx, pending);
             }
             let retry_at = cx.instant() + cx.shared.config.resend_interval;
-            return cx.shared.timers.set(CoordinatorTimer::Request(request), retry_at);
+            return cx.shared.timers.set(CoordinatorTimer::Request(pending.request), retry_at);
         }
         if cx.instant() >= pending.deadline {
-            if matches!(pending.goal, RequestKind::Get { is_behind: true, .. }) {
+            if matches!(pending.kind, RequestKind::Get { is_behind: true, .. }) {
                 sometimes!(cx, "coordinator: no replica covers a read's causal context");
-                return self.fail(cx, request, Unavailable::Behind);
+                return self.fail(cx, pending, Unavailable::Behind);
             }
             let (have, need) = match &pending.phase {
                 Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. } => tally.progress(),
                 _ => (0, pending.need.at_least()),
             };
             sometimes!(cx, "coordinator: a request timed out");
-            return self.fail(cx, request, Unavailable::TimedOut { have, need });
+            return self.fail(cx, pending, Unavailable::TimedOut { have, need });
         }
-        if self.widen_local_read(cx, request) || self.hedge(cx, request) {
+        if self.widen_local_read(cx, pending) || self.hedge(cx, pending) {
             return;
         }
-        let pending = self.pending(request).expect("checked above");
         pending.unanswered().for_each(|node| cx.shared.reachability.mark_slow(node));
         match &pending.phase {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
             Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is resent"),
             Phase::Store { write_back: false, .. } => sometimes!(cx, "coordinator: a write is resent"),
-            &Phase::AwaitLease { forward_at, .. } if cx.instant() >= forward_at => self.forward_waiting(cx, request),
+            &Phase::AwaitLease { forward_at, .. } if cx.instant() >= forward_at => self.forward_waiting(cx, pending),
             Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } => {
                 sometimes!(cx, "coordinator: a write is still waiting for a timestamp lease")
             }
-            Phase::Forwarded(delegate) if queued_values::is_value_queued(cx, delegate.replica, request) => {}
+            Phase::Forwarded(delegate) if queued_values::is_value_queued(cx, delegate.replica, pending.request) => {}
             Phase::Forwarded(_) => {
                 sometimes!(cx, "coordinator: a write is forwarded again");
-                self.send_to_delegate(cx, request);
+                self.send_to_delegate(cx, pending);
             }
-            Phase::AssignDot | Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. } => {
+            Phase::AssignDot | Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. } | Phase::Finished => {
                 unreachable!("checked above")
             }
         }
-        self.replace_silent(cx, request);
-        self.send_phase(cx, request, Recipients::Silent);
-        self.arm_timer(cx, request);
+        self.replace_silent(cx, pending);
+        self.send_phase(cx, pending, Recipients::Silent);
+        self.arm_timer(cx, pending);
     }
 
     /// Handles a client that stopped waiting. A write continues, because it may already have taken effect.
     pub(crate) fn on_client_gone(&mut self, cx: &mut Context<'_>, call: CallId) {
-        let abandoned = self.in_flight.iter_mut().find_map(|(_, pending)| {
-            let at = pending.callers.iter().position(|&waiting| waiting == Caller::Client(call))?;
-            pending.callers.remove(at);
-            let is_get = matches!(pending.goal, RequestKind::Get { .. });
-            Some((pending.request, is_get, pending.callers.is_empty()))
-        });
-        let Some((request, is_get, has_no_callers)) = abandoned else {
+        let caller = Caller::Client(call);
+        let Some((_, pending)) = self.in_flight.iter().find(|(_, pending)| pending.callers.contains(&caller)) else {
             return sometimes!(cx, "coordinator: a client disconnects after its response");
         };
+        self.with_request(pending.request, |this, pending| this.remove_caller(cx, pending, caller));
+    }
+
+    fn remove_caller(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, caller: Caller) {
+        pending.callers.retain(|waiting| *waiting != caller);
+
+        let is_get = matches!(pending.kind, RequestKind::Get { .. });
+        let has_no_callers = pending.callers.is_empty();
         sometimes!(cx, !has_no_callers, "coordinator: one of a request's clients disconnects");
         sometimes!(cx, has_no_callers && !is_get, "coordinator: a write continues without its client");
         if has_no_callers && is_get {
             sometimes!(cx, "coordinator: a read is cancelled when its client disconnects");
-            self.finish(cx, request);
+            self.finish(cx, pending);
         }
     }
 
-    fn pending(&mut self, request: RequestId) -> Option<&mut PendingRequest> {
-        self.in_flight.get_mut(request.slot as usize).filter(|pending| pending.request == request)
+    /// Runs a handler on a request, or returns `None` if the request has finished. This is the only look-up of a request.
+    fn with_request<R>(
+        &mut self,
+        request: RequestId,
+        handle: impl FnOnce(&mut Self, &mut PendingRequest) -> R,
+    ) -> Option<R> {
+        let mut pending = self.in_flight.take_if(request.slot, |pending| pending.request == request)?;
+        let result = handle(self, &mut pending);
+        self.put_back(pending);
+        Some(result)
+    }
+
+    /// Runs a handler on each of the affected requests, in slot order.
+    fn with_requests(
+        &mut self,
+        is_affected: impl Fn(&PendingRequest) -> bool,
+        mut handle: impl FnMut(&mut Self, &mut PendingRequest),
+    ) {
+        let affected = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
+        for request in affected.map(|(_, pending)| pending.request).collect::<Vec<_>>() {
+            self.with_request(request, &mut handle);
+        }
+    }
+
+    #[inline]
+    fn put_back(&mut self, pending: Box<PendingRequest>) {
+        match pending.is_finished() {
+            true => self.in_flight.free(pending.request.slot),
+            false => self.in_flight.put(pending.request.slot, pending),
+        }
     }
 
     fn emit_phase_done(
@@ -576,11 +605,14 @@ impl Coordinator {
         pending: &PendingRequest,
         tally: &Tally,
         phase: PhaseKind,
-        summary: Summary,
+        summary: &Summary,
     ) {
-        let notice = || {
-            let (request, key) = (pending.request, pending.key.clone());
-            CoordinatorNotice::PhaseDone { request, key, phase, summary, replicas: tally.acked().collect() }
+        let notice = || CoordinatorNotice::PhaseDone {
+            request: pending.request,
+            key: pending.key.clone(),
+            phase,
+            summary: summary.clone(),
+            replicas: tally.acked().collect(),
         };
         match phase {
             // Read repairs are reported even when request tracing is off.

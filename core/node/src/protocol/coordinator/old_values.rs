@@ -9,7 +9,6 @@ use crate::io::effect::Unavailable;
 use crate::io::message::QueryDetail;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::RequestId;
 use crate::types::version::{Hlc, Record, Summary};
 
 impl Coordinator {
@@ -17,32 +16,30 @@ impl Coordinator {
     pub(super) fn store_or_verify(
         &mut self,
         cx: &mut Context<'_>,
-        request: RequestId,
+        pending: &mut PendingRequest,
         record: Record,
         write_back: bool,
     ) {
-        let pending = self.pending(request).expect("only a request in flight can store");
         if record.has_value_up_to(pending.gc_floor(cx)) {
             sometimes!(cx, "coordinator: a value at or below the GC floor is read again");
             // A read simply starts again.
             pending.unverified = (!write_back).then(|| record.into());
-            return self.begin_query(cx, request, QueryDetail::Record);
+            return self.begin_query(cx, pending, QueryDetail::Record);
         }
         let tally = Self::new_tally(cx, pending);
-        self.begin_phase(cx, request, Phase::Store { tally, record, write_back });
+        self.begin_phase(cx, pending, Phase::Store { tally, record, write_back });
     }
 
     /// Continues a request that has read its key again, once a quorum has responded.
-    pub(super) fn on_verification_quorum(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight can finish a query");
+    pub(super) fn on_verification_quorum(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let floor = pending.gc_floor(cx);
         let Phase::Query(query) = &pending.phase else { unreachable!("the request is in its query phase") };
         if let Some(record) = pending.unverified.take_if(|record| query.has_verified(record, floor)) {
             let tally = Self::new_tally(cx, pending);
-            self.begin_phase(cx, request, Phase::Store { tally, record: *record, write_back: false });
+            self.begin_phase(cx, pending, Phase::Store { tally, record: *record, write_back: false });
         } else if query.tally.unanswered().next().is_none() {
             let need = pending.need.at_least();
-            self.fail(cx, request, Unavailable::TooManyRefusals { have: 0, need });
+            self.fail(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
         }
     }
 }

@@ -6,10 +6,8 @@
 //! lowest name is evicted, and its retries count as new operations, as they do at any other coordinator and after a
 //! restart.
 
-use super::forward::Delegate;
+use super::pending::Delegate;
 use crate::io::effect::RequestRefusal;
-use crate::io::input::Lifetime;
-use crate::types::fingerprint::content_hash;
 use crate::types::id::{Key, OperationId, RequestId};
 use crate::types::version::Version;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -68,12 +66,6 @@ pub(super) enum RetryAction {
     Attempted(PriorAttempt),
     /// None: it has been answered, or joined to its first attempt.
     Handled,
-}
-
-/// Returns the hash that a retry must match: of a put of `value`, or of a delete if there is none. The length of a TTL
-/// is left out, because a host computes it anew from an absolute time.
-pub(super) fn write_hash(value: Option<&[u8]>, lifetime: Lifetime) -> u64 {
-    content_hash(value, lifetime != Lifetime::Forever)
 }
 
 impl Operation {

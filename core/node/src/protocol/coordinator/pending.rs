@@ -1,25 +1,43 @@
 //! The state of one request in flight: its operation and its current phase.
 
 use crate::cluster::Scaling;
-use crate::cluster::quorum::Tally;
+use crate::cluster::quorum::{Tally, TargetSet};
 use crate::io::input::Lifetime;
 use crate::io::message::{QueryDetail, Round, TimestampRule};
-use crate::types::id::{Epoch, GroupId, Key, NodeId, OperationId, PartitionId, RequestId};
+use crate::types::fingerprint::content_hash;
+use crate::types::id::{Boot, CallId, Epoch, GroupId, Incarnation, Key, NodeId, OperationId, PartitionId, RequestId};
 use crate::types::keyspace::{Need, Versions};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::{ClockAhead, Content, Hlc, Record, Summary, Version};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
-use super::forward::{Caller, Delegate};
+/// The recipient of a request's response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Caller {
+    /// A client of this node.
+    Client(CallId),
+    /// A node that forwarded the write, with its id for that write.
+    Node { node: NodeId, origin: RequestId },
+}
+
+/// The boot of the replica that coordinates a forwarded write, and the id under which it knows the write.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Delegate {
+    pub(super) replica: NodeId,
+    pub(super) incarnation: Incarnation,
+    pub(super) boot: Boot,
+    pub(super) origin: RequestId,
+}
 
 /// One request in flight.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PendingRequest {
     pub(super) request: RequestId,
     /// The callers waiting for the response. Empty once it is sent; more than one if retries have joined.
-    pub(super) callers: Vec<Caller>,
+    pub(super) callers: SmallVec<[Caller; 1]>,
     pub(super) id: Option<OperationId>,
     pub(super) key: Key,
     pub(super) group: GroupId,
@@ -34,7 +52,7 @@ pub(super) struct PendingRequest {
     /// Number of replicas that fallbacks substituted for in the query phase.
     pub(super) hints: u8,
     pub(super) deadline: Instant,
-    pub(super) goal: RequestKind,
+    pub(super) kind: RequestKind,
     pub(super) phase: Phase,
     /// The number of the current phase, counted from 1 and including restarts. Responses carry it.
     pub(super) phase_number: u32,
@@ -95,6 +113,7 @@ pub(super) struct Write {
 
 /// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a boxed query would cost every read an allocation")]
 pub(super) enum Phase {
     /// Waiting for a trusted wall clock, the end of the restart hold, or an earlier write's version. Nothing has been stored.
     AwaitTimestamp { floor: Version },
@@ -115,6 +134,8 @@ pub(super) enum Phase {
     /// Waiting for a timestamp lease. Nothing has been stored. `earliest` is the timestamp that the write would have had
     /// without the wait. From `forward_at` on, a replica is asked to take over.
     AwaitLease { floor: Version, earliest: Hlc, forward_at: Instant },
+    /// The request is over, and loses its slot when the current handler returns.
+    Finished,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -133,9 +154,12 @@ pub(super) struct Query {
     /// The join of all returned records. `None` if there are none, or only summaries were requested.
     pub(super) record: Option<Record>,
     /// The summary that each responding replica reported.
-    pub(super) reported: Vec<(NodeId, Summary)>,
+    pub(super) reported: SmallVec<[(NodeId, Summary); 2]>,
     /// The values that replicas have returned. Kept only if the request has, or may get, values from another source.
     pub(super) from_replicas: Vec<Version>,
+    /// The targets that have not been asked yet; see `partial_reads`.
+    pub(super) spares: TargetSet,
+    pub(super) has_asked_spares: bool,
 }
 
 impl PendingRequest {
@@ -159,14 +183,18 @@ impl PendingRequest {
         matches!(self.phase, Phase::AwaitLateReads { .. } | Phase::AwaitLateAcks { .. })
     }
 
+    pub(super) fn is_finished(&self) -> bool {
+        matches!(self.phase, Phase::Finished)
+    }
+
     /// Returns whether another node forwarded this request.
     pub(super) fn is_forwarded(&self) -> bool {
         self.callers.iter().any(|call| matches!(call, Caller::Node { .. }))
     }
 
-    /// Returns the size of the write in bytes, or 0 for other requests.
+    /// Returns the size of an unanswered write in bytes, or 0 for other requests.
     pub(super) fn write_bytes(&self) -> usize {
-        self.goal.content().map_or(0, |content| self.key.bytes().len() + content.len())
+        self.kind.content().filter(|_| !self.is_answered()).map_or(0, |content| self.key.bytes().len() + content.len())
     }
 }
 
@@ -181,12 +209,8 @@ impl RequestKind {
     /// Returns the hash by which a write's retry is recognized.
     pub(super) fn write_hash(&self) -> u64 {
         match self {
-            Self::Write(Write { content: Content::Value(value), lifetime, .. }) => {
-                super::operations::write_hash(Some(value), *lifetime)
-            }
-            Self::Get { .. } | Self::Expire { .. } | Self::Write(_) => {
-                super::operations::write_hash(None, Lifetime::Forever)
-            }
+            Self::Write(Write { content: Content::Value(value), lifetime, .. }) => write_hash(Some(value), *lifetime),
+            Self::Get { .. } | Self::Expire { .. } | Self::Write(_) => write_hash(None, Lifetime::Forever),
         }
     }
 
@@ -210,4 +234,10 @@ impl RequestKind {
             Self::Write(write) => write.superseded,
         }
     }
+}
+
+/// Returns the hash that a retry must match: of a put of `value`, or of a delete if there is none. The length of a TTL
+/// is left out, because a host computes it anew from an absolute time.
+pub(super) fn write_hash(value: Option<&[u8]>, lifetime: Lifetime) -> u64 {
+    content_hash(value, lifetime != Lifetime::Forever)
 }

@@ -7,16 +7,17 @@
 
 use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, queued_values, sloppy};
 use crate::cluster::Stage;
-use crate::cluster::quorum::{Requirement, Tally, Target, Verdict};
+use crate::cluster::quorum::{Requirement, Tally, Target, TargetSet, Verdict};
 use crate::io::effect::Unavailable;
 use crate::io::message::{Body, QueryDetail, ReplicaRequest, Route, TimestampRule};
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::{NodeId, PartitionRef, RequestId};
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::keyspace::{Need, Regional};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::types::version::Record;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// The recipients of a send, among the targets that have not responded.
@@ -38,32 +39,29 @@ impl Coordinator {
         }
         let is_affected =
             |pending: &PendingRequest| partitions.contains(&PartitionRef::new(pending.group, pending.partition));
-        let stale = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
-        let stale: Vec<RequestId> = stale.map(|(_, pending)| pending.request).collect();
-        for request in stale {
-            self.restart_phase(cx, request);
-        }
+        self.with_requests(is_affected, |this, pending| this.restart_phase(cx, pending));
     }
 
-    fn restart_phase(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("the caller has checked that the request exists");
+    fn restart_phase(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         match &pending.phase {
             Phase::Query(query) => {
                 sometimes!(cx, "coordinator: a query phase restarts in a new epoch");
                 let wanted = query.wanted;
-                self.begin_query(cx, request, wanted);
+                self.begin_query(cx, pending, wanted);
             }
             Phase::Store { record, write_back, .. } => {
                 sometimes!(cx, "coordinator: a store phase restarts in a new epoch");
-                let (record, write_back) = (record.clone(), *write_back);
-                self.store_or_verify(cx, request, record, write_back);
+                let record = record.clone();
+                let write_back = *write_back;
+                self.store_or_verify(cx, pending, record, write_back);
             }
             // Nothing has been sent yet; the next phase uses the epoch current at that time.
             Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } | Phase::AssignDot => {}
             // The delegate learns of the change too.
             Phase::Forwarded(_) => {}
-            Phase::AwaitLateReads { .. } => self.finish(cx, request),
-            Phase::AwaitLateAcks { .. } => self.finish_with_hints(cx, request),
+            Phase::AwaitLateReads { .. } => self.finish(cx, pending),
+            Phase::AwaitLateAcks { .. } => self.finish_with_hints(cx, pending),
+            Phase::Finished => unreachable!("a finished request has no slot"),
         }
     }
 
@@ -73,11 +71,9 @@ impl Coordinator {
             PartitionRef::new(pending.group, pending.partition)
                 == PartitionRef::new(configured.group, configured.partition)
         };
-        let open = self.in_flight.iter().filter(|(_, pending)| is_affected(pending));
-        let open: Vec<RequestId> = open.map(|(_, pending)| pending.request).collect();
-        for request in open {
-            self.send_phase(cx, request, Recipients::One(configured.replica));
-        }
+        self.with_requests(is_affected, |this, pending| {
+            this.send_phase(cx, pending, Recipients::One(configured.replica))
+        });
     }
 
     /// Handles a lost connection, which also loses any responses in transit. Requests that depend on the peer stop
@@ -85,18 +81,21 @@ impl Coordinator {
     pub(crate) fn on_peer_lost(&mut self, cx: &mut Context<'_>, peer: NodeId) {
         cx.shared.link_queues.on_peer_lost(peer);
 
-        let waiting = self.in_flight.iter().filter(|(_, pending)| pending.unanswered().any(|node| node == peer));
-        let waiting: Vec<RequestId> = waiting.map(|(_, pending)| pending.request).collect();
-        for request in waiting {
-            let pending = self.pending(request).expect("the request was found above");
-            if matches!(pending.phase, Phase::Forwarded(_)) {
-                // The write cannot be sent to another node, so report now what the timeout would report.
-                sometimes!(cx, "coordinator: the delegate of a forwarded write is lost");
-                let need = pending.need.at_least();
-                self.fail(cx, request, Unavailable::TimedOut { have: 0, need });
-            } else if sloppy::replace_lost(cx, pending) {
-                self.send_phase(cx, request, Recipients::Silent);
-            }
+        let is_waiting = |pending: &PendingRequest| pending.unanswered().any(|node| node == peer);
+        self.with_requests(is_waiting, |this, pending| this.on_target_lost(cx, pending));
+    }
+
+    fn on_target_lost(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        if matches!(pending.phase, Phase::Forwarded(_)) {
+            // The write cannot be sent to another node, so report now what the timeout would report.
+            sometimes!(cx, "coordinator: the delegate of a forwarded write is lost");
+            let need = pending.need.at_least();
+            return self.fail(cx, pending, Unavailable::TimedOut { have: 0, need });
+        }
+
+        self.ask_spares(cx, pending);
+        if sloppy::replace_lost(cx, pending) {
+            self.send_phase(cx, pending, Recipients::Silent);
         }
     }
 
@@ -104,12 +103,12 @@ impl Coordinator {
     pub(super) fn new_tally(cx: &mut Context<'_>, pending: &mut PendingRequest) -> Tally {
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         pending.epoch = replicas.epoch;
-        if matches!(pending.goal, RequestKind::Get { is_local_only: true, .. }) {
+        if matches!(pending.kind, RequestKind::Get { is_local_only: true, .. }) {
             return Tally::simple(1, &[cx.shared.me]);
         }
         // A read that needs one response and has a local in-sync replica contacts no other node. A read with a causal
         // context is excluded, because it may need more than the minimum number of replicas.
-        let is_read = matches!(pending.goal, RequestKind::Get { client_context: None, has_local_failed: false, .. });
+        let is_read = matches!(pending.kind, RequestKind::Get { client_context: None, has_local_failed: false, .. });
         let has_local_replica = || replicas.replica_on(cx.shared.me).is_some_and(|replica| replica.counted);
         let need = pending.scaling.resolve(pending.need, replicas.size());
         let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
@@ -117,7 +116,8 @@ impl Coordinator {
             sometimes!(cx, "coordinator: a read uses only the local replica");
             return Tally::simple(1, &[cx.shared.me]);
         }
-        let (partition, me) = (PartitionRef::new(pending.group, pending.partition), cx.shared.me);
+        let partition = PartitionRef::new(pending.group, pending.partition);
+        let me = cx.shared.me;
         let mut tally = match cx.shared.cluster.scaled_tally(partition, (pending.need, pending.scaling), me, is_read) {
             Some(tally) => tally,
             None => {
@@ -136,13 +136,12 @@ impl Coordinator {
 
     /// Widens a local-only read to the other replicas after the local one has failed or hung. Returns false if the
     /// request is not such a read.
-    pub(super) fn widen_local_read(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
+    pub(super) fn widen_local_read(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
         let me = cx.shared.me;
-        let pending = self.pending(request).expect("only a request in flight can send");
         let (
             RequestKind::Get { has_local_failed: has_local_failed @ false, is_local_only: false, .. },
             Phase::Query(query),
-        ) = (&mut pending.goal, &pending.phase)
+        ) = (&mut pending.kind, &pending.phase)
         else {
             return false;
         };
@@ -152,90 +151,100 @@ impl Coordinator {
         *has_local_failed = true;
         let wanted = query.wanted;
         sometimes!(cx, "coordinator: a failed local read falls back to other replicas");
-        self.requery_all(cx, request, wanted);
+        self.requery_all(cx, pending, wanted);
         true
     }
 
     /// Starts a phase: increments the phase number and sends to all targets.
-    pub(super) fn begin_phase(&mut self, cx: &mut Context<'_>, request: RequestId, phase: Phase) {
-        let pending = self.pending(request).expect("only a request in flight has phases");
+    // Inlined, the caller builds the phase in place.
+    #[inline(always)]
+    pub(super) fn begin_phase(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, phase: Phase) {
         pending.phase = phase;
+        self.on_phase_begun(cx, pending);
+    }
+
+    fn on_phase_begun(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         pending.phase_number += 1;
         if let Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. } = &pending.phase
             && tally.verdict() == Verdict::Unreachable
         {
             sometimes!(cx, "coordinator: a phase cannot start because too few replicas are in sync");
             let (have, need) = tally.progress();
-            return self.fail(cx, request, Unavailable::TooManyRefusals { have, need });
+            return self.fail(cx, pending, Unavailable::TooManyRefusals { have, need });
         }
-        self.send_phase(cx, request, Recipients::All);
-        self.extend_timer(cx, request);
+        self.send_phase(cx, pending, Recipients::All);
+        self.extend_timer(cx, pending);
     }
 
     /// Sends the phase's message to the targets that have not responded yet.
-    ///
-    /// It goes to all N replicas, not only as many as needed: the slowest ones then stay up to date, and one lost
-    /// message costs no retry.
-    pub(super) fn send_phase(&mut self, cx: &mut Context<'_>, request: RequestId, recipients: Recipients) {
-        let within = self.in_flight[request.slot as usize].deadline.since(cx.instant());
-        let pending = self.pending(request).expect("only a request in flight can send");
-        let round = pending.round();
-        let key = pending.key.clone();
-        let (tally, value_source, message) = match &pending.phase {
-            Phase::Query(Query { tally, wanted, value_source, .. }) => {
-                (tally, *value_source, ReplicaRequest::Query { round, within, key, wanted: *wanted, of_hints: false })
-            }
-            Phase::Store { tally, record, .. } => {
-                let timestamp = match &pending.goal {
-                    RequestKind::Get { .. } | RequestKind::Expire { .. } => TimestampRule::Existing,
-                    RequestKind::Write(write) => write.timestamp_rule,
-                };
-                let (record, keep_for, route) = (record.clone(), Vec::new(), Route::Direct);
-                (tally, None, ReplicaRequest::Store { round, within, key, record, stamp: timestamp, keep_for, route })
-            }
+    pub(super) fn send_phase(&mut self, cx: &mut Context<'_>, pending: &PendingRequest, recipients: Recipients) {
+        match &pending.phase {
+            Phase::Query(query) => send_query(cx, pending, query, recipients),
+            Phase::Store { tally, record, .. } => send_store(cx, pending, tally, record, recipients),
             // The other phases have no open messages to replicas.
-            _ => return,
-        };
-        let is_store = matches!(message, ReplicaRequest::Store { .. });
-        let mut relays = if is_store && recipients == Recipients::All {
-            region_relay::plan_relays(cx, tally)
-        } else {
-            BTreeMap::new()
-        };
-        let relayed: Vec<NodeId> = relays.values().flatten().copied().collect();
-        let is_recipient =
-            |node: NodeId| !relayed.contains(&node) && !matches!(recipients, Recipients::One(only) if only != node);
-        // This is decided before any copy is sent. A fallback replica may be new, and then has no copy yet.
-        let is_queued = |target: &Target| {
-            target.node == target.stands_for && queued_values::is_value_queued(cx, target.node, request)
-        };
-        let queued: Vec<NodeId> = match recipients {
-            Recipients::Silent if is_store => tally.unanswered().filter(is_queued).map(|target| target.node).collect(),
-            Recipients::Silent | Recipients::All | Recipients::One(_) => Vec::new(),
+            _ => {}
+        }
+    }
+}
+
+impl Recipients {
+    /// Returns the targets to send to. It is decided before any copy is sent.
+    fn select(self, cx: &Context<'_>, pending: &PendingRequest, tally: &Tally) -> TargetSet {
+        let needs_resend = |Target { node, stands_for }: Target| {
+            // A remote replica that the quorum does not need may just be far away. It gets a hint if it stays silent.
+            let is_optional = !tally.counts_toward_quorum(node) && !cx.shared.is_in_region(node);
+            let is_store = matches!(pending.phase, Phase::Store { .. });
+            let is_queued = is_store && queued_values::is_value_queued(cx, node, pending.request);
+            // A fallback replica may be new, and then has no copy yet.
+            node != stands_for || !(is_optional || is_queued)
         };
 
-        for target in tally.unanswered().filter(|target| is_recipient(target.node) && !queued.contains(&target.node)) {
-            // A remote replica that the quorum does not need may just be far away. It gets a hint if it stays silent.
-            let is_optional = target.node == target.stands_for && !tally.counts_toward_quorum(target.node);
-            if recipients == Recipients::Silent && is_optional && !cx.shared.is_in_region(target.node) {
-                continue;
-            }
-            let mut message = message.clone();
-            if target.node != target.stands_for {
-                message.address_to_fallback(tally.missing());
-            }
-            if let (ReplicaRequest::Query { wanted, .. }, Some(value_source)) = (&mut message, value_source)
-                && target.node != value_source
-            {
-                *wanted = QueryDetail::Summary;
-            }
-            if let (ReplicaRequest::Store { route, .. }, Some(replicas)) = (&mut message, relays.remove(&target.node)) {
-                *route = Route::HandOn(replicas);
-            }
-            if let ReplicaRequest::Store { record, .. } = &message {
-                queued_values::on_value_sent(cx, target.node, request, record.value_bytes());
-            }
-            cx.send(target.node, Body::Replica(message));
+        match self {
+            Self::All => TargetSet::MAX,
+            Self::Silent => tally.set_of(needs_resend),
+            Self::One(only) => tally.set_of(|target| target.node == only),
         }
+    }
+}
+
+fn send_query(cx: &mut Context<'_>, pending: &PendingRequest, query: &Query, recipients: Recipients) {
+    let within = pending.deadline.since(cx.instant());
+
+    for target in query.tally.unanswered_among(recipients.select(cx, pending, &query.tally) & !query.spares) {
+        let returns_value = query.value_source.is_none_or(|source| source == target.node);
+        let wanted = if returns_value { query.wanted } else { QueryDetail::Summary };
+        let of_hints = target.node != target.stands_for;
+        let key = pending.key.clone();
+        cx.send_with(target.node, || {
+            Body::Replica(ReplicaRequest::Query { round: pending.round(), within, key, wanted, of_hints })
+        });
+    }
+}
+
+/// A record goes to all N replicas, not only W: the slowest ones then stay up to date, and a lost message costs no retry.
+fn send_store(cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally, record: &Record, recipients: Recipients) {
+    let within = pending.deadline.since(cx.instant());
+    let stamp = match &pending.kind {
+        RequestKind::Get { .. } | RequestKind::Expire { .. } => TimestampRule::Existing,
+        RequestKind::Write(write) => write.timestamp_rule,
+    };
+
+    let uses_relays = recipients == Recipients::All && cx.shared.cluster.has_regions();
+    let mut relays = uses_relays.then(|| region_relay::plan_relays(cx, tally));
+    let direct = match &relays {
+        Some(relays) => tally.set_of(|target| relays.values().all(|relayed| !relayed.contains(&target.node))),
+        None => recipients.select(cx, pending, tally),
+    };
+
+    for target in tally.unanswered_among(direct) {
+        queued_values::on_value_sent(cx, target.node, pending.request, record.value_bytes());
+
+        let keep_for = if target.node == target.stands_for { Vec::new() } else { tally.missing().collect() };
+        let route = relays.as_mut().and_then(|relays| relays.remove(&target.node)).map_or(Route::Direct, Route::HandOn);
+        let key = pending.key.clone();
+        let record = record.clone();
+        cx.send_with(target.node, || {
+            Body::Replica(ReplicaRequest::Store { round: pending.round(), within, key, record, stamp, keep_for, route })
+        });
     }
 }

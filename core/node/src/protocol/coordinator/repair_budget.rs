@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn budget_refills_at_its_rate_up_to_its_capacity() {
-        let (mut budget, mut now) = (RepairBudget::default(), Instant::ZERO);
+        let mut budget = RepairBudget::default();
+        let mut now = Instant::ZERO;
         let spend = |budget: &mut RepairBudget, now| (0..100).take_while(|_| budget.try_spend(now, 1 << 20)).count();
         assert_eq!(spend(&mut budget, now), 8);
         for _ in 0..3 {

@@ -10,32 +10,36 @@ use super::queued_values::is_remote;
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
 use crate::state::round_trips::remote_transfer_time;
-use crate::types::id::{NodeId, RequestId};
-use crate::types::time::Duration;
+use crate::types::id::NodeId;
+use crate::types::time::{Duration, Instant};
 
 impl Coordinator {
     /// Sets the request's timer to the next resend or the deadline, whichever is earlier.
-    pub(super) fn arm_timer(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight has a timer");
+    pub(super) fn arm_timer(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let mut resend_at = cx.instant() + pending.resend_interval(cx);
 
         // A value that was passed over must not wait for another whole transfer.
-        if let Some(overdue_at) = cx.shared.link_queues.awaiting(request, cx.instant()).map(|(_, at)| at).max() {
+        if let Some(overdue_at) = cx.shared.link_queues.awaiting(pending.request, cx.instant()).map(|(_, at)| at).max()
+        {
             resend_at = overdue_at.clamp(cx.instant() + cx.shared.config.resend_interval, resend_at);
         }
-        cx.shared.timers.set(CoordinatorTimer::Request(request), resend_at.min(pending.deadline));
+        pending.set_timer(cx, resend_at);
     }
 
     /// Restarts the timer for a new phase that waits for distant nodes. Other phases share the running timer.
-    pub(super) fn extend_timer(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight has a timer");
-        if pending.resend_interval(cx) > cx.shared.config.resend_interval {
-            self.arm_timer(cx, request);
+    pub(super) fn extend_timer(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        if has_distant_peers(cx) && pending.resend_interval(cx) > cx.shared.config.resend_interval {
+            self.arm_timer(cx, pending);
         }
     }
 }
 
 impl PendingRequest {
+    /// Sets the request's timer to `at` or the deadline, whichever is earlier.
+    pub(super) fn set_timer(&self, cx: &mut Context<'_>, at: Instant) {
+        cx.shared.timers.set(CoordinatorTimer::Request(self.request), at.min(self.deadline));
+    }
+
     /// Returns how long the current phase waits for the nodes that can still complete it.
     pub(super) fn resend_interval(&self, cx: &Context<'_>) -> Duration {
         match &self.phase {
@@ -51,6 +55,7 @@ impl PendingRequest {
             Phase::AwaitTimestamp { .. }
             | Phase::AwaitLease { .. }
             | Phase::AssignDot
+            | Phase::Finished
             | Phase::AwaitLateReads { .. }
             | Phase::AwaitLateAcks { .. } => cx.shared.config.resend_interval,
         }
@@ -60,9 +65,18 @@ impl PendingRequest {
 /// Returns how long the slowest reachable one of `nodes` may take to answer a message with a value of this size.
 pub(super) fn reply_timeout(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId>, bytes: usize) -> Duration {
     let minimum = cx.shared.config.resend_interval;
+    if !has_distant_peers(cx) {
+        return minimum;
+    }
+
     let timeout = |node: NodeId| {
         let transfer = if is_remote(cx, node) { remote_transfer_time(bytes) } else { Duration::ZERO };
         cx.shared.round_trips.timeout(node, Duration::ZERO) + transfer
     };
     nodes.filter(|node| cx.shared.reachability.is_reachable(*node)).map(timeout).fold(minimum, Duration::max)
+}
+
+/// Returns whether any peer may need longer than `resend_interval`.
+fn has_distant_peers(cx: &Context<'_>) -> bool {
+    cx.shared.cluster.has_regions() || cx.shared.round_trips.longest().times(2) > cx.shared.config.resend_interval
 }

@@ -17,14 +17,15 @@ use crate::cluster::Scaling;
 use crate::cluster::quorum::Tally;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::{NodeId, PartitionRef, RequestId};
+use crate::types::id::{NodeId, PartitionRef};
 use crate::types::keyspace::Need;
 use alloc::vec::Vec;
 
 /// Adds a fallback for each of the given replicas, preferring a working disk, then the replica's region, then the local
 /// one. Returns true if any was added.
 fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, down: &[NodeId]) -> bool {
-    let (cluster, me) = (&cx.shared.cluster, cx.shared.me);
+    let cluster = &cx.shared.cluster;
+    let me = cx.shared.me;
     let mut candidates = cluster.fallbacks(partition.group, partition.id);
     candidates.retain(|&node| cx.shared.reachability.is_reachable(node));
     let mut is_any_added = false;
@@ -76,7 +77,8 @@ pub(super) fn fallbacks_if_isolated(
     cx: &Context<'_>,
     pending: &PendingRequest,
 ) -> impl Iterator<Item = NodeId> + use<> {
-    let (cluster, reachability) = (&cx.shared.cluster, &cx.shared.reachability);
+    let cluster = &cx.shared.cluster;
+    let reachability = &cx.shared.reachability;
     let local_region = cluster.region(cx.shared.me);
     let is_relevant = |node: NodeId| !pending.need.is_local() || cluster.region(node) == local_region;
     let mut replicas = cluster.replicas(pending.group, pending.partition).replicas();
@@ -113,8 +115,7 @@ pub(super) fn replace_lost(cx: &mut Context<'_>, pending: &mut PendingRequest) -
 
 impl Coordinator {
     /// Adds fallbacks for replicas that have timed out or refused. Returns true if any was added.
-    pub(super) fn replace_silent(&mut self, cx: &mut Context<'_>, request: RequestId) -> bool {
-        let pending = self.pending(request).expect("only a request in flight can send");
+    pub(super) fn replace_silent(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> bool {
         let partition = PartitionRef::new(pending.group, pending.partition);
         let is_sloppy = pending.is_sloppy;
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return false };

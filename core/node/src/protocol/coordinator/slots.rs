@@ -1,16 +1,19 @@
 //! A slab of requests in flight. Each keeps its slot until it finishes, and the most recently freed slot is reused
 //! first.
 //!
+//! A handler takes a request out of its slot, so that it can borrow the coordinator too, and then puts it back or frees
+//! the slot. The entries are boxed, so this moves only a pointer.
+//!
 //! Unlike the `slab` crate, it serializes the order of its free list. Slot numbers appear in messages, so a node
 //! restored from a snapshot must allocate the same ones as the original.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::{Index, IndexMut};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Slots<T> {
-    entries: Vec<Option<T>>,
+    entries: Vec<Option<Box<T>>>,
     /// The free slots; the last one is used next.
     free: Vec<u32>,
 }
@@ -22,53 +25,35 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// Returns the slot that the next [`Self::insert`] will use.
-    pub(super) fn vacant(&self) -> usize {
-        self.free.last().map_or(self.entries.len(), |&slot| slot as usize)
+    /// Returns an unused slot, for [`Self::put`] or [`Self::free`].
+    pub(super) fn reserve(&mut self) -> u32 {
+        self.free.pop().unwrap_or_else(|| {
+            self.entries.push(None);
+            self.entries.len() as u32 - 1
+        })
     }
 
-    pub(super) fn insert(&mut self, entry: T) {
-        match self.free.pop() {
-            Some(slot) => self.entries[slot as usize] = Some(entry),
-            None => self.entries.push(Some(entry)),
-        }
+    /// Takes a slot's entry if it is the wanted one. The slot stays reserved.
+    pub(super) fn take_if(&mut self, slot: u32, is_wanted: impl FnOnce(&T) -> bool) -> Option<Box<T>> {
+        self.entries.get_mut(slot as usize)?.take_if(|entry| is_wanted(entry))
     }
 
-    pub(super) fn remove(&mut self, slot: usize) -> T {
-        let entry = self.entries[slot].take().expect("the slot to remove is occupied");
-        self.free.push(slot as u32);
-        entry
+    pub(super) fn put(&mut self, slot: u32, entry: Box<T>) {
+        assert!(self.entries[slot as usize].replace(entry).is_none(), "a reserved slot is empty");
     }
 
-    pub(super) fn get_mut(&mut self, slot: usize) -> Option<&mut T> {
-        self.entries.get_mut(slot)?.as_mut()
+    pub(super) fn free(&mut self, slot: u32) {
+        self.free.push(slot);
     }
 
+    /// Returns the number of slots that are occupied or reserved.
     pub(super) fn len(&self) -> usize {
         self.entries.len() - self.free.len()
     }
 
     /// Iterates over the entries in slot order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
-        self.entries.iter().enumerate().filter_map(|(slot, entry)| Some((slot, entry.as_ref()?)))
-    }
-
-    /// Iterates over the entries in slot order.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (usize, &mut T)> {
-        self.entries.iter_mut().enumerate().filter_map(|(slot, entry)| Some((slot, entry.as_mut()?)))
-    }
-}
-
-impl<T> Index<usize> for Slots<T> {
-    type Output = T;
-    fn index(&self, slot: usize) -> &T {
-        self.entries[slot].as_ref().expect("the indexed slot is occupied")
-    }
-}
-
-impl<T> IndexMut<usize> for Slots<T> {
-    fn index_mut(&mut self, slot: usize) -> &mut T {
-        self.entries[slot].as_mut().expect("the indexed slot is occupied")
+        self.entries.iter().enumerate().filter_map(|(slot, entry)| Some((slot, entry.as_deref()?)))
     }
 }
 
@@ -77,25 +62,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restored_table_allocates_the_same_slots() {
+    fn restored_slots_are_reused_in_the_same_order() {
         let mut slots = Slots::default();
-        (0..5).for_each(|entry| slots.insert(entry));
-        for slot in [3, 0, 4] {
-            assert_eq!(slots.remove(slot), slot);
+        for entry in 0..4_u32 {
+            let slot = slots.reserve();
+            slots.put(slot, Box::new(entry));
         }
-        let encoded = postcard::to_allocvec(&slots).unwrap();
-        let mut restored: Slots<usize> = postcard::from_bytes(&encoded).unwrap();
-        for table in [&mut slots, &mut restored] {
-            let allocated: Vec<usize> = (0..4)
-                .map(|entry| {
-                    let slot = table.vacant();
-                    table.insert(10 + entry);
-                    assert_eq!(table[slot], 10 + entry);
-                    slot
-                })
-                .collect();
-            assert_eq!(allocated, [4, 0, 3, 5]);
-            assert_eq!((table.len(), table.iter().count()), (6, 6));
+        assert_eq!(slots.take_if(1, |entry| *entry == 2), None);
+        for slot in [2, 0, 3] {
+            assert_eq!(slots.take_if(slot, |_| true), Some(Box::new(slot)));
+            slots.free(slot);
         }
+
+        let mut restored: Slots<u32> = postcard::from_bytes(&postcard::to_allocvec(&slots).unwrap()).unwrap();
+        assert_eq!(restored.len(), 1);
+        assert_eq!([(); 4].map(|()| restored.reserve()), [3, 0, 2, 4]);
     }
 }

@@ -4,6 +4,7 @@
 //! highest version that a majority reported, or of the local clock if that is higher. As soon as a store message has
 //! been sent the write may take effect, so its outcome is `Stored` or `Unknown`, never a failure.
 
+use super::pending::PendingRequest;
 use super::{Coordinator, Phase, RequestKind, Write, admission, queued_values, read};
 use crate::cluster::quorum::Verdict;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Notice, Outcome, PhaseKind, RequestRefusal, Unavailable};
@@ -12,7 +13,7 @@ use crate::io::timers::CoordinatorTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::{NodeId, RequestId};
+use crate::types::id::NodeId;
 use crate::types::keyspace::Versions;
 use crate::types::time::Duration;
 use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summary, Version};
@@ -20,12 +21,11 @@ use crate::types::version::{CausalContext, ClockAhead, Expiry, Hlc, Record, Summ
 impl Coordinator {
     /// Chooses a version above `floor` and the GC floor, or waits for a timestamp lease that covers one or for the end of
     /// the restart hold.
-    pub(super) fn choose_version(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) {
-        if cx.shared.has_faulty_disk() && self.avoid_faulty_disk(cx, request) {
+    pub(super) fn choose_version(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, floor: Version) {
+        if cx.shared.has_faulty_disk() && self.avoid_faulty_disk(cx, pending) {
             return;
         }
-        let pending = self.pending(request).expect("only a request in flight can choose a version");
-        let RequestKind::Write(Write { versions, .. }) = pending.goal else {
+        let RequestKind::Write(Write { versions, .. }) = pending.kind else {
             unreachable!("only writes choose versions")
         };
         let gc_floor = pending.gc_floor(cx);
@@ -34,21 +34,20 @@ impl Coordinator {
             Versions::Clock | Versions::Quorum | Versions::Head => cx.actor(),
             Versions::Home => {
                 let need = pending.need.at_least();
-                let Some(dot_actor) = self.dot_actor(cx, request) else {
+                let Some(dot_actor) = self.dot_actor(cx, pending) else {
                     sometimes!(cx, "coordinator: a write is forwarded so that a replica assigns its dot");
-                    return self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
+                    return self.forward(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
                 };
                 dot_actor
             }
         };
         // A register's version does not depend on the wall clock: a majority has just reported the highest one.
-        if versions != Versions::Quorum && !self.check_clock(cx, request, floor) {
+        if versions != Versions::Quorum && !self.check_clock(cx, pending, floor) {
             return;
         }
         let wall_clock = cx.wall_clock_for_timestamps();
         cx.renew_timestamps(wall_clock);
         let preview = cx.shared.timestamps.preview(wall_clock);
-        let pending = self.pending(request).expect("only a request in flight can choose a version");
         let (earliest, forward_at) = match pending.phase {
             // The clock may have been set back meanwhile.
             Phase::AwaitLease { earliest, forward_at, .. } => (earliest.min(preview), forward_at),
@@ -61,9 +60,12 @@ impl Coordinator {
                 assert!(version > floor, "a new version must be above everything that its writer has seen");
                 let is_direct_successor = version.hlc == floor.hlc.successor() && !floor.is_absent();
                 sometimes!(cx, is_direct_successor, "coordinator: a version directly follows one from a faster clock");
-                let pending = self.pending(request).expect("only a request in flight can choose a version");
-                cx.trace_request(|| CoordinatorNotice::Chosen { request, key: pending.key.clone(), version });
-                if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.goal {
+                cx.trace_request(|| CoordinatorNotice::Chosen {
+                    request: pending.request,
+                    key: pending.key.clone(),
+                    version,
+                });
+                if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.kind {
                     write.future_bound =
                         Some(Hlc::of_wall_clock(wall_clock).later_by(cx.shared.config.clock_drift_max));
                     if (write.has_queried || floor.hlc == gc_floor) && is_direct_successor {
@@ -73,25 +75,25 @@ impl Coordinator {
                     }
                 }
                 match versions {
-                    Versions::Home => self.assign_dot(cx, request, version),
-                    Versions::Clock | Versions::Quorum | Versions::Head => self.store_chosen(cx, request, version),
+                    Versions::Home => self.assign_dot(cx, pending, version),
+                    Versions::Clock | Versions::Quorum | Versions::Head => self.store_chosen(cx, pending, version),
                 }
             }
             None => {
                 sometimes!(cx, "coordinator: a write waits for a timestamp lease");
-                self.await_timestamp(request, Phase::AwaitLease { floor, earliest, forward_at });
+                self.await_timestamp(pending, Phase::AwaitLease { floor, earliest, forward_at });
             }
         }
     }
 
     /// Returns whether the local wall clock may timestamp a new write now. If not, the write has been queued, forwarded
     /// or failed, with nothing stored.
-    fn check_clock(&mut self, cx: &mut Context<'_>, request: RequestId, floor: Version) -> bool {
-        let deadline = self.pending(request).expect("only a request in flight can get a timestamp").deadline;
+    fn check_clock(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, floor: Version) -> bool {
+        let deadline = pending.deadline;
         let at = match (cx.wall_clock_trust(), cx.shared.timestamps.held_until(cx.instant())) {
             (Trust::Untrusted(ahead_micros), _) => {
                 sometimes!(cx, "coordinator: a write is rejected because the local wall clock is untrusted");
-                self.fail(cx, request, Unavailable::ClockDoubted { ahead_micros });
+                self.fail(cx, pending, Unavailable::ClockDoubted { ahead_micros });
                 return false;
             }
             (Trust::AwaitingPeers { until }, _) => {
@@ -100,7 +102,7 @@ impl Coordinator {
             }
             (Trust::Trusted, Some(at)) if at >= deadline => {
                 sometimes!(cx, "coordinator: the restart hold outlasts a write's deadline");
-                self.forward(cx, request, Unavailable::Starting);
+                self.forward(cx, pending, Unavailable::Starting);
                 return false;
             }
             (Trust::Trusted, Some(at)) => {
@@ -110,22 +112,26 @@ impl Coordinator {
             (Trust::Trusted, None) => return true,
         };
         cx.shared.timers.set(CoordinatorTimer::Wall, at);
-        self.await_timestamp(request, Phase::AwaitTimestamp { floor });
+        self.await_timestamp(pending, Phase::AwaitTimestamp { floor });
         false
     }
 
     /// Continues a write after querying a key that has, or is claimed to have, a future version. The write supersedes
     /// the highest known version.
-    pub(super) fn supersede_future_version(&mut self, cx: &mut Context<'_>, request: RequestId, reported: Version) {
-        let key = self.pending(request).expect("only a request in flight can write").key.clone();
+    pub(super) fn supersede_future_version(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        reported: Version,
+    ) {
+        let key = pending.key.clone();
         let highest = self.future_versions.get(&key).map_or(reported, |recorded| recorded.max(reported));
         let bound = Hlc::of_wall_clock(cx.now.wall).later_by(cx.shared.config.clock_drift_max);
         if highest.hlc <= bound {
             self.future_versions.forget(&key);
         }
-        let pending = self.pending(request).expect("checked above");
         let gc_floor = pending.gc_floor(cx);
-        let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes supersede a version") };
+        let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes supersede a version") };
         let claimed = write.presented.unwrap_or(write.seen.newest());
         if claimed.hlc > bound.max(gc_floor) && claimed > highest {
             sometimes!(cx, "coordinator: a client presents a future version that the quorum does not have");
@@ -133,21 +139,26 @@ impl Coordinator {
             cx.notice(Notice::ClockRefused { peer: cx.shared.me, by_micros });
             let presented = write.presented;
             let refusal = Outcome::Refused(RequestRefusal::VersionAhead { by_micros });
-            self.answer(cx, request, admission::rejection(refusal, presented));
-            return self.finish(cx, request);
+            self.answer(cx, pending, admission::rejection(refusal, presented));
+            return self.finish(cx, pending);
         }
         if let Some(version) = write.presented {
             write.timestamp_rule = TimestampRule::Existing;
-            return self.store_chosen(cx, request, version);
+            return self.store_chosen(cx, pending, version);
         }
         write.has_queried = true;
         let floor = highest.max(write.seen.newest());
-        self.choose_version(cx, request, floor);
+        self.choose_version(cx, pending, floor);
     }
 
     /// Records a future version that a replica holds, if the key's versions are ordered by clocks.
-    pub(super) fn record_future_version(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        let key = self.pending(request).expect("only a request in flight can receive a response").key.clone();
+    pub(super) fn record_future_version(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        version: Version,
+    ) {
+        let key = pending.key.clone();
         let location = cx.shared.cluster.locate(&key);
         if location.is_some_and(|location| location.keyspace.rules().versions == Versions::Clock) {
             sometimes!(cx, "coordinator: a replica holds a future version");
@@ -155,59 +166,66 @@ impl Coordinator {
         }
     }
 
-    fn await_timestamp(&mut self, request: RequestId, phase: Phase) {
-        self.pending(request).expect("only a request in flight can wait").phase = phase;
-        self.awaiting_timestamp.push(request);
+    fn await_timestamp(&mut self, pending: &mut PendingRequest, phase: Phase) {
+        pending.phase = phase;
+        self.awaiting_timestamp.push(pending.request);
     }
 
     /// Retries the writes that wait for a timestamp, after a lease write has completed or the clock's state has
     /// changed. If the lease write failed, they are forwarded.
     pub(crate) fn retry_waiting_writes(&mut self, cx: &mut Context<'_>, durable: bool) {
-        let waiting = core::mem::take(&mut self.awaiting_timestamp);
-        for request in waiting {
-            let pending = self.pending(request).expect("a finished request is removed from the wait list");
-            let (Phase::AwaitTimestamp { floor } | Phase::AwaitLease { floor, .. }) = pending.phase else {
-                unreachable!("a request in the wait list is waiting for a timestamp")
-            };
-            if durable {
-                sometimes!(cx, "coordinator: a write resumes after waiting for a timestamp");
-                self.choose_version(cx, request, floor);
-            } else {
-                let need = pending.need.at_least();
-                self.forward(cx, request, Unavailable::TooManyRefusals { have: 0, need });
-            }
+        for request in core::mem::take(&mut self.awaiting_timestamp) {
+            self.with_request(request, |this, pending| this.retry_waiting_write(cx, pending, durable))
+                .expect("a finished request is removed from the wait list");
+        }
+    }
+
+    fn retry_waiting_write(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, durable: bool) {
+        let (Phase::AwaitTimestamp { floor } | Phase::AwaitLease { floor, .. }) = pending.phase else {
+            unreachable!("a request in the wait list is waiting for a timestamp")
+        };
+        if durable {
+            sometimes!(cx, "coordinator: a write resumes after waiting for a timestamp");
+            self.choose_version(cx, pending, floor);
+        } else {
+            let need = pending.need.at_least();
+            self.forward(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
         }
     }
 
     /// Starts the store phase of a write whose version has been chosen.
-    pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, request: RequestId, version: Version) {
-        self.write_order.release(request, Version::ABSENT);
-        let pending = self.pending(request).expect("only a request in flight can store");
-        let RequestKind::Write(write) = &pending.goal else { unreachable!("only writes choose versions") };
+    pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
+        self.write_order.release(pending.request, Version::ABSENT);
+        let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes choose versions") };
         if write.versions == Versions::Home {
-            return self.begin_retry_lookup(cx, request, version);
+            return self.begin_retry_lookup(cx, pending, version);
         }
-        let (content, lifetime) = (write.content.clone(), write.lifetime);
+        let content = write.content.clone();
+        let lifetime = write.lifetime;
         let expiry =
             Self::expiry_time(cx, lifetime).map(|expires_at| Expiry { said: version.hlc, ends: Some(expires_at) });
         let record = Record::versioned(version, content).with_expiry(expiry);
         if record.is_deleted() {
             sometimes!(cx, "coordinator: a tombstone is stored");
         }
-        let pending = self.pending(request).expect("checked above");
-        if let Some(id) = pending.id.clone() {
-            self.operations.set_version(&id, version);
+        if let Some(id) = &pending.id {
+            self.operations.set_version(id, version);
         }
-        self.store_or_verify(cx, request, record, false);
+        self.store_or_verify(cx, pending, record, false);
     }
 
-    pub(super) fn on_store_ack(&mut self, cx: &mut Context<'_>, request: RequestId, from: NodeId, stored: Summary) {
-        queued_values::on_value_received(cx, from, request);
+    pub(super) fn on_store_ack(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        from: NodeId,
+        stored: &Summary,
+    ) {
+        queued_values::on_value_received(cx, from, pending.request);
 
-        let pending = self.pending(request).expect("checked by the caller");
         let (tally, record) = match &mut pending.phase {
             Phase::Store { tally, record, .. } => (tally, record),
-            Phase::AwaitLateAcks { .. } => return self.on_late_response(cx, request, from, Some(&stored)),
+            Phase::AwaitLateAcks { .. } => return self.on_late_response(cx, pending, from, Some(stored)),
             _ => return,
         };
         let sent = record.summary();
@@ -216,48 +234,51 @@ impl Coordinator {
             return;
         }
         let newest = stored.newest();
-        if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.goal
-            && stored != sent
+        if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.kind
+            && *stored != sent
             && write.future_bound < Some(newest.hlc)
         {
             // Readers would see the future version, so this write would not be the key's current value.
             sometimes!(cx, "coordinator: a write is hidden by a future version");
             write.superseded = Some(ClockAhead { by_micros: newest.hlc.ahead_of(cx.now.wall).as_micros() });
-            self.record_future_version(cx, request, newest);
-            return self.on_refused(cx, request, from);
+            self.record_future_version(cx, pending, newest);
+            return self.on_refused(cx, pending, from);
         }
-        sometimes!(cx, stored != sent, "coordinator: a replica with a newer record acks a write");
+        sometimes!(cx, *stored != sent, "coordinator: a replica with a newer record acks a write");
         if tally.ack(from) == Verdict::Reached {
-            self.on_store_quorum(cx, request);
+            self.on_store_quorum(cx, pending);
         }
     }
 
     /// Answers a request whose store phase has reached its quorum.
-    pub(super) fn on_store_quorum(&mut self, cx: &mut Context<'_>, request: RequestId) {
-        let pending = self.pending(request).expect("only a request in flight can finish storing");
+    pub(super) fn on_store_quorum(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let Phase::Store { tally, record, write_back } = &pending.phase else {
             unreachable!("the request is in its store phase")
         };
-        let (sent, acks, hints) = (record.summary(), tally.acks(), tally.hints());
+        let sent = record.summary();
+        let acks = tally.acks();
+        let hints = tally.hints();
         let (kind, response) = if *write_back {
             sometimes!(cx, "coordinator: a write-back completes");
-            let (record, hints) = (record.clone(), hints.max(pending.hints));
+            let record = record.clone();
+            let hints = hints.max(pending.hints);
             (
                 PhaseKind::WriteBack,
-                read::read_response(cx, Some(&record), pending.goal.is_newest_only(), (tally, hints)),
+                read::read_response(cx, Some(&record), pending.kind.is_newest_only(), (tally, hints)),
             )
         } else {
-            let (version, seen) = pending.goal.stored_version(sent.clone());
-            let (context, superseded) = (CausalContext::of(seen), pending.goal.superseded());
+            let (version, seen) = pending.kind.stored_version(sent.clone());
+            let context = CausalContext::of(seen);
+            let superseded = pending.kind.superseded();
             let response = ClientResponse::of(Outcome::Stored, version);
             (PhaseKind::Store, ClientResponse { context, acks, hints, superseded, ..response })
         };
         cx.shared.restart.on_write();
-        Self::emit_phase_done(cx, pending, tally, kind, sent.clone());
-        self.answer(cx, request, response);
+        Self::emit_phase_done(cx, pending, tally, kind, &sent);
+        self.answer(cx, pending, response);
         match kind {
-            PhaseKind::Store => self.await_late_acks(cx, request, sent),
-            PhaseKind::Query | PhaseKind::WriteBack => self.finish(cx, request),
+            PhaseKind::Store => self.await_late_acks(cx, pending, sent),
+            PhaseKind::Query | PhaseKind::WriteBack => self.finish(cx, pending),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Most writes get their version on arrival. One that is forwarded, or queries the replicas first, gets it later, and the
 //! next write of a pipeline could overtake it. That write therefore waits until the earlier one has a version or an answer.
 
+use super::pending::PendingRequest;
 use super::{Caller, Coordinator, Phase, RequestKind};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -31,7 +32,14 @@ impl WriteOrder {
     }
 
     /// Lets the next write begin. `remote` is the version that a delegate has stored, or else `Version::ABSENT`.
+    #[inline]
     pub(super) fn release(&mut self, request: RequestId, remote: Version) {
+        if !self.pipelines.is_empty() {
+            self.remove(request, remote);
+        }
+    }
+
+    fn remove(&mut self, request: RequestId, remote: Version) {
         let Some(pipeline) = self.pipelines.remove(&request) else { return };
         let queue = self.queues.get_mut(&pipeline).expect("a write is in the queue of its pipeline");
         let position = queue.iter().position(|queued| *queued == request).expect("the write is in this queue");
@@ -47,23 +55,22 @@ impl WriteOrder {
 
 impl Coordinator {
     /// Begins a new write, unless it must wait for an earlier one.
-    pub(super) fn begin_write_in_order(&mut self, cx: &mut Context<'_>, request: RequestId, caller: Caller) {
-        let Caller::Client(call) = caller else { return self.begin_write(cx, request) };
+    pub(super) fn begin_write_in_order(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        let [Caller::Client(call)] = pending.callers[..] else { return self.begin_write(cx, pending) };
         if !self.write_order.queues.is_empty() {
-            let pipeline = (call.connection, self.in_flight[request.slot as usize].key.clone());
+            let pipeline = (call.connection, pending.key.clone());
             if self.write_order.queues.contains_key(&pipeline) {
                 sometimes!(cx, "coordinator: a write waits for the version of an earlier one");
-                return self.write_order.push(pipeline, request);
+                return self.write_order.push(pipeline, pending.request);
             }
         }
 
-        self.begin_write(cx, request);
-        if let Some(pending) = self.pending(request)
-            && !matches!(pending.phase, Phase::Store { .. })
-            && matches!(&pending.goal, RequestKind::Write(write) if write.versions == Versions::Clock)
+        self.begin_write(cx, pending);
+        if !matches!(pending.phase, Phase::Store { .. } | Phase::Finished)
+            && matches!(&pending.kind, RequestKind::Write(write) if write.versions == Versions::Clock)
         {
             let pipeline = (call.connection, pending.key.clone());
-            self.write_order.push(pipeline, request);
+            self.write_order.push(pipeline, pending.request);
         }
     }
 
@@ -75,12 +82,13 @@ impl Coordinator {
     pub(crate) fn begin_ready_writes(&mut self, cx: &mut Context<'_>) {
         while let Some((request, earlier)) = self.write_order.ready.pop_front() {
             // The write may have timed out in the same input.
-            let Some(pending) = self.pending(request) else { continue };
-            let RequestKind::Write(write) = &mut pending.goal else { unreachable!("only writes are ordered") };
+            self.with_request(request, |this, pending| {
+                let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only writes are ordered") };
 
-            write.seen.join(&earlier.into());
-            write.has_future_context |= write.future_bound < Some(earlier.hlc);
-            self.begin_write(cx, request);
+                write.seen.join(&earlier.into());
+                write.has_future_context |= write.future_bound < Some(earlier.hlc);
+                this.begin_write(cx, pending);
+            });
         }
     }
 }

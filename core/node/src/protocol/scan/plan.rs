@@ -4,8 +4,7 @@ use crate::cluster::quorum::Tally;
 use crate::cluster::{ClusterState, Scaling};
 use crate::io::effect::RequestRefusal;
 use crate::io::scan::{ScanCursor, ScanQuery};
-use crate::types::id::PartitionRef;
-use crate::types::id::{GroupId, NodeId, PartitionId};
+use crate::types::id::{GroupId, NodeId, PartitionId, PartitionRef};
 use crate::types::keyspace::{Consistency, Keyspace, Levels, Need};
 use alloc::vec::Vec;
 
@@ -113,5 +112,5 @@ pub(super) fn tallies(
         needs.push((Need::Homes(1), Scaling::Fixed));
     }
     let tally = |need| cluster.scaled_tally(PartitionRef::new(group, partition), need, coordinator, true);
-    needs.into_iter().map(|need| tally(need).ok_or(RequestRefusal::NoLocalCopies)).collect()
+    needs.into_iter().map(|need| tally(need).ok_or(RequestRefusal::NoLocalReplicas)).collect()
 }

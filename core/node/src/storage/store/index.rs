@@ -53,6 +53,39 @@ pub(super) struct IndexHeader {
     pub(super) progress: Progress,
 }
 
+/// A write's change to a complete index: the key's hash entry and its Merkle leaf. It stands for two rows, which a tree
+/// can encode without allocating them.
+#[derive(Clone, Debug)]
+pub struct HashUpdate {
+    pub(super) partition: PartitionRef,
+    pub(super) key: Bytes,
+    pub(super) leaf: usize,
+    pub(super) entry_hash: u64,
+    /// The XOR of the old and the new entry hash.
+    pub(super) delta: u64,
+    /// The leaf's new hash, which the index cache fills in.
+    pub(super) leaf_hash: u64,
+}
+
+impl HashUpdate {
+    /// Passes the encoded key and the value of both rows to `sink`. `name` is a reusable buffer.
+    #[inline]
+    pub fn encode(&self, name: &mut alloc::vec::Vec<u8>, mut sink: impl FnMut(&[u8], Option<&[u8]>)) {
+        const TAG: usize = RowRange::ENCODED_BYTES;
+        let mut prefix = [self.leaf as u8; TAG + 2];
+        prefix[..TAG].copy_from_slice(&index_range(self.partition).encode());
+
+        prefix[TAG] = LEAF;
+        sink(&prefix, (self.leaf_hash != 0).then_some(&self.leaf_hash.to_be_bytes()));
+
+        prefix[TAG] = HASH_ENTRY;
+        name.clear();
+        name.extend_from_slice(&prefix);
+        name.extend_from_slice(&self.key);
+        sink(name, Some(&self.entry_hash.to_be_bytes()));
+    }
+}
+
 /// The durable cursor of a backfill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Progress {

@@ -4,12 +4,11 @@
 //! the index only if the backfill has passed its key; otherwise the backfill will find it. Each row thus counts once.
 
 use super::index::{
-    HEADER_KEY, IndexHeader, Progress, decode_number, encode_number, encode_total, hash_entry_row, header_row,
-    index_range, leaf_row, tombstone_count_row, tombstone_entry_row,
+    HEADER_KEY, HashUpdate, IndexHeader, Progress, decode_number, encode_number, encode_total, hash_entry_row,
+    header_row, index_range, leaf_row, tombstone_count_row, tombstone_entry_row,
 };
 use super::tree::Piece;
-use crate::io::storage_op::Backfill;
-use crate::io::storage_op::{SCAN_BYTES_MAX, StoreError};
+use crate::io::storage_op::{Backfill, SCAN_BYTES_MAX, StoreError};
 use crate::types::id::PartitionRef;
 use crate::types::key_hash::KeyHash;
 use crate::types::row::{Row, RowRange, RowValue};
@@ -35,11 +34,13 @@ pub(super) struct IndexedState {
 }
 
 impl IndexedState {
+    #[inline]
     pub(super) fn of(record: Option<&Record>) -> Self {
         let Some(record) = record else { return Self::default() };
         Self { has_value: !record.is_deleted(), expires_at: record.earliest_expiry(), summary: Some(record.summary()) }
     }
 
+    #[inline]
     pub(super) fn deleted_at(&self) -> Option<Hlc> {
         self.summary.as_ref().filter(|_| !self.has_value).map(|summary| summary.newest().hlc)
     }
@@ -50,6 +51,23 @@ impl IndexedState {
 pub(super) struct DataChange {
     pub(super) row: Row,
     pub(super) states: [IndexedState; 2],
+    /// Whether a [`HashUpdate`] already covers its hashes.
+    pub(super) is_hashed: bool,
+}
+
+/// Returns the update of a complete index for a merge.
+pub(super) fn hash_update(seed: u64, row: &Row, old: Option<&Summary>, new: &Summary) -> HashUpdate {
+    let hash = KeyHash::of(seed, &row.key);
+    let entry_hash = hash.entry_hash(new);
+    let delta = entry_hash ^ old.map_or(0, |old| hash.entry_hash(old));
+    HashUpdate {
+        partition: row.range.partition_ref(),
+        key: row.key.clone(),
+        leaf: hash.leaf(),
+        entry_hash,
+        delta,
+        leaf_hash: 0,
+    }
 }
 
 /// Updates the index for one or more changes in one partition.
@@ -102,6 +120,7 @@ fn index_chunk(rows: &mut impl RowAccess, step: Backfill, after: Option<&Bytes>)
     let chunk = rows.scan(range, after, bytes_max.min(SCAN_BYTES_MAX))?;
     let added = |(key, value): (Bytes, RowValue)| DataChange {
         row: range.row(key),
+        is_hashed: false,
         states: [IndexedState::default(), IndexedState::of(value.record())],
     };
     update(rows, partition, seed, chunk.rows.into_iter().map(added).collect::<Vec<_>>().iter())?;
@@ -116,7 +135,10 @@ fn update<'a>(
     changed: impl Iterator<Item = &'a DataChange> + Clone,
 ) -> Result<(), StoreError> {
     if let Some(seed) = seed {
-        let mut deltas = changed.clone().filter_map(|change| set_hash_entry(rows, partition, seed, change));
+        let mut deltas = changed
+            .clone()
+            .filter(|change| !change.is_hashed)
+            .filter_map(|change| set_hash_entry(rows, partition, seed, change));
         // The first is kept apart, so that a single write allocates nothing here.
         let (first, mut more) = (deltas.next(), deltas.collect::<Vec<_>>());
         more.sort_unstable();
@@ -136,7 +158,7 @@ fn set_hash_entry(
     rows: &mut impl RowAccess,
     partition: PartitionRef,
     seed: u64,
-    DataChange { row: Row { key, .. }, states }: &DataChange,
+    DataChange { row: Row { key, .. }, states, .. }: &DataChange,
 ) -> Option<(usize, u64)> {
     let hash = KeyHash::of(seed, key);
     let [old, new] = states.each_ref().map(|state| state.summary.as_ref().map(|summary| hash.entry_hash(summary)));
@@ -150,7 +172,7 @@ fn set_hash_entry(
 fn set_tombstone_entry(
     rows: &mut impl RowAccess,
     partition: PartitionRef,
-    DataChange { row: Row { key, .. }, states }: &DataChange,
+    DataChange { row: Row { key, .. }, states, .. }: &DataChange,
 ) -> i64 {
     let [old, new] = states.each_ref().map(IndexedState::deleted_at);
     if old != new {

@@ -40,8 +40,11 @@ mod replay_losses;
 mod step;
 mod tree;
 
-pub(crate) use index::{decode_hash_entry, decode_leaf, hash_entry_scan, header_scan, is_index_complete, leaves_scan};
-pub(crate) use index::{decode_tombstone_count, decode_tombstone_entry, tombstone_count_row, tombstone_scan};
+pub use index::HashUpdate;
+pub(crate) use index::{
+    decode_hash_entry, decode_leaf, decode_tombstone_count, decode_tombstone_entry, hash_entry_scan, header_scan,
+    is_index_complete, leaves_scan, tombstone_count_row, tombstone_scan,
+};
 pub use index_check::{IndexStatus, check_index};
 pub use map::MapTree;
 pub(crate) use step::{decode_expiry_entry, decode_expiry_time};
@@ -316,8 +319,9 @@ impl<T: Tree> Store<T> {
             sometimes!(self.reached, "store: a batch has no records");
             return Ok(());
         }
-        let (mut changes, mut before) = (Changes::with_seed(self.log.salt()), self.applied);
-        changes.reserve(count);
+        let operations = self.waiting.range(..count).map(|operation| &operation.steps);
+        let mut changes = Changes::for_operations(self.log.salt(), operations);
+        let mut before = self.applied;
         completed.reserve(count);
         for _ in 0..count {
             let &PendingOperation { token, ref steps, position } = &self.waiting[0];
@@ -342,7 +346,9 @@ impl<T: Tree> Store<T> {
         sometimes!(self.reached, !self.waiting.is_empty(), "store: more operations wait behind the committed batch");
         self.reached.join(changes.take_reached());
         if before > self.applied {
-            self.tree.apply(changes.take(before)).map_err(|_| Stopped)?;
+            self.tree
+                .apply_with_hashes(changes.take(before), changes.hash_updates.as_deref_mut().unwrap_or_default())
+                .map_err(|_| Stopped)?;
             self.applied = before;
         }
         Ok(())
@@ -480,13 +486,17 @@ pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
         Ok(applied) => applied,
         Err(error) => return StoreOutcome::Failed { error },
     };
-    let StoreOp::Apply { steps } = op else { return read(tree, &op, applied) };
-    let mut changes = Changes::default();
+    let StoreOp::Apply { steps } = &op else { return read(tree, &op, applied) };
     let at = applied.next();
-    if let Err(error) = step::write_off(tree, &mut changes, &steps, [applied, at]) {
+    if let Some(done) = step::overwrite_value(tree, steps, at) {
+        return StoreOutcome::Applied { done: NonEmpty::one(done), at };
+    }
+
+    let mut changes = Changes::default();
+    if let Err(error) = step::write_off(tree, &mut changes, steps, [applied, at]) {
         return StoreOutcome::Failed { error };
     }
-    let outcome = match step::apply(tree, &mut changes, &steps) {
+    let outcome = match step::apply(tree, &mut changes, steps) {
         Ok(done) => StoreOutcome::Applied { done, at },
         Err(error) => StoreOutcome::Failed { error },
     };

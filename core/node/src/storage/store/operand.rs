@@ -26,8 +26,8 @@
 
 use crate::io::storage_op::{Fact, Step};
 use crate::storage::wal::Log;
-use crate::types::id::LogPosition;
-use crate::types::id::PartitionRef;
+use crate::storage::wal::payload::Payload;
+use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Label, Row, RowKind, RowRange};
 use crate::types::version::{CausalContext, Expiry, Hlc, Put, Record, VersionedValue};
@@ -46,40 +46,21 @@ const MINT_ALONE: u8 = 7;
 const EXPIRE: u8 = 8;
 const SETTLE: u8 = 9;
 const WRITE_OFF: u8 = 10;
-/// Upper bound on the size of a step apart from keys and values: tag, range, lengths and record header.
-const HEAD_BYTES: usize = 48;
-/// A longer value is shared with the log. Copying a shorter one costs less than another chunk.
-const COPIED_BYTES_MAX: usize = 256;
 
 /// Appends an operation to the log.
 ///
 /// # Panics
 /// Panics if the steps span two partitions, or if a step does not match the kind of its row.
 pub(super) fn append(log: &mut Log, steps: &NonEmpty<Step>) -> LogPosition {
-    log.append_owned(label(steps).number(), chunks(steps))
+    log.append_with(label(steps).number(), |payload| write(steps, payload))
 }
 
-/// Returns the encoding of an operation in parts.
-fn chunks(steps: &NonEmpty<Step>) -> impl Iterator<Item = Bytes> + use<> {
-    let (mut chunks, mut out) = (Vec::new(), BytesMut::with_capacity(steps.iter().map(estimated_bytes).sum()));
+fn write(steps: &NonEmpty<Step>, payload: &mut Payload) {
     for step in steps.iter() {
-        match encode(step, &mut out) {
-            Some(tail) if tail.len() > COPIED_BYTES_MAX => chunks.extend([out.split().freeze(), tail.into_owned()]),
-            Some(tail) => out.extend_from_slice(&tail),
-            None => {}
+        if let Some(tail) = encode(step, &mut payload.buffer) {
+            payload.put_value(&tail);
         }
     }
-    chunks.into_iter().chain((!out.is_empty()).then(|| out.freeze()))
-}
-
-/// Returns the size of the part of a step that is copied. It is close only for the most common steps.
-fn estimated_bytes(step: &Step) -> usize {
-    let (key_bytes, value_bytes) = match step {
-        Step::Merge { row, record } => (row.key.len(), record.value_bytes()),
-        Step::Put { row, value } => (row.key.len(), value.len()),
-        _ => (0, 0),
-    };
-    HEAD_BYTES + key_bytes + if value_bytes > COPIED_BYTES_MAX { 0 } else { value_bytes }
 }
 
 fn label(steps: &NonEmpty<Step>) -> Label {
@@ -184,8 +165,9 @@ fn encode<'a>(step: &'a Step, out: &mut BytesMut) -> Option<Cow<'a, Bytes>> {
 }
 
 fn put_step_header(out: &mut BytesMut, kind: u8, row: &Row) {
-    out.extend_from_slice(&[kind]);
-    out.extend_from_slice(&row.range.encode());
+    let mut header = [kind; 1 + RowRange::ENCODED_BYTES];
+    header[1..].copy_from_slice(&row.range.encode());
+    out.extend_from_slice(&header);
     put_key(out, &row.key);
 }
 
@@ -321,7 +303,9 @@ mod tests {
         ]
     }
     fn bytes_of(steps: &NonEmpty<Step>) -> Bytes {
-        chunks(steps).collect::<Vec<_>>().concat().into()
+        let mut payload = Payload::default();
+        write(steps, &mut payload);
+        payload.into_bytes()
     }
 
     #[test]

@@ -11,17 +11,16 @@
 //! assume that an operation succeeded, works around unreadable rows: see [`apply_readable`].
 
 use super::buffer::WriteBuffer;
-use super::index::header_row;
+use super::index::{HashUpdate, header_row};
 use super::index_update::{self, DataChange, IndexedState, RowAccess};
 use super::tree::{MetadataPage, Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError};
 use crate::types::chain_update::{ChainCheckpoint, STUB_BYTES_MAX, STUBS, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
-use crate::types::id::PartitionRef;
-use crate::types::id::{Key, LogPosition};
+use crate::types::id::{Key, LogPosition, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
-use crate::types::version::{Hlc, Put, Record, RecordMetadata, Siblings, Summary};
+use crate::types::version::{Content, Hlc, Put, Record, RecordMetadata, Siblings, Summary, VersionedValue};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -34,6 +33,8 @@ pub(super) struct Changes {
     key_count_delta: i64,
     /// The changes of data rows that their index does not have yet. Empty between operations.
     unindexed: Vec<DataChange>,
+    /// The changes of complete indexes that are not in `rows`. Set only by [`Self::for_operations`].
+    pub(super) hash_updates: Option<Vec<HashUpdate>>,
     /// The records that could not be read. Set only within [`apply_readable`].
     unreadable: Option<Vec<Row>>,
     reached: Reached,
@@ -65,9 +66,23 @@ impl Changes {
         Self { rows: WriteBuffer::with_seed(seed), ..Self::default() }
     }
 
-    /// Makes room for this many writes of a key, each of which changes its data row and two index rows.
-    pub(super) fn reserve(&mut self, writes: usize) {
-        self.rows.reserve(3 * writes);
+    /// Like [`Self::with_seed`], for a batch of known operations that will go to [`Tree::apply_with_hashes`].
+    pub(super) fn for_operations<'a>(
+        seed: u64,
+        mut operations: impl ExactSizeIterator<Item = &'a NonEmpty<Step>>,
+    ) -> Self {
+        let mut changes = Self::with_seed(seed);
+        let count = operations.len();
+
+        // A single merge is never rolled back, and neither reads the hashes of a complete index nor changes its header.
+        if operations.all(|steps| steps.more.is_empty() && matches!(steps.first, Step::Merge { .. })) {
+            changes.hash_updates = Some(Vec::with_capacity(count));
+            changes.rows.reserve(count);
+        } else {
+            // A write of a key changes its data row and two index rows.
+            changes.rows.reserve(3 * count);
+        }
+        changes
     }
 
     /// Returns the number of changed rows.
@@ -101,11 +116,29 @@ impl Changes {
                 let value = || Some(RowValue::Bytes(Bytes::new()));
                 after.expires_at.map(index_row).into_iter().for_each(|row| self.insert(row, value()));
             }
-            if tree.indexes_hashes() || before.deleted_at() != after.deleted_at() {
-                self.unindexed.push(DataChange { row: row.clone(), states: [before, after] });
+            let is_hashed = self.add_hash_update(tree, &row, &before, &after);
+            if tree.indexes_hashes() && !is_hashed || before.deleted_at() != after.deleted_at() {
+                self.unindexed.push(DataChange { row: row.clone(), states: [before, after], is_hashed });
             }
         }
         self.insert(row, record.map(RowValue::Record));
+    }
+
+    /// Returns false if the hashes must be written as rows instead.
+    fn add_hash_update<T: Tree + ?Sized>(
+        &mut self,
+        tree: &T,
+        row: &Row,
+        before: &IndexedState,
+        after: &IndexedState,
+    ) -> bool {
+        let (Some(updates), Some(new)) = (&mut self.hash_updates, &after.summary) else { return false };
+        let Some(seed) = tree.complete_index_seed(row.range.partition_ref()) else { return false };
+
+        if before.summary != after.summary {
+            updates.push(index_update::hash_update(seed, row, before.summary.as_ref(), new));
+        }
+        true
     }
 
     /// Discards the index of a range's partition. A backfill builds it again.
@@ -176,6 +209,21 @@ impl Changes {
             after = until;
         }
     }
+}
+
+/// Applies the most common operation directly to a tree that can: a newer value replaces a value, both without an expiry.
+/// Without Merkle hashes, that changes no other row and no count. Returns `None` if nothing was done.
+pub(super) fn overwrite_value<T: Tree>(tree: &mut T, steps: &NonEmpty<Step>, at: LogPosition) -> Option<StepOutcome> {
+    let Step::Merge { row, record } = &steps.first else { return None };
+    let &Record::Stamped(VersionedValue { version, content: Content::Value(_), expiry: None }) = record else {
+        return None;
+    };
+    if !steps.more.is_empty() || tree.indexes_hashes() {
+        return None;
+    }
+
+    let old = tree.overwrite_value(row, version, record, at)?;
+    Some(StepOutcome::Merged { old: Summary::of(old), new: Summary::of(version) })
 }
 
 /// Applies the steps of one operation atomically.
@@ -554,6 +602,16 @@ fn merge<T: Tree + ?Sized>(
     let old = stored.as_ref().map_or(Summary::ABSENT, Record::summary);
     let before = IndexedState::of(stored.as_ref());
 
+    // A newer single version needs nothing of the stored one.
+    if let (Some(Record::Stamped(older)), Record::Stamped(newer)) = (&stored, &incoming)
+        && older.version < newer.version
+    {
+        sometimes!(changes.reached, incoming.is_deleted(), "store: a deletion replaces a value");
+        let new = incoming.summary();
+        changes.replace(tree, row, before, Some(incoming));
+        return Ok(StepOutcome::Merged { old, new });
+    }
+
     if let Some(metadata) = stored.as_ref().filter(|stored| stored.has_empty_value()) {
         let merged = metadata.clone().join(incoming.clone());
         let is_changed = merged != *metadata;
@@ -573,7 +631,6 @@ fn merge<T: Tree + ?Sized>(
     let new = merged.summary();
     // The tombstone of an expired value has the value's summary.
     if new != old || merged.value_versions().count() < value_count {
-        sometimes!(changes.reached, merged.is_deleted() && !old.is_absent(), "store: a deletion replaces a value");
         changes.replace(tree, row, before, Some(merged));
     } else {
         sometimes!(changes.reached, "store: a merge changes nothing");

@@ -1,8 +1,10 @@
 //! The interface between a store and the sorted tree that its log is applied to.
 
+use super::index::HashUpdate;
 use crate::io::storage_op::{LostRows, StoreError, WrittenOff};
-use crate::types::id::LogPosition;
+use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::row::{Row, RowRange, RowValue};
+use crate::types::version::{Record, Version};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -46,6 +48,36 @@ pub trait Tree {
     /// # Errors
     /// On any error the store stops, and the node must recover from its disk.
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError>;
+
+    /// Like [`Tree::apply`], with further index rows. Of two updates of a row, the later one counts.
+    ///
+    /// # Errors
+    /// As for [`Tree::apply`].
+    fn apply_with_hashes(&mut self, mut batch: TreeBatch, updates: &mut [HashUpdate]) -> Result<(), StoreError> {
+        let mut rows = BTreeMap::new();
+        let mut name = Vec::new();
+        for update in updates {
+            update.encode(&mut name, |name, value| {
+                let row = Row::decode(&Bytes::copy_from_slice(name)).expect("an index row has a valid key");
+                rows.insert(row, value.map(|value| RowValue::Bytes(Bytes::copy_from_slice(value))));
+            });
+        }
+
+        batch.rows.extend(rows);
+        self.apply(batch)
+    }
+
+    /// Returns the seed of a partition's Merkle hashes, if the tree caches its index and that index is complete.
+    fn complete_index_seed(&self, _: PartitionRef) -> Option<u64> {
+        None
+    }
+
+    /// Applies a batch of one record at position `at` in a single look-up, if its row holds one value without an expiry
+    /// and with a version below `below`. Returns that version, or `None` if it has done nothing, which any tree may.
+    fn overwrite_value(&mut self, row: &Row, below: Version, record: &Record, at: LogPosition) -> Option<Version> {
+        let _ = (row, below, record, at);
+        None
+    }
 
     /// Returns the log position that the tree reflects. The data on disk is always a consistent snapshot of all rows at
     /// one such position.

@@ -115,9 +115,7 @@ impl Header {
         out.put_u32_le(self.previous);
         out.put_u32_le(self.index.len() as u32);
         for entry in &self.index {
-            out.put_u32_le(entry.bytes);
-            out.put_u32_le(entry.label);
-            out.put_u32_le(entry.checksum);
+            out.extend_from_slice([entry.bytes, entry.label, entry.checksum].map(u32::to_le_bytes).as_flattened());
         }
         assert_eq!(out.len(), self.payload_offset() as usize);
         let checksum = checksum_of(MAGIC, &out);

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::format::{Entry, Header, batch_bytes};
+use super::payload::Payload;
 use crate::types::coverage::{Reached, sometimes};
 
 use super::{Batch, BatchId, DiskError, Options, Prepare, SegmentId};
@@ -72,9 +73,8 @@ enum NextSegment {
 /// Records waiting for the next batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pending {
-    /// Index entry and number of chunks of each record.
-    entries: VecDeque<(Entry, u32)>,
-    chunks: VecDeque<Bytes>,
+    entries: VecDeque<Entry>,
+    payload: Payload,
     bytes: u64,
 }
 
@@ -149,22 +149,18 @@ impl Log {
     ///
     /// The record must not exceed [`Options::record_bytes_max`], and the log must not have stopped.
     pub fn append(&mut self, label: u32, chunks: &[Bytes]) -> LogPosition {
-        self.append_owned(label, chunks.iter().cloned())
+        self.append_with(label, |payload| chunks.iter().for_each(|chunk| payload.share(chunk)))
     }
 
-    /// Like [`Self::append`]. The first clone of a new buffer would allocate.
-    pub(crate) fn append_owned(&mut self, label: u32, chunks: impl Iterator<Item = Bytes>) -> LogPosition {
+    /// Like [`Self::append`], for a record that is encoded in place.
+    pub(crate) fn append_with(&mut self, label: u32, write: impl FnOnce(&mut Payload)) -> LogPosition {
         assert!(!self.stopped, "cannot append to a stopped log; reopen it first");
-        let (mut count, mut bytes, mut checksum) = (0, 0, 0);
-        for chunk in chunks {
-            (count, bytes, checksum) = (count + 1, bytes + chunk.len() as u64, crc32c::crc32c_append(checksum, &chunk));
-            self.pending.chunks.push_back(chunk);
-        }
+        let (bytes, checksum) = self.pending.payload.append(write);
         assert!(
             bytes <= u64::from(self.options.record_bytes_max),
             "the store must keep records within record_bytes_max"
         );
-        self.pending.entries.push_back((Entry { bytes: bytes as u32, label, checksum }, count));
+        self.pending.entries.push_back(Entry { bytes: bytes as u32, label, checksum });
         self.pending.bytes += bytes;
         self.appended = self.appended.next();
         self.appended
@@ -223,13 +219,7 @@ impl Log {
             }
         };
 
-        let mut chunk_count = 0;
-        let index: Vec<Entry> = (self.pending.entries.drain(..records as usize))
-            .map(|(entry, chunks)| {
-                chunk_count += chunks as usize;
-                entry
-            })
-            .collect();
+        let index: Vec<Entry> = self.pending.entries.drain(..records as usize).collect();
         self.pending.bytes -= payload;
         let id = BatchId(self.batch_next);
         self.batch_next += 1;
@@ -245,9 +235,9 @@ impl Log {
         };
         let (encoded, checksum) = header.encode();
         let padding = bytes - u64::from(header.payload_offset()) - payload;
-        let mut chunks = Vec::with_capacity(chunk_count + 2);
+        let mut chunks = Vec::with_capacity(3);
         chunks.push(encoded);
-        chunks.extend(self.pending.chunks.drain(..chunk_count));
+        self.pending.payload.take(payload as usize, &mut chunks);
         chunks.push(Bytes::from_static(&ZEROS[..padding as usize]));
 
         let last = header.last();
@@ -268,7 +258,7 @@ impl Log {
     /// Returns how many pending records fit in one batch, and their total size in bytes.
     fn next_batch_size(&self) -> (u32, u64) {
         let (mut records, mut payload) = (0, 0);
-        for (entry, _) in &self.pending.entries {
+        for entry in &self.pending.entries {
             let grown = payload + u64::from(entry.bytes);
             let bytes = batch_bytes(records + 1, grown, self.options.block_bytes);
             if records == self.options.batch_records_max || bytes > u64::from(self.options.batch_bytes_max) {

@@ -50,6 +50,7 @@ mod batch;
 mod disk;
 mod format;
 mod log;
+pub(crate) mod payload;
 mod reader;
 mod recovery;
 

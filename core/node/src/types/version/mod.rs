@@ -20,7 +20,7 @@ mod summary;
 pub use expiry::Expiry;
 pub(crate) use hlc::check_drift;
 pub use hlc::{ClockAhead, Hlc, HybridClock};
-pub use record::{Content, Record, RecordMetadata, Values, VersionedValue};
+pub use record::{Content, Record, RecordMetadata, Values, VersionedValue, plain_value_version};
 pub use siblings::{Put, PutResult, Sibling, Siblings};
 pub(crate) use siblings::{put_version, take_version};
 pub use summary::{CausalContext, NotAContext, Summary};

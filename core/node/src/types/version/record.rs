@@ -7,7 +7,7 @@
 //!
 //! Protocols never pick the greater of two records. They compare summaries with `covers`, and join the records.
 
-use super::siblings::{Siblings, VERSION_BYTES, put_version, take_version};
+use super::siblings::{Siblings, VERSION_BYTES, decode_version, encode_version, take_version};
 use super::{Expiry, Hlc, Summary, Version};
 use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
@@ -96,6 +96,7 @@ impl Record {
 
     /// Returns this record with its expiry replaced. Has no effect on a `siblings` record.
     #[must_use]
+    #[inline]
     pub fn with_expiry(self, expiry: Option<Expiry>) -> Self {
         match self {
             Self::Stamped(versioned) => Self::Stamped(VersionedValue { expiry: expiry.map(Box::new), ..versioned }),
@@ -105,6 +106,7 @@ impl Record {
     }
 
     /// Returns the summary of the writes this record has seen.
+    #[inline]
     pub fn summary(&self) -> Summary {
         match self {
             Self::Stamped(VersionedValue { version, expiry, .. }) => Summary::with_expiry(*version, expiry.as_deref()),
@@ -260,6 +262,7 @@ const VERSIONED_HEADER_BYTES: usize = 1 + VERSION_BYTES;
 /// - 5: encoded siblings, at least one of which has an expiry.
 impl Record {
     /// Returns the encoded size in bytes.
+    #[inline]
     pub fn encoded_bytes(&self) -> usize {
         match self {
             Self::Stamped(VersionedValue { content, expiry, .. }) => {
@@ -284,8 +287,10 @@ impl Record {
             out.put_u8(WITH_EXPIRY);
             expiry.encode_into(out);
         }
-        out.extend_from_slice(&[if *content == Content::Tombstone { TOMBSTONE } else { VALUE }]);
-        put_version(out, *version);
+        let mut header =
+            [if matches!(content, Content::Tombstone) { TOMBSTONE } else { VALUE }; VERSIONED_HEADER_BYTES];
+        header[1..].copy_from_slice(&encode_version(*version));
+        out.extend_from_slice(&header);
         match content {
             Content::Value(value) => Some(value),
             Content::Tombstone => None,
@@ -319,7 +324,7 @@ impl Record {
             VALUE => Content::Value(bytes),
             _ => return None,
         };
-        Some(Self::versioned(version, content).with_expiry(expiry))
+        Some(Self::Stamped(VersionedValue { version, content, expiry: expiry.map(Box::new) }))
     }
 
     /// Copies values shorter than `below` bytes into their own buffers, so that a long-lived record does not keep a
@@ -338,6 +343,12 @@ impl Record {
             Self::Siblings(siblings) => siblings.detached().into(),
         }
     }
+}
+
+/// Returns the version in an encoded record that holds a single value without an expiry.
+#[inline]
+pub fn plain_value_version(encoded: &[u8]) -> Option<Version> {
+    decode_version(encoded.strip_prefix(&[VALUE])?.first_chunk()?)
 }
 
 /// A record without its values. These methods are a trait, so that they are not part of the released [`Record`].

@@ -281,6 +281,7 @@ fn sibling_of(version: Version, content: &Content, ends: Option<Hlc>) -> Option<
 /// Encoded size of a version: HLC `u64`, node `u32`, incarnation `u64` and sequence `u64`, all little-endian.
 pub(super) const VERSION_BYTES: usize = 28;
 
+#[inline]
 pub(crate) fn put_version(out: &mut BytesMut, version: Version) {
     out.extend_from_slice(&encode_version(version));
 }
@@ -295,12 +296,18 @@ pub(super) fn encode_version(version: Version) -> [u8; VERSION_BYTES] {
     bytes
 }
 
+#[inline]
+pub(super) fn decode_version(bytes: &[u8; VERSION_BYTES]) -> Option<Version> {
+    let word = |at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("the word is within the version"));
+    let actor = Actor { node: NodeId(word(8) as u32), incarnation: Incarnation(word(12)) };
+    Some(Version { hlc: Hlc::from_ticks(word(0))?, dot: Dot { actor, sequence: word(20) } })
+}
+
+#[inline]
 pub(crate) fn take_version(bytes: &mut Bytes) -> Option<Version> {
-    let hlc = Hlc::from_ticks(bytes.try_get_u64_le().ok()?)?;
-    let node = NodeId(bytes.try_get_u32_le().ok()?);
-    let incarnation = Incarnation(bytes.try_get_u64_le().ok()?);
-    let sequence = bytes.try_get_u64_le().ok()?;
-    Some(Version { hlc, dot: Dot { actor: Actor { node, incarnation }, sequence } })
+    let version = decode_version(bytes.first_chunk()?)?;
+    bytes.advance(VERSION_BYTES);
+    Some(version)
 }
 
 #[cfg(test)]

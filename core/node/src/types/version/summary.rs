@@ -85,7 +85,16 @@ impl Summary {
     }
 
     /// Returns whether this summary has seen everything that `other` has.
+    #[inline]
     pub fn covers(&self, other: &Self) -> bool {
+        if self.more.is_none() && other.more.is_none() {
+            self.newest >= other.newest
+        } else {
+            self.covers_detail(other)
+        }
+    }
+
+    fn covers_detail(&self, other: &Self) -> bool {
         match (self.events(), other.events()) {
             (None, None) => (self.newest, self.expiry()) >= (other.newest, other.expiry()),
             (Some(own_events), Some(other_events)) => own_events.covers(other_events),

@@ -31,8 +31,7 @@ use super::script_request::ScriptRequest;
 use super::shared::SharedState;
 use crate::observe::metrics::Op;
 use crate::service::outcome::{self, RequestContext};
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_node::io::input;
 use quorate_node::io::input::{Command, KeyRequest};
@@ -372,6 +371,8 @@ impl Exchange {
         self.call(number, 0, request, turn.calls);
     }
 
+    // Inlining saves a copy of the state.
+    #[inline(always)]
     fn open_slot(&mut self, now: Now, state: State, reply: PendingReply) -> u64 {
         let number = self.next_slot();
         let marks = self.new_marks.len();
@@ -434,10 +435,10 @@ impl Exchange {
         request.consistency = self.level(&request.key, request.consistency, is_read);
         self.calls_in_flight += 1;
         let sequence = pipeline::sequence(slot, part);
-        let sendable = if is_read { self.reads.submit(sequence, request) } else { Some(request) };
-        if let Some(request) = sendable {
-            self.send_call(sequence, request, calls);
+        if is_read && !self.reads.try_begin(sequence, &request) {
+            return self.reads.enqueue(sequence, request);
         }
+        self.send_call(sequence, request, calls);
     }
 
     /// Sends the read that has waited for this call, if there is one. The call must have been completed.
@@ -447,6 +448,8 @@ impl Exchange {
         }
     }
 
+    // Inlining saves a copy of the request.
+    #[inline(always)]
     fn send_call(&mut self, sequence: u64, mut request: KeyRequest, calls: &mut Vec<HostCall>) {
         if self.contexts.is_session {
             self.attach_session_context(&mut request);

@@ -27,17 +27,21 @@ pub(in crate::resp) struct ReadOrder {
 }
 
 impl ReadOrder {
-    /// Returns a new read if it may be sent now, and queues it otherwise.
-    pub(super) fn submit(&mut self, sequence: u64, request: KeyRequest) -> Option<KeyRequest> {
-        let hash = xxhash_rust::xxh3::xxh3_64(request.key.bytes()) as u32;
+    /// Returns whether a new read may be sent now. If not, it must be passed to [`Self::enqueue`].
+    pub(super) fn try_begin(&mut self, sequence: u64, request: &KeyRequest) -> bool {
+        let hash = hash_of(request);
         let (front, back) = self.hashes.as_slices();
         if front.contains(&hash) || back.contains(&hash) {
-            self.queues.entry(hash).or_default().push_back((sequence, request));
-            return None;
+            return false;
         }
+
         self.hashes.push_back(hash);
         self.calls.push_back(sequence);
-        Some(request)
+        true
+    }
+
+    pub(super) fn enqueue(&mut self, sequence: u64, request: KeyRequest) {
+        self.queues.entry(hash_of(&request)).or_default().push_back((sequence, request));
     }
 
     /// Removes and returns the reads that get the same response as this call.
@@ -47,6 +51,12 @@ impl ReadOrder {
 
     /// Records that a call was answered. If it was a read, returns the next read of its key, which must be sent now.
     pub(super) fn on_answered(&mut self, sequence: u64) -> Option<Read> {
+        if self.queues.is_empty() && self.calls.front() == Some(&sequence) {
+            self.hashes.pop_front();
+            self.calls.pop_front();
+            return None;
+        }
+
         let index = self.calls.iter().position(|call| *call == sequence)?;
         let hash = self.hashes[index];
         let Some(mut queue) = self.queues.remove(&hash) else {
@@ -72,4 +82,8 @@ impl ReadOrder {
         let queued = self.queues.values().flatten().map(|(sequence, _)| sequence);
         queued.chain(self.followers.values().flatten()).copied().collect()
     }
+}
+
+fn hash_of(request: &KeyRequest) -> u32 {
+    xxhash_rust::xxh3::xxh3_64(request.key.bytes()) as u32
 }

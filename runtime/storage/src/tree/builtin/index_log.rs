@@ -3,7 +3,6 @@
 //! Each write of a key also writes two index rows, which only background work reads. Appending them spares the event
 //! loop two searches of the B-tree. A scan or a flush sorts a log on its own thread.
 
-use std::collections::BTreeMap;
 use std::iter::from_fn;
 use std::sync::Arc;
 
@@ -19,7 +18,10 @@ const DELETED: u16 = u16::MAX;
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct IndexLogs {
-    by_range: BTreeMap<u64, IndexLog>,
+    /// Sorted by range.
+    by_range: Vec<(u64, IndexLog)>,
+    /// The position of the last log written, since a write has two rows in one index.
+    last: usize,
     bytes: usize,
 }
 
@@ -41,15 +43,25 @@ impl IndexLogs {
 
     /// Appends a write. If it does not fit, removes its log and returns that instead.
     pub(crate) fn append(&mut self, (key, value, position): Write<'_>) -> Result<(), IndexLog> {
-        let log = self.by_range.entry(range_of(key)).or_default();
+        let range = range_of(key);
+        if self.by_range.get(self.last).is_none_or(|(last, _)| *last != range) {
+            self.last = self.position_of(range);
+            if self.by_range.get(self.last).is_none_or(|(found, _)| *found != range) {
+                self.by_range.insert(self.last, (range, IndexLog::default()));
+            }
+        }
+
+        let (_, log) = &mut self.by_range[self.last];
         self.bytes -= log.0.capacity();
         if log.0.len() >= LOG_BYTES_MAX || key.len() + value.map_or(0, <[u8]>::len) >= DELETED.into() {
             return Err(std::mem::take(log));
         }
         let log = Arc::make_mut(&mut log.0);
-        log.put_u64_ne(position.0);
-        log.put_u16_ne(key.len() as u16);
-        log.put_u16_ne(value.map_or(DELETED, |value| value.len() as u16));
+        let mut header = [0; 12];
+        header[..8].copy_from_slice(&position.0.to_ne_bytes());
+        header[8..10].copy_from_slice(&(key.len() as u16).to_ne_bytes());
+        header[10..].copy_from_slice(&value.map_or(DELETED, |value| value.len() as u16).to_ne_bytes());
+        log.put_slice(&header);
         log.put_slice(key);
         log.put_slice(value.unwrap_or_default());
         self.bytes += log.capacity();
@@ -58,13 +70,19 @@ impl IndexLogs {
 
     /// Returns the newest write of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Write<'_>> {
-        self.by_range.get(&range_of(key))?.writes().filter(|(written, ..)| *written == key).last()
+        let range = range_of(key);
+        let (_, log) = self.by_range.get(self.position_of(range)).filter(|(found, _)| *found == range)?;
+        log.writes().filter(|(written, ..)| *written == key).last()
     }
 
     /// Returns the logs that may have keys between the bounds, in key order.
     pub(crate) fn between(&self, from: &[u8], to: Option<&[u8]>) -> Vec<IndexLog> {
-        let logs = self.by_range.range(range_of(from)..);
-        logs.take_while(|(range, _)| to.is_none_or(|to| **range <= range_of(to))).map(|(_, log)| log.clone()).collect()
+        let logs = self.by_range[self.position_of(range_of(from))..].iter();
+        logs.take_while(|(range, _)| to.is_none_or(|to| *range <= range_of(to))).map(|(_, log)| log.clone()).collect()
+    }
+
+    fn position_of(&self, range: u64) -> usize {
+        self.by_range.partition_point(|(other, _)| *other < range)
     }
 }
 

@@ -79,6 +79,7 @@ impl RowCache {
     /// Returns the row, or `None` if only the tree knows whether it exists.
     pub(super) fn get(&self, name: &[u8], detail: Detail) -> Option<Option<RowValue>> {
         match self.records.get(name) {
+            Some(record) if detail == Detail::Metadata => Some(Some(record.unpack_metadata())),
             Some(record) => Some(Some(record.unpack())),
             None => {
                 let is_in_span = || self.prefetched.spans.iter().any(|span| span.start() <= name && span.end() >= name);

@@ -42,7 +42,7 @@ use lsm_tree::config::{
 };
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
 use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
-use quorate_node::storage::store::{Piece, Tree, TreeBatch};
+use quorate_node::storage::store::{HashUpdate, Piece, Tree, TreeBatch};
 use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::version::Record;
 
@@ -562,6 +562,10 @@ impl Tree for LsmTree {
     }
 
     fn apply(&mut self, batch: TreeBatch) -> Result<(), StoreError> {
+        self.apply_with_hashes(batch, &mut [])
+    }
+
+    fn apply_with_hashes(&mut self, batch: TreeBatch, updates: &mut [HashUpdate]) -> Result<(), StoreError> {
         let TreeBatch { rows, applied, keys_more } = batch;
         let keys = self.keys.saturating_add_signed(keys_more);
         let mut expiring = self.expiring;
@@ -572,7 +576,7 @@ impl Tree for LsmTree {
                 u64::from(value.as_ref().is_none_or(|value| value.record().is_some_and(Record::is_deleted)));
         }
         let (cache, own) = (self.cache.get_mut(), &mut self.metadata_rows);
-        let (mut name, mut encoded) = (Vec::new(), BytesMut::new());
+        let (mut name, mut encoded) = (Vec::with_capacity(64), BytesMut::with_capacity(256));
         let mut write_rows = |sink: &mut RowSink<'_>| {
             for (row, value) in &rows {
                 name.clear();
@@ -600,6 +604,7 @@ impl Tree for LsmTree {
                     }
                 }
             }
+            updates.iter().for_each(|update| update.encode(&mut name, &mut *sink));
             let (name, value) = applied_row(applied, keys, expiring);
             sink(&name, value.as_deref());
         };

@@ -1,0 +1,98 @@
+//! Tests of reads that ask only as many replicas as their level needs.
+
+use super::harness::{TestCluster, get, value};
+use quorate_node::io::storage_op::StoreError;
+use quorate_node::types::row::RowKind;
+use quorate_node::types::time::Duration;
+
+/// Returns three nodes that all have the key, and the peers that node 1 asks and leaves out.
+fn cluster_with_spare(key: &str) -> (TestCluster, u32, u32) {
+    let mut cluster = TestCluster::new(3);
+    cluster.hosts.get_mut(&1).unwrap().node.enable_partial_reads();
+    cluster.put(1, key, "old");
+    let peers: Vec<u32> = cluster.replicas(key).into_iter().filter(|id| *id != 1).collect();
+    cluster.delivered_routes.clear();
+    (cluster, peers[0], peers[1])
+}
+
+fn take_queried(cluster: &mut TestCluster) -> Vec<u32> {
+    let routes = std::mem::take(&mut cluster.delivered_routes);
+    routes.into_iter().filter(|(kind, ..)| kind.name() == "Query").map(|(.., to)| to).collect()
+}
+
+/// Overwrites the key without `node`, which gets no hint as long as no time passes.
+fn write_without(cluster: &mut TestCluster, node: u32, key: &str) {
+    cluster.block_incoming(node);
+    cluster.put(1, key, "new");
+    cluster.heal();
+    cluster.delivered_routes.clear();
+}
+
+#[test]
+fn read_asks_one_peer_in_every_quorum_mode() {
+    for key in ["plain", "reg/x", "sib/x", "any/x"] {
+        let (mut cluster, asked, _) = cluster_with_spare(key);
+        assert_eq!(value(&cluster.get(1, key)), "old");
+        assert_eq!(take_queried(&mut cluster), [asked], "{key}");
+    }
+}
+
+#[test]
+fn silent_replica_delays_one_read_and_is_then_avoided() {
+    let (mut cluster, asked, spare) = cluster_with_spare("plain");
+    cluster.block_incoming(asked);
+
+    let call = cluster.submit(1, get("plain"));
+    cluster.deliver();
+    assert!(!cluster.responses.contains_key(&call));
+    cluster.run_for(Duration::from_millis(40));
+    assert_eq!(value(&cluster.responses[&call]), "old");
+    assert_eq!(take_queried(&mut cluster), [spare]);
+
+    assert_eq!(value(&cluster.get(1, "plain")), "old");
+    assert_eq!(take_queried(&mut cluster), [spare]);
+}
+
+#[test]
+fn refusal_brings_in_the_spare_without_delay() {
+    let (mut cluster, asked, spare) = cluster_with_spare("plain");
+    cluster.hosts.get_mut(&asked).unwrap().failing_reads = Some((RowKind::Data, StoreError::Io));
+
+    assert_eq!(value(&cluster.get(1, "plain")), "old");
+    assert_eq!(take_queried(&mut cluster), [asked, spare]);
+}
+
+#[test]
+fn lost_connection_brings_in_the_spare_without_delay() {
+    let (mut cluster, asked, _) = cluster_with_spare("plain");
+    cluster.block_incoming(asked);
+
+    let call = cluster.submit(1, get("plain"));
+    cluster.lose_connection(1, asked);
+    cluster.deliver();
+    assert_eq!(value(&cluster.responses[&call]), "old");
+}
+
+#[test]
+fn stale_spare_is_repaired_within_31_reads() {
+    let (mut cluster, _, spare) = cluster_with_spare("plain");
+    write_without(&mut cluster, spare, "plain");
+    let is_repaired =
+        |cluster: &TestCluster| cluster.stored_record(spare, "plain") == cluster.stored_record(1, "plain");
+
+    for _ in 0..30 {
+        assert_eq!(value(&cluster.get(1, "plain")), "new");
+    }
+    assert!(!is_repaired(&cluster));
+    cluster.get(1, "plain");
+    assert!(is_repaired(&cluster));
+}
+
+#[test]
+fn stale_replica_among_those_asked_is_repaired_at_once() {
+    let (mut cluster, asked, _) = cluster_with_spare("plain");
+    write_without(&mut cluster, asked, "plain");
+
+    assert_eq!(value(&cluster.get(1, "plain")), "new");
+    assert_eq!(cluster.stored_record(asked, "plain"), cluster.stored_record(1, "plain"));
+}
