@@ -126,6 +126,8 @@ exemptions! {
     CutLinks "cut-links" Stated counted,
     /// After a rebuild or an overflow of hints, a backlog stays listed until its holder's anti-entropy round reaches the target.
     AwaitedComparison "awaited-comparison" Stated counted,
+    /// Most reads ask only a quorum, and cannot repair the other replicas. In runs that check read repair, every read asks all.
+    SpareReplicas "spare-replicas" Stated counted,
     /// With `chain_members_min = 1`, a write may be on one disk alone, so such chains meet no damage.
     SingleDiskChain "single-disk-chain" Stated fixed,
     /// A chain keeps out a member that was slow or full for up to 100 election timeouts.

@@ -52,7 +52,6 @@ impl Oracles {
         };
         match *observation {
             Observation::Checked(invariant) => tested.insert(invariant),
-            Observation::Clock { .. } => [ClockForward, NoPanic].into_iter().for_each(|it| tests(it, true)),
             Observation::VersionAssigned { key, .. } => {
                 [UniqueDots, StampsFollow, OneEffect, BoundedLoad].into_iter().for_each(|it| tests(it, true));
                 tests(TrustedStamps, !keys[key].is_register);

@@ -312,24 +312,51 @@ impl Oracles {
 
     /// Passes an observation to the oracles that need it, and returns the violations it causes.
     pub(crate) fn observe(&mut self, keys: &Keys, observation: Observation<'_>) -> Vec<PendingViolation> {
-        let mut violations = ViolationSink { found: Vec::new(), checked: self.tested_by(keys, &observation) };
-        if !self.is_over {
-            let disk_owner = observation.local_node();
-            let restored = observation.final_records().map(|(key, held)| self.restore_records(key, held));
-            let restored = restored.as_deref().map(borrow_records);
-            self.dispatch(keys, observation.with_final_records(restored.as_deref()), &mut violations);
-            self.checked.extend(violations.checked);
-            if !violations.found.is_empty() {
-                violations.found.retain(|violation| !self.is_excused(violation, disk_owner));
-                if let Some(findings) = &mut self.findings {
-                    for found in violations.found.extract_if(.., |found| found.invariant.is_about_performance()) {
-                        findings.entry(found.invariant.name().to_owned()).or_insert(found.message);
-                    }
-                }
-                self.is_over = !violations.found.is_empty();
+        if self.is_over {
+            return Vec::new();
+        }
+
+        let mut violations = ViolationSink { found: Vec::new(), checked: InvariantSet::default() };
+        let disk_owner = observation.local_node();
+        match observation {
+            // These follow every input, and so bypass the general routing.
+            Observation::Node { view, event } => self.on_node_event(keys, view, event, &mut violations),
+            Observation::Clock { node, at, read, clock } => {
+                violations.checked.insert(Property::ClockForward);
+                violations.checked.insert(Property::NoPanic);
+                violations.record(None, None, self.clocks.check_clock(node, at, read, clock));
             }
+            _ => self.route(keys, observation, &mut violations),
+        }
+
+        self.checked.extend(violations.checked);
+        if !violations.found.is_empty() {
+            self.on_violations(&mut violations.found, disk_owner);
         }
         violations.found
+    }
+
+    #[inline(never)]
+    fn route(&mut self, keys: &Keys, observation: Observation<'_>, violations: &mut ViolationSink) {
+        violations.checked = self.tested_by(keys, &observation);
+        match observation.final_records().map(|(key, held)| self.restore_records(key, held)) {
+            Some(restored) => {
+                self.dispatch(keys, observation.with_final_records(&borrow_records(&restored)), violations)
+            }
+            None => self.dispatch(keys, observation, violations),
+        }
+    }
+
+    /// Removes the violations that are excused, or are only findings. Any other ends the run.
+    #[cold]
+    fn on_violations(&mut self, found: &mut Vec<PendingViolation>, disk_owner: Option<usize>) {
+        found.retain(|violation| !self.is_excused(violation, disk_owner));
+        if let Some(findings) = &mut self.findings {
+            for finding in found.extract_if(.., |violation| violation.invariant.is_about_performance()) {
+                findings.entry(finding.invariant.name().to_owned()).or_insert(finding.message);
+            }
+        }
+        self.is_over = !found.is_empty();
     }
 
     /// Returns whether the run needs [`Observation::Service`].

@@ -323,9 +323,9 @@ impl<'a> Observation<'a> {
     }
 
     /// Replaces the records of [`Self::final_records`].
-    pub(super) fn with_final_records(mut self, records: Option<Records<'a>>) -> Self {
+    pub(super) fn with_final_records(mut self, records: Records<'a>) -> Self {
         if let Self::ReadTwice { held, .. } | Self::FinalUnread { held, .. } | Self::Final { held, .. } = &mut self {
-            *held = records.unwrap_or(held);
+            *held = records;
         }
         self
     }

@@ -60,7 +60,7 @@ properties! {
     HiddenAck "hidden-ack" disks,
     /// After all faults have healed, all replicas of each key are equal.
     Converges "converges" always,
-    /// In a healed cluster, two ordinary reads repair every replica that answers in time.
+    /// Some reads ask all replicas. In a healed cluster, two of them repair every replica that answers in time.
     ReadsRepair "reads-repair" disks,
     /// The history of every key that is configured to be linearizable is linearizable.
     Linearizable "linearizable" disks,

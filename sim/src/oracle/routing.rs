@@ -3,11 +3,9 @@
 use super::acked_writes::AckedWriteOracle;
 use super::availability::AvailabilityOracle;
 use super::election::ElectionOracle;
-use super::property::{Guarantee, PendingViolation};
-use super::property::{Property, fail_check, node_id_at};
+use super::property::{Guarantee, PendingViolation, Property, fail_check, node_id_at};
 use super::wal_loss::WalLossOracle;
-use super::whole_states;
-use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety};
+use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_safety, whole_states};
 use crate::exemption::Exemption;
 use crate::history::Ending;
 use crate::keys::Keys;
@@ -69,7 +67,7 @@ impl Oracles {
             return;
         }
         match seen {
-            Observation::Node { view, event } => self.on_node_event(keys, view, event, violations),
+            Observation::Node { .. } | Observation::Clock { .. } => unreachable!("`observe` handles these"),
             Observation::Checked(_) => {}
             Observation::Service { at, event } => self.on_service_event(keys, at, event, violations),
             Observation::Chain(event) => self.on_chain_event(keys, event, violations),
@@ -100,8 +98,7 @@ impl Oracles {
             | Observation::MerkleHash { .. }
             | Observation::ReportedEqual { .. }
             | Observation::DiffWhileIdle { .. } => self.dispatch_repair(seen, violations),
-            Observation::Clock { .. }
-            | Observation::ClockReceived { .. }
+            Observation::ClockReceived { .. }
             | Observation::ClockRead { .. }
             | Observation::ClockDistrusted
             | Observation::TrustsRegion { .. }
@@ -287,9 +284,6 @@ impl Oracles {
     /// Handles the nodes' clocks.
     fn dispatch_clock(&mut self, seen: Observation<'_>, violations: &mut ViolationSink) {
         match seen {
-            Observation::Clock { node, at, read, clock } => {
-                violations.record(None, None, self.clocks.check_clock(node, at, read, clock))
-            }
             Observation::ClockReceived { node, read, clock } => self.clocks.on_clock_received(node, read, clock),
             Observation::TrustsRegion { node, peers } => self.clocks.on_trusts_region(node, peers),
             Observation::ClockRead { node, at, read } => self.clocks.record_reading(node, at, read),

@@ -135,11 +135,11 @@ impl World {
         let bootstrap = bootstrap_config_of(plan.shape.seed, cluster, &steps)?;
         let config = config_of(&plan.shape, &steps)?;
         let keys = Keys::from_plan(plan, &steps, &bootstrap)?;
-        let cx = Context::new(&Arc::new(plan.clone()), &steps, keys);
+        let mut cx = Context::new(&Arc::new(plan.clone()), &steps, keys);
         let mut world = Self {
             clients: Clients::new(&cx, &steps),
             service: ConfigService::new(&cx, &bootstrap),
-            hosts: Hosts::new(&cx, &steps, bootstrap, config),
+            hosts: Hosts::new(&mut cx, &steps, bootstrap, config),
             faults: Faults::default(),
             phase: Phase::default(),
             backlog: None,

@@ -13,8 +13,7 @@ use crate::action::{Action, describe_with_variant};
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
 use crate::oracle::{ChainEvent, KeyWrite, NodeEvent, Observation, Property, ServiceEvent, is_epoch_mismatch};
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::cluster::{ClusterState, ClusterVersion, Metadata};
 use quorate_node::io::effect::{
     ChainNotice, ClientResponse, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, Outcome,
@@ -22,8 +21,7 @@ use quorate_node::io::effect::{
 use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
 use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::Piece;
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::id::{CallId, Key, NodeId, Owner, StoreToken};
+use quorate_node::types::id::{CallId, Key, NodeId, Owner, PartitionRef, StoreToken};
 use quorate_node::types::non_empty::NonEmpty;
 
 use quorate_node::types::row::RowKind;
@@ -56,9 +54,13 @@ impl Hosts {
         loop {
             let Some(running) = self.all[node].running().filter(|_| is_alive) else { return };
             let synced = running.store.synced();
-            let stored = || completed.pop_front().map(|(token, outcome)| Input::Stored { token, outcome, synced });
-            let Some(input) = self.next_damage_report(node).or_else(stored) else { break };
-            is_alive = self.step_node(cx, node, input, &mut completed);
+            if let Some(report) = self.next_damage_report(node) {
+                is_alive = self.step_node(cx, node, report, &mut completed);
+            } else if let Some((token, outcome)) = completed.pop_front() {
+                is_alive = self.step_node(cx, node, Input::Stored { token, outcome, synced }, &mut completed);
+            } else {
+                break;
+            }
         }
         if let Some(running) = self.all[node].running_mut().filter(|_| is_last) {
             running.node.end_batch();
@@ -87,7 +89,7 @@ impl Hosts {
         };
         let is_stored =
             matches!(&input, Input::Stored { outcome, .. } if !matches!(outcome, StoreOutcome::Failed { .. }));
-        let observed_input = (!is_stored).then(|| input.clone());
+        let observed_input = if is_stored { None } else { Some(&input.clone()) };
         let role = self.claimed_role(node);
         self.handle_and_record(node, read, input, &mut effects);
         self.report_role_change(cx, node, role);
@@ -96,12 +98,8 @@ impl Hosts {
             None => None,
         };
         self.check_after_input(cx, node, read);
-        self.report_node_event(
-            cx,
-            node,
-            NodeEvent::Handled { input: observed_input.as_ref(), effects: effects.as_slice() },
-        );
-        self.follow_activities(cx, node, observed_input.as_ref(), effects.as_slice());
+        self.report_node_event(cx, node, NodeEvent::Handled { input: observed_input, effects: effects.as_slice() });
+        self.follow_activities(cx, node, observed_input, effects.as_slice());
         if is_mismatch_reply {
             cx.mark_checked(Property::NoStaleEpoch);
         }
@@ -113,7 +111,13 @@ impl Hosts {
         if effects.as_slice().iter().any(is_clock_reset) {
             cx.observe(Observation::ClockReset { node, read });
         }
-        for effect in effects.drain().take(effects_limit.unwrap_or(usize::MAX)) {
+        let mut remaining = effects_limit.unwrap_or(usize::MAX);
+        effects.drain_in_place(|effect| {
+            if remaining == 0 {
+                return;
+            }
+            remaining -= 1;
+
             if let (true, Effect::Reply { call, response }) = (is_mismatch_reply, &effect) {
                 let outcome = &response.outcome;
                 cx.observe(Observation::AnsweredOnEpochMismatch { node, call: call.sequence as usize, outcome });
@@ -131,11 +135,11 @@ impl Hosts {
                     beat: heartbeat,
                     raft_message,
                 });
-                self.check_promise(cx, node, &effect);
+                self.check_promise(cx, node, effect);
             }
-            self.match_triggers(cx, node, &effect);
+            self.match_triggers(cx, node, effect);
             self.perform_effect(cx, node, effect, completed);
-        }
+        });
         self.effects = effects;
         if effects_limit.is_some() {
             self.crash_as_planned(cx, node);
@@ -195,16 +199,20 @@ impl Hosts {
         }
     }
 
-    fn perform_effect(&mut self, cx: &mut Context, node: usize, effect: Effect, completed: &mut CompletedOps) {
-        match effect {
-            Effect::Send { to, message } => {
-                if let Body::Repair(RepairMessage::Compare { hashes }) = &message.body {
-                    self.record_sent_hashes(node, to, hashes);
-                }
-                if self.check_message_version(cx, node, to, &message) {
-                    self.send(cx, node, to, &message);
-                }
+    fn perform_effect(&mut self, cx: &mut Context, node: usize, effect: &mut Effect, completed: &mut CompletedOps) {
+        // A message is the largest effect, and is not moved.
+        if let &mut Effect::Send { to, ref message } = effect {
+            if let Body::Repair(RepairMessage::Compare { hashes }) = &message.body {
+                self.record_sent_hashes(node, to, hashes);
             }
+            if self.check_message_version(cx, node, to, message) {
+                self.send(cx, node, to, message);
+            }
+            return;
+        }
+
+        match effect.take() {
+            Effect::Send { .. } => unreachable!("handled above"),
             Effect::Reply { call, response } => on_reply(cx, node, self.all[node].cluster(), call, response),
             Effect::Store { token, op } => self.submit_store_op(cx, node, token, op, completed),
             Effect::Notice(notice) => self.on_notice(cx, node, notice),

@@ -65,6 +65,8 @@ impl Hosts {
     }
 
     pub(super) fn next_damage_report(&mut self, node: usize) -> Option<Input> {
+        // Mutable access costs more, and this is called after every input.
+        self.all[node].running()?.unreported_values.last()?;
         let Row { range, key } = self.all[node].running_mut()?.unreported_values.pop()?;
         let key = Key::new(key).expect("a data row has a valid key");
         Some(Input::ValueDamaged { partition: PartitionRef::new(range.group, range.partition), key })

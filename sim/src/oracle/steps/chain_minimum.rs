@@ -1,6 +1,7 @@
 //! Chain minimum oracle: a head tells no coordinator that a value is stored while its chain has too few members.
 
-use super::Check;
+use super::topics::{CHAIN, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::ChainMinimum;
 use quorate_node::io::message::{Body, ChainAnswer, ChainId, ChainMessage};
 use quorate_node::types::chain_update::Edit;
@@ -14,6 +15,10 @@ use std::collections::BTreeMap;
 pub(super) struct ChainMinimumOracle {
     /// The chain of each unanswered request that stores a value if it succeeds.
     writes: BTreeMap<RequestId, ChainId>,
+}
+
+impl Subscriber for ChainMinimumOracle {
+    const TOPICS: Topics = CHAIN;
 }
 
 impl ChainMinimumOracle {

@@ -1,6 +1,7 @@
 //! Chain bookkeeping oracle: the client table, the position of a watch, and scans that wait for a commit.
 
-use super::Check;
+use super::topics::{CHAIN, CONFIGURATION, SCAN, Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{ChainBookkeeping, ScanTerminates};
 use quorate_node::Effect;
 
@@ -28,6 +29,10 @@ pub(super) struct ChainStateOracle {
     progress: BTreeMap<ChainId, (u64, u64)>,
     /// The update for whose commit a scan waits, and the scan's deadline.
     waiting_scans: BTreeMap<ChainId, (u64, u64)>,
+}
+
+impl Subscriber for ChainStateOracle {
+    const TOPICS: Topics = CHAIN | CONFIGURATION | SCAN | WRITE;
 }
 
 impl ChainStateOracle {

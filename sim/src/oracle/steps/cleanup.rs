@@ -2,7 +2,8 @@
 //!
 //! Every change of the partition starts its deletion again, so the end of a run rarely shows one that stopped early.
 
-use super::Check;
+use super::topics::{CONFIGURATION, STORAGE_ERROR, Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::property::Property::NoLeftovers;
 use quorate_node::Input;
 use quorate_node::io::storage_op::{Step, StoreOp};
@@ -14,6 +15,10 @@ use serde::{Deserialize, Serialize};
 pub(super) struct CleanupOracle {
     /// The rows whose deletion began last, unless storage has failed or the partition has moved back since.
     deleting: Option<RowRange>,
+}
+
+impl Subscriber for CleanupOracle {
+    const TOPICS: Topics = CONFIGURATION | STORAGE_ERROR | WRITE;
 }
 
 impl CleanupOracle {

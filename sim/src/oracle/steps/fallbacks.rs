@@ -1,7 +1,8 @@
 //! Fallback oracle: a fallback replica gives up a record, which may be the only copy, only after the replicas have it.
 
-use super::Check;
 use super::handoff::Delivery;
+use super::topics::{Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::observation::RecordChange;
 use crate::oracle::property::Property::HintsArrive;
 use quorate_node::cluster::ClusterState;
@@ -18,6 +19,10 @@ pub(super) struct FallbackOracle {
     /// A read at a local level writes back only within its region. These are the versions that it has sent to a
     /// fallback, by fallback, key, and replica in another region.
     local_write_backs: BTreeMap<(NodeId, usize, NodeId), Summary>,
+}
+
+impl Subscriber for FallbackOracle {
+    const TOPICS: Topics = WRITE;
 }
 
 impl FallbackOracle {

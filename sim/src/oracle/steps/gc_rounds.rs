@@ -3,7 +3,8 @@
 //! A skipped step brings a value back only if a message is late at just that moment, so the order itself is checked.
 //! The collector's own part sends no message, and is checked on its disk.
 
-use super::Check;
+use super::topics::{CONFIGURATION, GC, ROUND_TRIP, Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcPace, GcRound};
 use quorate_node::Input;
 use quorate_node::cluster::ReplicaSlot;
@@ -43,6 +44,14 @@ struct Confirmation {
     epoch: Epoch,
     replicas: Vec<ReplicaSlot>,
     confirmed_by: BTreeSet<NodeId>,
+}
+
+impl Subscriber for GcRoundOracle {
+    const TOPICS: Topics = CONFIGURATION | GC | ROUND_TRIP | WRITE;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        self.task.as_ref().is_some_and(|task| matches!(task.request.action, Action::Confirm(_)))
+    }
 }
 
 impl GcRoundOracle {

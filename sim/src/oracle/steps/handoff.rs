@@ -4,7 +4,8 @@
 //! of a partition. A crash excuses only what was not durable: after a restart, the oracle reads the hints from the disk.
 //! A move excuses only the hints of a target that has left the partition.
 
-use super::{Check, fact_in, is_in_sync};
+use super::topics::{CONFIGURATION, COORDINATOR, HINTS, REPAIR, Topics, WRITE};
+use super::{Check, Subscriber, fact_in, is_in_sync};
 use quorate_node::types::id::PartitionRef;
 
 use crate::oracle::property::Property::{DurableAck, HintsArrive};
@@ -66,6 +67,14 @@ impl Delivery {
                 format!("{action}, but {} has not stored version {}", self.target, self.versions)
             });
         }
+    }
+}
+
+impl Subscriber for HandoffOracle {
+    const TOPICS: Topics = CONFIGURATION | COORDINATOR | HINTS | REPAIR | WRITE;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        !self.missed.is_empty()
     }
 }
 

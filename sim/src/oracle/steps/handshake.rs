@@ -2,7 +2,8 @@
 //!
 //! A broken rule of the handshake shows only if a disk is rolled back at just that moment, so each is checked by itself.
 
-use super::{Check, fact_in};
+use super::topics::{CONFIGURATION, CONNECTION, FACT, IDENTITY, MEMBER_STATE, PROPOSAL, RECEIVED, Topics};
+use super::{Check, Subscriber, fact_in};
 use crate::oracle::property::Guarantee::{Handshake, PeerCatchUp};
 use crate::oracle::property::Property::ClockForward;
 use quorate_node::cluster::Change;
@@ -42,6 +43,14 @@ pub(super) struct HandshakeOracle {
     contacts: BTreeSet<NodeId>,
     /// The highest clock reading received.
     peer_clock: Hlc,
+}
+
+impl Subscriber for HandshakeOracle {
+    const TOPICS: Topics = CONFIGURATION | CONNECTION | FACT | IDENTITY | MEMBER_STATE | PROPOSAL | RECEIVED;
+
+    fn needs_step(&self, check: &Check<'_>) -> bool {
+        self.status != Some(check.view.node.standing())
+    }
 }
 
 impl HandshakeOracle {

@@ -2,7 +2,8 @@
 //!
 //! Those are rows from behind the GC floor, and rows from before a forced recovery.
 
-use super::Check;
+use super::topics::{CHAIN, CONFIGURATION, Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcFloor, RecoveryIsolation};
 use quorate_node::cluster::Metadata;
 
@@ -19,6 +20,10 @@ pub(super) struct JoinOracle {
     cleared_in: BTreeMap<(NodeId, PartitionRef), Epoch>,
     /// The last epoch in which it was a serving member.
     served_in: BTreeMap<(NodeId, PartitionRef), Epoch>,
+}
+
+impl Subscriber for JoinOracle {
+    const TOPICS: Topics = CHAIN | CONFIGURATION | WRITE;
 }
 
 impl JoinOracle {

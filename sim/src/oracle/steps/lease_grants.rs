@@ -2,12 +2,13 @@
 //!
 //! The margins for clock drift are far above any drift that a run can reach, so real time does not show a missing one.
 
-use super::Check;
+use super::topics::{FACT, IDENTITY, RAFT, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{ExclusionProgress, LeaseSettings, LeaseWait};
 use quorate_node::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_node::io::effect::Notice;
 use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_node::types::id::NodeId;
+use quorate_node::types::id::{Epoch, NodeId};
 use quorate_node::types::time::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +23,15 @@ pub(super) struct LeaseGrantOracle {
     mismatched: BTreeSet<NodeId>,
     /// The time until which a lease that this node has granted or supported may be valid.
     outstanding_until: u64,
-    /// The end of the leases of earlier leaders, and of each lease of this node's term.
+    /// The end of the leases of earlier leaders, and of each lease of this node's term, by its member and its first epoch.
     inherited_until: u64,
-    granted: BTreeMap<NodeId, u64>,
+    granted: BTreeMap<(NodeId, Epoch), u64>,
     /// The members whose exclusion waits for a lease, and the time by which it is proposed again.
     excluded: BTreeMap<NodeId, u64>,
+}
+
+impl Subscriber for LeaseGrantOracle {
+    const TOPICS: Topics = FACT | IDENTITY | RAFT;
 }
 
 impl LeaseGrantOracle {
@@ -66,13 +71,13 @@ impl LeaseGrantOracle {
             && check.is_admitted_message()
         {
             let members = excluded_by(check.cluster, change);
-            if members.iter().any(|member| self.granted.get(member).is_some_and(|until| now < *until)) {
+            if members.iter().any(|member| now < self.granted_until(*member, Epoch(u64::MAX))) {
                 let retry_at = now + 2 * config.election_timeout.as_micros();
                 self.excluded.extend(members.into_iter().map(|member| (member, retry_at)));
             }
         }
-        for (_, entry) in check.new_entries().filter(|(index, _)| *index == check.cluster.epoch().next()) {
-            self.check_entry(check, &entry.change);
+        for (index, entry) in check.new_entries().filter(|(index, _)| *index == check.cluster.epoch().next()) {
+            self.check_entry(check, index, &entry.change);
         }
     }
 
@@ -82,7 +87,7 @@ impl LeaseGrantOracle {
             _ => None,
         });
         match (message, received) {
-            (ConfigLogMessage::Lease { .. }, _) => {
+            (ConfigLogMessage::Lease { since, .. }, _) => {
                 let voters = super::raft::Voters::of(check).able;
                 let other = voters.into_iter().chain([to]).find(|node| self.mismatched.contains(node));
                 check.require(LeaseSettings, None, other.is_none(), || {
@@ -94,7 +99,7 @@ impl LeaseGrantOracle {
                     self.excluded.get(&to).is_none_or(|at| check.now() >= *at),
                     || format!("grants {to} a lease while its exclusion from a chain waits for a lease to end"),
                 );
-                self.granted.insert(to, lease_end);
+                self.granted.insert((to, *since), lease_end);
                 self.outstanding_until = self.outstanding_until.max(lease_end);
             }
             (ConfigLogMessage::Heard { sent, .. }, Some(ConfigLogMessage::Heartbeat { sent: received, .. }))
@@ -119,7 +124,12 @@ impl LeaseGrantOracle {
         self.mismatched.contains(&node) && check.now() < self.outstanding_until
     }
 
-    fn check_entry(&self, check: &Check<'_>, change: &Change) {
+    /// Returns the end of the leases that a member could use before `epoch`.
+    fn granted_until(&self, member: NodeId, epoch: Epoch) -> u64 {
+        self.granted.range((member, Epoch(0))..(member, epoch)).map(|(_, until)| *until).max().unwrap_or(0)
+    }
+
+    fn check_entry(&self, check: &Check<'_>, index: Epoch, change: &Change) {
         if matches!(change, Change::Voters(_)) {
             let other = check.cluster.voters().iter().find(|voter| self.is_unsafe_leader(check, voter.node));
             check.require(LeaseSettings, None, other.is_none(), || {
@@ -127,7 +137,8 @@ impl LeaseGrantOracle {
             });
         }
         for member in excluded_by(check.cluster, change) {
-            let until = self.inherited_until.max(self.granted.get(&member).copied().unwrap_or(0));
+            // An entry may be stored long after it was appended. A lease granted since then is of no use without it.
+            let until = self.inherited_until.max(self.granted_until(member, index));
             check.require(LeaseWait, None, check.now() >= until, || {
                 format!("excludes {member} from a chain {} µs before its lease has surely ended", until - check.now())
             });

@@ -4,6 +4,8 @@
 //! lose an entry. The outcome of a run therefore hides many bugs. These oracles see each input with its effects, and
 //! each change of a disk. They measure time on the node's own clock, so they apply on any network.
 //!
+//! An oracle is called only for the steps that concern it: see [`Subscriber`] and `topics.rs`.
+//!
 //! | file | rules |
 //! |---|---|
 //! | records.rs | a stored record comes from clients' writes, and each removal has a reason |
@@ -11,6 +13,7 @@
 //! | fallbacks.rs | a fallback replica keeps a record until the replicas have it |
 //! | repair.rs | a comparison of keys finds exactly those that differ |
 //! | read_repair.rs | a read repairs each replica that replies with less |
+//! | partial_reads.rs | a read that asks only a quorum turns to the other replicas in time |
 //! | raft.rs | voting, log matching, truncation, commit and voter changes |
 //! | raft_timing.rs | heartbeats, election timeouts and read leases |
 //! | reconfiguration.rs | the steps of a move, and the epoch check of replicas |
@@ -54,6 +57,7 @@ mod lease_grants;
 mod move_restraint;
 mod moves;
 mod old_values;
+mod partial_reads;
 mod peers;
 mod raft;
 mod raft_progress;
@@ -71,6 +75,7 @@ mod requests;
 mod restore;
 mod streams;
 mod swim;
+mod topics;
 mod voter_restraint;
 mod write_back;
 
@@ -85,7 +90,7 @@ use quorate_node::cluster::{Change, ClusterState, Entry, Replicas};
 use quorate_node::io::effect::Notice;
 use quorate_node::io::message::{Body, IdentityMessage, Message};
 use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::types::id::{Epoch, NodeId, Owner, PartitionRef};
+use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, PartitionRef};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::row::{Row, RowValue};
 use quorate_node::types::version::{Record, Summary};
@@ -93,6 +98,19 @@ use quorate_node::{Effect, IdentityStatus, Input};
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
+
+/// A debug build also gives an oracle about one in this many of the other steps, and asserts that it ignores them.
+const AUDIT_ONE_IN: u64 = 251;
+
+/// An oracle that needs only some steps.
+trait Subscriber: Serialize {
+    const TOPICS: topics::Topics;
+
+    /// Returns whether the oracle needs this step whatever its topics, for example because it waits for a deadline.
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        false
+    }
+}
 
 /// The state of all step oracles.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -142,6 +160,7 @@ struct ProcessOracles {
     chain_state: chain_state::ChainStateOracle,
     chain_minimum: chain_minimum::ChainMinimumOracle,
     moves: moves::MoveOracle,
+    partial_reads: partial_reads::PartialReadOracle,
     peers: peers::Peers,
     move_restraint: move_restraint::MoveRestraintOracle,
     voter_restraint: voter_restraint::VoterRestraintOracle,
@@ -159,6 +178,7 @@ struct Check<'a> {
     /// The input that the node has handled, unless it was a successful storage result, and its effects.
     input: Option<&'a Input>,
     effects: &'a [Effect],
+    topics: topics::Topics,
     has_forced_recovery: bool,
     /// The disks that the node has taken for faulty before or after this step.
     faulty_disks: Vec<NodeId>,
@@ -177,31 +197,32 @@ impl ProcessOracles {
     fn on_step(&mut self, check: &Check<'_>, across_boots: &mut AcrossBoots, restores: &restore::RestoreOracle) {
         let config = check.view.config;
         if config.probe_interval.as_micros() > 0 {
-            self.swim.on_step(check);
+            check.notify(&mut self.swim, |oracle| oracle.on_step(check));
         }
-        self.refusals.on_step(check);
-        self.renewals.on_step(check);
-        self.requests.on_step(check);
-        self.write_back.on_step(check);
-        self.cleanup.on_step(check);
-        self.replay.on_step(check, &mut across_boots.replay_numbers);
-        self.handshake.on_step(check, &mut across_boots.lineages);
+        check.notify(&mut self.refusals, |oracle| oracle.on_step(check));
+        check.notify(&mut self.renewals, |oracle| oracle.on_step(check));
+        check.notify(&mut self.requests, |oracle| oracle.on_step(check));
+        check.notify(&mut self.partial_reads, |oracle| oracle.on_step(check));
+        check.notify(&mut self.write_back, |oracle| oracle.on_step(check));
+        check.notify(&mut self.cleanup, |oracle| oracle.on_step(check));
+        check.notify(&mut self.replay, |oracle| oracle.on_step(check, &mut across_boots.replay_numbers));
+        check.notify(&mut self.handshake, |oracle| oracle.on_step(check, &mut across_boots.lineages));
         if config.election_timeout.as_micros() == 0 {
             return;
         }
-        self.raft_progress.on_step(check);
-        self.moves.on_step(check);
-        self.peers.on_input(check, &self.faulty_disks);
-        self.move_restraint.on_step(check, &self.peers, &self.moves, restores);
-        self.voter_restraint.on_step(check, &self.peers);
-        self.peers.on_effects(check);
-        self.gc_rounds.on_step(check);
-        self.old_values.on_step(check);
-        self.lease_grants.on_step(check, &mut across_boots.settings);
+        check.notify(&mut self.raft_progress, |oracle| oracle.on_step(check));
+        check.notify(&mut self.moves, |oracle| oracle.on_step(check));
+        check.notify(&mut self.peers, |oracle| oracle.on_input(check, &self.faulty_disks));
+        check.notify(&mut self.move_restraint, |oracle| oracle.on_step(check, &self.peers, &self.moves, restores));
+        check.notify(&mut self.voter_restraint, |oracle| oracle.on_step(check, &self.peers));
+        check.notify(&mut self.peers, |oracle| oracle.on_effects(check));
+        check.notify(&mut self.gc_rounds, |oracle| oracle.on_step(check));
+        check.notify(&mut self.old_values, |oracle| oracle.on_step(check));
+        check.notify(&mut self.lease_grants, |oracle| oracle.on_step(check, &mut across_boots.settings));
         if check.cluster.has_chains() {
-            self.chain_state.on_step(check);
+            check.notify(&mut self.chain_state, |oracle| oracle.on_step(check));
             self.exclusions.on_step(check);
-            self.chain_minimum.on_step(check);
+            check.notify(&mut self.chain_minimum, |oracle| oracle.on_step(check));
             damaged_copies::on_step(check);
         }
     }
@@ -239,10 +260,25 @@ impl Oracles {
         let (id, violations) = (node_id_at(view.index), RefCell::new(violations));
         let has_forced_recovery = recovery.has_begun();
         let known = &mut processes[view.index].faulty_disks;
-        let mut faulty_disks = std::mem::replace(known, view.node.write_limits().faulty_disks);
-        faulty_disks.extend_from_slice(known);
-        let check =
-            &Check { faulty_disks, id, view, cluster, keys, durable, input, effects, has_forced_recovery, violations };
+        let mut faulty_disks = Vec::new();
+        if !known.is_empty() || view.node.knows_faulty_disks() {
+            faulty_disks = std::mem::replace(known, view.node.write_limits().faulty_disks);
+            faulty_disks.extend_from_slice(known);
+        }
+        let topics = topics::of_step(input, effects);
+        let check = &Check {
+            topics,
+            faulty_disks,
+            id,
+            view,
+            cluster,
+            keys,
+            durable,
+            input,
+            effects,
+            has_forced_recovery,
+            violations,
+        };
         let nodes = processes.len();
         let is_any_disk_damaged = || (0..nodes).any(|node| wal_loss.is_damaged(node));
         let process = &mut processes[view.index];
@@ -262,37 +298,39 @@ impl Oracles {
                 recovery.on_step(check);
             }
             NodeEvent::Handled { .. } => {
-                recovery.on_step(check);
+                check.notify(recovery, |oracle| oracle.on_step(check));
                 foreign.into_iter().for_each(|input| recovery::check_foreign_message(check, input));
-                records.on_step(check, clocks);
+                check.notify(records, |oracle| oracle.on_step(check, clocks));
                 if view.node.standing() == IdentityStatus::Founding {
                     available.on_bootstrapping(view.at);
                 }
                 let open = (0..).zip(ops.iter()).filter(|(_, op)| op.what.is_some() && op.outcome.is_none());
                 available
                     .on_step(effects, open.filter(|(_, op)| keys[op.key as usize].keyspace.sloppy).map(|(at, _)| at));
-                process.handoff.on_step(check);
-                fallbacks.on_step(check, |key| {
+                check.notify(&mut process.handoff, |oracle| oracle.on_step(check));
+                let has_local_read = |key: usize| {
                     let mut reads = ops.iter().filter(|op| (op.what, op.key as usize) == (Some(OpKind::Get), key));
                     reads.any(|read| matches!(read.need, Need::Regional(level) if level.is_local()))
-                });
-                repair.on_step(check, &process.handoff);
-                process.read_repair.on_step(check, |call| {
+                };
+                check.notify(fallbacks, |oracle| oracle.on_step(check, has_local_read));
+                check.notify(repair, |oracle| oracle.on_step(check, &process.handoff));
+                let is_read = |call: CallId| {
                     answers
                         .op_of_call(call.sequence as usize)
                         .is_some_and(|op| ops[op as usize].what == Some(OpKind::Get))
-                });
+                };
+                check.notify(&mut process.read_repair, |oracle| oracle.on_step(check, is_read));
                 if view.config.election_timeout.as_micros() > 0 {
-                    raft.on_step(check);
-                    process.raft_timing.on_step(check);
-                    leases.on_step(check);
-                    restores.on_step(check);
-                    process.rebuild.on_step(check, restores, stragglers);
+                    check.notify(raft, |oracle| oracle.on_step(check));
+                    check.notify(&mut process.raft_timing, |oracle| oracle.on_step(check));
+                    check.notify(leases, |oracle| oracle.on_step(check));
+                    check.notify(restores, |oracle| oracle.on_step(check));
+                    check.notify(&mut process.rebuild, |oracle| oracle.on_step(check, restores, stragglers));
                 }
-                reconfiguration.on_step(check, raft, leases);
-                streams.on_step(check);
+                check.notify(reconfiguration, |oracle| oracle.on_step(check, raft, leases));
+                check.notify(streams, |oracle| oracle.on_step(check));
                 if cluster.has_chains() {
-                    joins.on_step(check);
+                    check.notify(joins, |oracle| oracle.on_step(check));
                 }
                 process.on_step(check, across_boots, restores);
             }
@@ -314,6 +352,18 @@ impl Oracles {
 }
 
 impl<'a> Check<'a> {
+    /// Runs `on_step` if the step concerns the oracle.
+    fn notify<O: Subscriber>(&self, oracle: &mut O, on_step: impl FnOnce(&mut O)) {
+        if self.topics & O::TOPICS != 0 || oracle.needs_step(self) {
+            on_step(oracle);
+        } else if cfg!(debug_assertions) && self.view.at.is_multiple_of(AUDIT_ONE_IN) {
+            let state = |oracle: &O| (postcard::to_allocvec(oracle), self.violations.borrow().found.len());
+            let before = state(oracle);
+            on_step(oracle);
+            assert!(state(oracle) == before, "{} lacks a topic of {:?}", std::any::type_name::<O>(), self.effects);
+        }
+    }
+
     /// Returns whether the node takes a member's disk for faulty. `peers.rs` checks that view itself.
     fn knows_faulty_disk(&self, member: NodeId) -> bool {
         self.faulty_disks.contains(&member)
@@ -401,7 +451,8 @@ impl<'a> Check<'a> {
 
     /// Returns whether the node has applied or learned a change of the configuration.
     fn is_reconfigured(&self) -> bool {
-        self.notices().any(|notice| matches!(notice, Notice::Configuration(_)))
+        self.topics & topics::CONFIGURATION != 0
+            && self.notices().any(|notice| matches!(notice, Notice::Configuration(_)))
     }
 
     fn storage_ops(&self) -> impl Iterator<Item = (Owner, &'a StoreOp)> + use<'a> {
@@ -429,7 +480,8 @@ impl<'a> Check<'a> {
     }
 
     fn storage_steps(&self) -> impl Iterator<Item = &'a Step> + use<'a> {
-        let writes = self.effects.iter().filter_map(|effect| match effect {
+        let effects = if self.topics & topics::WRITE == 0 { &[] } else { self.effects };
+        let writes = effects.iter().filter_map(|effect| match effect {
             Effect::Store { op: StoreOp::Apply { steps }, .. } => Some(steps.iter()),
             _ => None,
         });

@@ -3,10 +3,11 @@
 //! A needless move loses no data and ends like any other, so no outcome shows it. The rules are stated on the metadata
 //! and on what the leader has heard, without the planner's code.
 
-use super::Check;
 use super::moves::MoveOracle;
 use super::peers::Peers;
 use super::restore::RestoreOracle;
+use super::topics::{CONFIGURATION, FACT, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::MoveRestraint;
 use quorate_node::cluster::{Change, ClusterState, ClusterVersion, Metadata, PartitionChange, Replicas, Stage, Step};
 use quorate_node::types::id::{GroupId, NodeId, PartitionRef};
@@ -34,6 +35,14 @@ struct Decision<'a, 'step> {
     replicas: Replicas<'a>,
     /// The steps before it in the same change.
     earlier: &'a [PartitionChange],
+}
+
+impl Subscriber for MoveRestraintOracle {
+    const TOPICS: Topics = CONFIGURATION | FACT;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        self.targeted_at.is_none()
+    }
 }
 
 impl MoveRestraintOracle {

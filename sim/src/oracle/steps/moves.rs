@@ -3,7 +3,8 @@
 //! A move does not count while the leader takes one of its sources for down. The oracle therefore counts only the moves
 //! whose sources have recently answered the leader.
 
-use super::Check;
+use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::MoveLimit;
 use quorate_node::Input;
 use quorate_node::cluster::{Change, ClusterVersion, Metadata, PartitionChange, Stage, Step, Voter};
@@ -22,6 +23,14 @@ pub(super) struct MoveOracle {
     down: BTreeSet<NodeId>,
     /// The end of the log before the current step.
     last: Epoch,
+}
+
+impl Subscriber for MoveOracle {
+    const TOPICS: Topics = CONFIGURATION | CONNECTION | IDENTITY | MEMBER_STATE | RAFT;
+
+    fn needs_step(&self, check: &Check<'_>) -> bool {
+        check.view.node.last_entry().is_none_or(|last| last.epoch != self.last)
+    }
 }
 
 impl MoveOracle {

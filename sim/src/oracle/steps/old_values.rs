@@ -2,7 +2,8 @@
 //!
 //! `core/node/src/protocol/gc/mod.rs` states them.
 
-use super::Check;
+use super::topics::{CONFIGURATION, COORDINATOR, HINTS, REPLICA, Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcFloor, OldValues, Screening};
 use quorate_node::cluster::PartitionConfig;
 use quorate_node::io::effect::{CoordinatorNotice, Notice};
@@ -25,6 +26,10 @@ pub(super) struct OldValueOracle {
     reads: BTreeMap<RequestId, (Epoch, Summary)>,
     /// The epoch in which hint replay last read each key.
     replay_reads: BTreeMap<usize, Epoch>,
+}
+
+impl Subscriber for OldValueOracle {
+    const TOPICS: Topics = CONFIGURATION | COORDINATOR | HINTS | REPLICA | WRITE;
 }
 
 impl OldValueOracle {

@@ -2,7 +2,8 @@
 //!
 //! The oracles for restraint judge by this. It also bounds the node's view of faulty disks, which other oracles accept.
 
-use super::Check;
+use super::topics::{DISK, MEMBER_STATE, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::DiskReadiness;
 use quorate_node::Input;
 use quorate_node::io::effect::{MembershipNotice, Notice};
@@ -20,6 +21,14 @@ pub(super) struct Peers {
     were_full: BTreeSet<NodeId>,
     /// The peers whose last report was of a slow or failed disk.
     bad_disks: BTreeSet<NodeId>,
+}
+
+impl Subscriber for Peers {
+    const TOPICS: Topics = DISK | MEMBER_STATE;
+
+    fn needs_step(&self, check: &Check<'_>) -> bool {
+        !self.silent.is_empty() || !check.faulty_disks.is_empty()
+    }
 }
 
 impl Peers {

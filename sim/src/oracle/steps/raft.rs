@@ -2,7 +2,8 @@
 //!
 //! The rules are those of figure 2 of Ongaro and Ousterhout (2014), and of section 4.1 of Ongaro's thesis.
 
-use super::{Check, fact_in};
+use super::topics::{RAFT, Topics};
+use super::{Check, Subscriber, fact_in};
 use crate::oracle::property::Property::{Liveness, OneOrder};
 use quorate_node::cluster::{Change, ClusterRow, Entry};
 use quorate_node::io::effect::{ConfigLogNotice, Notice};
@@ -73,6 +74,14 @@ impl Voters {
 
     pub(super) fn is_majority(&self, is_included: impl Fn(NodeId) -> bool) -> bool {
         2 * self.able.iter().filter(|voter| is_included(**voter)).count() > self.size
+    }
+}
+
+impl Subscriber for RaftOracle {
+    const TOPICS: Topics = RAFT;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        !self.holders.is_empty()
     }
 }
 

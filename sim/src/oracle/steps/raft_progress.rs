@@ -1,7 +1,8 @@
 //! Raft progress oracle: a node applies the committed entries that it learns of, and a leader chooses voters that can
 //! vote. Later traffic usually makes up for a broken rule, and in a quiet cluster nothing would.
 
-use super::Check;
+use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{PeerCatchUp, VoterChange};
 use quorate_node::Input;
 use quorate_node::cluster::{Change, Entry, Voter};
@@ -26,6 +27,14 @@ pub(super) struct RaftProgressOracle {
     acknowledged: BTreeMap<NodeId, (Epoch, u64)>,
     /// The peers that it has ever had a reason to doubt.
     doubted: BTreeSet<NodeId>,
+}
+
+impl Subscriber for RaftProgressOracle {
+    const TOPICS: Topics = CONFIGURATION | CONNECTION | IDENTITY | MEMBER_STATE | RAFT;
+
+    fn needs_step(&self, check: &Check<'_>) -> bool {
+        self.epoch != check.cluster.epoch()
+    }
 }
 
 impl RaftProgressOracle {

@@ -1,12 +1,13 @@
 //! Raft timing oracles: heartbeats, election timeouts and read leases. Times are in microseconds.
 
-use super::Check;
 use super::raft::Voters;
+use super::topics::{CONFIGURATION, IDENTITY, RAFT, TICK, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Property::{Liveness, MembersAlone, VotesWait};
 use quorate_node::Effect;
 use quorate_node::io::effect::Notice;
 use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::id::{Epoch, NodeId};
+use quorate_node::types::id::{EntryId, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,6 +17,8 @@ pub(super) struct RaftTimingOracle {
     /// When the node's role or the voters may last have changed. All timeouts count from then at the earliest.
     changed_at: u64,
     voters: Voters,
+    /// The applied epoch and the end of the log when `voters` was last read. They determine it.
+    voters_as_of: (Epoch, Option<EntryId>),
     /// The last message that may have postponed an election.
     postponed_at: u64,
     peers: BTreeMap<NodeId, Peer>,
@@ -37,6 +40,10 @@ pub(super) struct LeaseOracle {
     requests: BTreeMap<NodeId, (u64, u64)>,
     /// The end of each node's leases, by the epoch that it must have applied to use them.
     granted: BTreeMap<NodeId, BTreeMap<Epoch, u64>>,
+}
+
+impl Subscriber for RaftTimingOracle {
+    const TOPICS: Topics = CONFIGURATION | IDENTITY | RAFT | TICK;
 }
 
 impl RaftTimingOracle {
@@ -84,9 +91,13 @@ impl RaftTimingOracle {
 
     fn check_timeouts(&mut self, check: &Check<'_>) {
         let Some(leader) = check.view.node.leader().1 else { return };
-        let (voters, timeout) = (Voters::of(check), check.view.config.election_timeout.as_micros());
-        if voters != self.voters {
-            (self.voters, self.changed_at) = (voters, check.now());
+        let timeout = check.view.config.election_timeout.as_micros();
+        let log = (check.cluster.epoch(), check.view.node.last_entry());
+        if std::mem::replace(&mut self.voters_as_of, log) != log {
+            let voters = Voters::of(check);
+            if voters != self.voters {
+                (self.voters, self.changed_at) = (voters, check.now());
+            }
         }
         if !self.voters.able.contains(&check.id) {
             return;
@@ -112,6 +123,10 @@ impl RaftTimingOracle {
     fn peer(&self, node: NodeId) -> Peer {
         self.peers.get(&node).copied().unwrap_or_default()
     }
+}
+
+impl Subscriber for LeaseOracle {
+    const TOPICS: Topics = RAFT;
 }
 
 impl LeaseOracle {

@@ -1,7 +1,8 @@
 //! Read repair oracle: a read that needs no write-back sends its result to each replica that has replied without it,
 //! before the response or within one resend interval after it.
 
-use super::Check;
+use super::topics::{COORDINATOR, REPLICA, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Property::ReadsRepair;
 use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
 use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
@@ -31,6 +32,14 @@ struct AnsweredRead {
     result: Summary,
     repliers: Vec<NodeId>,
     lingers_until: u64,
+}
+
+impl Subscriber for ReadRepairOracle {
+    const TOPICS: Topics = COORDINATOR | REPLICA;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        !self.answered.is_empty()
+    }
 }
 
 impl ReadRepairOracle {

@@ -1,12 +1,12 @@
 //! Rebuild oracle: a new replica asks to be counted only after enough sources have sent all their data.
 
-use super::Check;
 use super::restore::RestoreOracle;
+use super::topics::{HINTS, TICK, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Property::WholeCopies;
 use quorate_node::cluster::{Change, PartitionChange, Step};
 use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId};
+use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,10 @@ pub(in crate::oracle) type Stragglers = BTreeSet<(PartitionRef, Epoch, NodeId)>;
 pub(super) struct RebuildOracle {
     /// When each source has finished, by partition and generation of the new replica.
     finished: BTreeMap<(GroupId, PartitionId, Epoch, NodeId), u64>,
+}
+
+impl Subscriber for RebuildOracle {
+    const TOPICS: Topics = HINTS | TICK;
 }
 
 impl RebuildOracle {

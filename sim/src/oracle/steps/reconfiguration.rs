@@ -5,21 +5,28 @@
 
 use super::raft::RaftOracle;
 use super::raft_timing::LeaseOracle;
-use super::{Check, is_in_sync};
+use super::topics::{CONFIGURATION, HINTS, REPLICA, Topics};
+use super::{Check, Subscriber, is_in_sync};
 use crate::oracle::property::Property::{OneOrder, QuorumsMeet, WholeCopies};
 use quorate_node::Effect;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_node::cluster::{Change, ClusterState, Metadata, PartitionConfig, ReplicaSlot};
 use quorate_node::io::effect::{ConfigurationNotice, Notice};
 use quorate_node::io::message::{Body, HintMessage};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::id::{NodeId, Owner};
+use quorate_node::types::id::{NodeId, Owner, PartitionRef};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReconfigurationOracle {
     /// The latest state that any node has applied.
     latest: Option<ClusterState>,
+}
+
+impl Subscriber for ReconfigurationOracle {
+    const TOPICS: Topics = CONFIGURATION | HINTS | REPLICA;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        self.latest.is_none()
+    }
 }
 
 impl ReconfigurationOracle {

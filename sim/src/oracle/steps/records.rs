@@ -4,7 +4,8 @@
 //! value may go only if a write replaces it, its TTL has passed, or its replica is no longer in sync. A tombstone may
 //! also be purged, which `purges.rs` checks.
 
-use super::{Check, is_in_sync};
+use super::topics::{Topics, WRITE};
+use super::{Check, Subscriber, is_in_sync};
 use crate::digest::value_hash;
 use crate::oracle::OpState;
 use crate::oracle::clocks::ClockOracle;
@@ -44,6 +45,10 @@ pub(super) struct History<'a> {
     pub(super) siblings: &'a SiblingOracle,
     pub(super) ttl: &'a TtlOracle,
     pub(super) purges: &'a PurgeOracle,
+}
+
+impl Subscriber for RecordOracle {
+    const TOPICS: Topics = WRITE;
 }
 
 impl RecordOracle {

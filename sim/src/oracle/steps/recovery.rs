@@ -4,7 +4,8 @@
 //! A history is recognized only by the gap in the epochs, and a fork point is taken from the survivor's log at the time
 //! of the operator's command. Accepting data loss waives neither rule.
 
-use super::Check;
+use super::topics::{CONFIGURATION, FACT, PROPOSAL, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::RecoveryIsolation;
 use quorate_node::Input;
 use quorate_node::cluster::{Change, ClusterRow, ClusterState};
@@ -25,6 +26,14 @@ pub(super) struct RecoveryOracle {
     survivors: BTreeMap<NodeId, Epoch>,
     /// For an epoch of each history, the end of its survivor's log.
     forks: BTreeMap<Epoch, Epoch>,
+}
+
+impl Subscriber for RecoveryOracle {
+    const TOPICS: Topics = CONFIGURATION | FACT | PROPOSAL;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        self.has_begun()
+    }
 }
 
 impl RecoveryOracle {

@@ -3,11 +3,11 @@
 //! `availability.rs` requires requests to succeed, which it can do only in runs with a single fault. A wrong refusal
 //! would look like the effect of a fault in all others.
 
-use super::Check;
+use super::topics::{CLIENT, CONNECTION, MEMBER_STATE, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::JustifiedRefusal;
 use quorate_node::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
-use quorate_node::io::input::Command;
-use quorate_node::io::input::Request;
+use quorate_node::io::input::{Command, Request};
 use quorate_node::types::id::NodeId;
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,14 @@ pub(super) struct RefusalOracle {
     /// The peers that the transport has lost or SWIM has declared dead, and that have been silent since. A rumour that
     /// one is alive says nothing about the link to it.
     unreachable: BTreeSet<NodeId>,
+}
+
+impl Subscriber for RefusalOracle {
+    const TOPICS: Topics = CLIENT | CONNECTION | MEMBER_STATE;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        !self.unreachable.is_empty()
+    }
 }
 
 impl RefusalOracle {

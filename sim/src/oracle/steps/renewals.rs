@@ -3,7 +3,8 @@
 //!
 //! A node that renews again instead never catches up with its clock, and its writes time out as if the disk were to blame.
 
-use super::Check;
+use super::topics::{COORDINATOR, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::TimestampRenewal;
 use quorate_node::io::effect::{ClockNotice, CoordinatorNotice, Notice};
 use quorate_node::io::storage_op::{Fact, Step};
@@ -26,6 +27,14 @@ struct WaitingWrite {
     request: RequestId,
     /// The renewals that have begun since then, or since the node last assigned a version.
     renewals: u32,
+}
+
+impl Subscriber for RenewalOracle {
+    const TOPICS: Topics = COORDINATOR;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        !self.waiting.is_empty()
+    }
 }
 
 impl RenewalOracle {

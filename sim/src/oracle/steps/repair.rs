@@ -3,15 +3,15 @@
 //! Both replicas start rounds, so a comparison that repairs only one direction would still converge. A key is judged
 //! only if neither replica has written it since the round began.
 
-use super::Check;
 use super::handoff::{Delivery, HandoffOracle};
+use super::topics::{REPAIR, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::observation::RecordChange;
 use crate::oracle::property::Property::{Converges, HonestSums, QuietAtRest};
 use quorate_node::Effect;
 use quorate_node::io::message::{Body, HintMessage, RepairMessage};
 use quorate_node::io::storage_op::Step;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::id::PartitionRef;
+use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::row::RowKind;
 use quorate_node::types::version::Summary;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,10 @@ pub(super) struct RepairOracle {
 struct Round {
     started_at: u64,
     last_list: RepairMessage,
+}
+
+impl Subscriber for RepairOracle {
+    const TOPICS: Topics = REPAIR;
 }
 
 impl RepairOracle {

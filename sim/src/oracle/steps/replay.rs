@@ -1,6 +1,7 @@
 //! Hint replay oracle: the bookkeeping that ties a deleted hint to a delivered record, and the order of retries.
 
-use super::Check;
+use super::topics::{CONFIGURATION, CONNECTION, HINTS, PROPOSAL, STORAGE_ERROR, Topics, WRITE};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::HintReplay;
 use crate::oracle::property::Property::HintBound;
 use quorate_node::Input;
@@ -28,6 +29,10 @@ pub(super) struct ReplayOracle {
     transferred: BTreeSet<PartitionRef>,
     /// Whether a storage operation has failed, for which another partition may have been blamed.
     has_disk_errors: bool,
+}
+
+impl Subscriber for ReplayOracle {
+    const TOPICS: Topics = CONFIGURATION | CONNECTION | HINTS | PROPOSAL | STORAGE_ERROR | WRITE;
 }
 
 impl ReplayOracle {

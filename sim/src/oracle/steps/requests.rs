@@ -1,6 +1,7 @@
 //! Request oracle: how a node treats slow peers, resent writes, late replies to a scan, and future timestamps.
 
-use super::Check;
+use super::topics::{CLOCK, CONFIGURATION, CONNECTION, COORDINATOR, MEMBER_STATE, RECEIVED, REPLICA, SCAN, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{DelegateChoice, JustifiedRefusal, ScanFresh};
 use crate::oracle::property::Property::BoundedLoad;
 use quorate_node::io::effect::{ClockNotice, MembershipNotice, Notice};
@@ -28,6 +29,14 @@ pub(super) struct RequestOracle {
     /// The peers that have sent a message, and have been neither asked for anything nor doubted since.
     prompt: BTreeSet<NodeId>,
     is_clock_untrusted: bool,
+}
+
+impl Subscriber for RequestOracle {
+    const TOPICS: Topics = CLOCK | CONFIGURATION | CONNECTION | COORDINATOR | MEMBER_STATE | RECEIVED | REPLICA | SCAN;
+
+    fn needs_step(&self, _: &Check<'_>) -> bool {
+        !self.queued.is_empty()
+    }
 }
 
 impl RequestOracle {

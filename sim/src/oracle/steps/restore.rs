@@ -4,7 +4,8 @@
 //! group may acknowledge a write from one replica by default. Only then do the other oracles excuse what that member
 //! alone held.
 
-use super::Check;
+use super::topics::{MEMBER_STATE, TICK, Topics};
+use super::{Check, Subscriber};
 use quorate_node::Input;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot};
 use quorate_node::io::effect::{MembershipNotice, Notice};
@@ -28,6 +29,10 @@ pub(in crate::oracle) struct SkippedSource {
     pub(in crate::oracle) target: NodeId,
     /// Whether it was the only replica of its region, and so a local quorum by itself.
     pub(in crate::oracle) is_local_quorum: bool,
+}
+
+impl Subscriber for RestoreOracle {
+    const TOPICS: Topics = MEMBER_STATE | TICK;
 }
 
 impl RestoreOracle {

@@ -2,7 +2,8 @@
 //!
 //! The rebuild after a stream sends whatever the stream has skipped, so the outcome of a run hides these bugs.
 
-use super::Check;
+use super::topics::{HINTS, STREAM, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::StreamContents;
 use bytes::Bytes;
 use quorate_node::io::message::stream::{Batch, Pull};
@@ -27,6 +28,10 @@ struct Progress {
     has_pulled: bool,
     /// The last key of any batch that was stored.
     last_key: Option<Key>,
+}
+
+impl Subscriber for StreamOracle {
+    const TOPICS: Topics = HINTS | STREAM;
 }
 
 impl StreamOracle {

@@ -3,8 +3,9 @@
 //! `detection.rs` bounds the time until all members know of a crash, which is possible only on a fast network. These
 //! rules need only the messages that one node has sent and received. Times are in microseconds, on its own clock.
 
-use super::Check;
 use super::recovery::may_be_foreign;
+use super::topics::{CONFIGURATION, SWIM, TICK, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Property::{DetectionBound, NoFlapping};
 use quorate_node::Effect;
 use quorate_node::io::effect::{MembershipNotice, Notice};
@@ -38,6 +39,14 @@ pub(super) struct SwimOracle {
     /// The highest that the score and the cluster size have been. Running timeouts may still use them.
     health_max: u8,
     members_max: usize,
+}
+
+impl Subscriber for SwimOracle {
+    const TOPICS: Topics = CONFIGURATION | SWIM | TICK;
+
+    fn needs_step(&self, check: &Check<'_>) -> bool {
+        !check.is_serving()
+    }
 }
 
 impl SwimOracle {

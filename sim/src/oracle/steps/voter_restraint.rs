@@ -1,8 +1,9 @@
 //! Voter restraint oracle: a leader gives up a voter that the cluster needs only after a long silence, and only if its
 //! successor would not give another region the majority.
 
-use super::Check;
 use super::peers::Peers;
+use super::topics::{FACT, RAFT, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::VoterRestraint;
 use quorate_node::cluster::{Change, Voter};
 use quorate_node::io::effect::{ConfigLogNotice, Notice};
@@ -21,6 +22,10 @@ pub(super) struct VoterRestraintOracle {
     elected_at: u64,
     /// When each voter has last answered a heartbeat of this process.
     answered_at: BTreeMap<NodeId, u64>,
+}
+
+impl Subscriber for VoterRestraintOracle {
+    const TOPICS: Topics = FACT | RAFT;
 }
 
 impl VoterRestraintOracle {

@@ -2,7 +2,8 @@
 //!
 //! A needless write-back is safe, but doubles the latency of a read and makes it depend on disks with space.
 
-use super::Check;
+use super::topics::{CONFIGURATION, COORDINATOR, REPLICA, Topics};
+use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::NeedlessWriteBack;
 use quorate_node::Input;
 use quorate_node::io::effect::{CoordinatorNotice, Notice, PhaseKind};
@@ -17,6 +18,10 @@ use std::collections::BTreeMap;
 pub(super) struct WriteBackOracle {
     /// The reads to which every reply has had the versions that the coordinator itself held when they began.
     unanimous: BTreeMap<RequestId, Summary>,
+}
+
+impl Subscriber for WriteBackOracle {
+    const TOPICS: Topics = CONFIGURATION | COORDINATOR | REPLICA;
 }
 
 impl WriteBackOracle {

@@ -564,7 +564,8 @@ impl Clients {
         let needs_full_check = cx.keys[key as usize].is_chained() || cx.oracles.needs_full_check(key);
         let is_due = needs_full_check && self.think_times.is_none();
         if is_due && !cx.has_violation() && cx.oracles.must_be_linearizable(&cx.keys, key) {
-            let history = self.history(cx);
+            let of_key = self.started_ops().filter(|op| self.op_keys[*op as usize] == key);
+            let history: Vec<OpRecord> = of_key.map(|op| self.record_of(cx, op)).collect();
             cx.check_history(&history, |checked| checked == key);
         }
         let pause = self.think_times.as_ref().and_then(|times| times.get(client.checked_rem(times.len())?));
@@ -649,9 +650,12 @@ impl Clients {
 
     /// Returns the history of all operations that have started.
     pub(crate) fn history(&self, cx: &Context) -> Vec<OpRecord> {
-        let started = |(_, progress): &(usize, &Progress)| progress.invoke > 0 || progress.ending.is_some();
-        let started = self.progress.iter().enumerate().filter(started);
-        started.map(|(op, _)| self.record_of(cx, op as u32)).collect()
+        self.started_ops().map(|op| self.record_of(cx, op)).collect()
+    }
+
+    fn started_ops(&self) -> impl Iterator<Item = u32> {
+        let has_started = |progress: &Progress| progress.invoke > 0 || progress.ending.is_some();
+        (0..).zip(self.progress.iter()).filter(move |(_, progress)| has_started(progress)).map(|(op, _)| op)
     }
 
     pub(crate) fn record_of(&self, cx: &Context, op: u32) -> OpRecord {

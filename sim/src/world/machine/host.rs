@@ -86,6 +86,8 @@ pub(crate) struct Host {
     pub(crate) down_after: Duration,
     /// See [`Node::set_chain_members_min`].
     pub(crate) chain_members_min: u8,
+    /// See [`Node::enable_partial_reads`].
+    pub(crate) has_partial_reads: bool,
 }
 
 /// Returns the highest version that the builds of a plan support.
@@ -223,6 +225,7 @@ impl Host {
             disk_hung_until: 0,
             has_met_slow_disk: false,
             chain_members_min: 1,
+            has_partial_reads: true,
             slow_inputs: (0, 0),
             deferred_inputs: 0,
             down_after_stop: 0,
@@ -333,6 +336,9 @@ impl Host {
         node.set_gc_delay(self.gc_delay);
         node.set_down_after(self.down_after);
         node.set_chain_members_min(self.chain_members_min);
+        if self.has_partial_reads {
+            node.enable_partial_reads();
+        }
         // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;

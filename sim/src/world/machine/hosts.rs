@@ -4,6 +4,7 @@
 //! message delivery. They share one type because a crash affects all three.
 
 use super::host::{Host, Process};
+use crate::exemption::Exemption;
 use crate::oracle::{MessageCounts, NodeEvent, NodeView, Observation};
 use crate::table::Table;
 use crate::world::context::Context;
@@ -18,7 +19,7 @@ use quorate_node::types::time::Duration;
 use quorate_node::types::version::Hlc;
 use quorate_node::{Effects, IdentityStatus};
 use quorate_traces::internal::PlanSteps;
-use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, Latency, NodeTrace, TriggerPlan};
+use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, TriggerPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -96,7 +97,11 @@ fn may_roll_back(faults: &[FaultRecord]) -> bool {
 
 impl Hosts {
     /// Creates the machines, all of them down, and a fault-free network.
-    pub(crate) fn new(cx: &Context, steps: &PlanSteps, bootstrap: BootstrapConfig, config: Config) -> Self {
+    pub(crate) fn new(cx: &mut Context, steps: &PlanSteps, bootstrap: BootstrapConfig, config: Config) -> Self {
+        // Such a run requires two reads to repair every replica.
+        let checks_read_repair = cx.plan.shape.phases.last_reads == LastReads::OneNode;
+        let has_partial_reads = !(checks_read_repair && cx.is_exempt(Exemption::SpareReplicas));
+
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
         // GC needs the Raft log.
@@ -106,7 +111,12 @@ impl Hosts {
 
         Self {
             all: (0..nodes)
-                .map(|node| Host { down_after, chain_members_min, ..Host::new(shape, node, gc_delay) })
+                .map(|node| Host {
+                    down_after,
+                    chain_members_min,
+                    has_partial_reads,
+                    ..Host::new(shape, node, gc_delay)
+                })
                 .collect(),
             network: Network::new(
                 seed,

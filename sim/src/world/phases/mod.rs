@@ -57,8 +57,9 @@ use serde::{Deserialize, Serialize};
 use settling::finish_or_repeat_reads;
 use std::collections::BTreeSet;
 
-/// The interval between checks of whether the current phase is complete.
+/// The interval between checks of whether the current phase is complete, and the longest one while nothing happens.
 const PHASE_CHECK_INTERVAL: u64 = 20_000;
+const PHASE_CHECK_INTERVAL_MAX: u64 = 100_000;
 /// The time allowed for the final reads in a run that does not require liveness.
 const FINAL_READS_TIMEOUT: u64 = 3_000_000;
 
@@ -128,6 +129,7 @@ impl Phase {
         hosts: &mut Hosts,
         service: &ConfigService,
     ) {
+        let before = std::mem::discriminant(self);
         match std::mem::take(self) {
             Self::Healed { deadline } => {
                 // Clients issue operations one at a time, and each may rightly take until its timeout. That time does
@@ -259,9 +261,18 @@ impl Phase {
             Self::Outage(outage) => *self = Self::during(outage.advance(cx, clients, hosts, service)),
             phase @ (Self::Faults | Self::Idle { .. } | Self::Over { .. }) => *self = phase,
         }
-        if !self.is_over() {
-            cx.schedule_at(cx.now + PHASE_CHECK_INTERVAL, 0, Event::CheckDone);
-        }
+        let next_check = match *self {
+            Self::Over { .. } => return,
+            Self::Idle { until, .. } => until.max(cx.now + PHASE_CHECK_INTERVAL),
+            _ if std::mem::discriminant(self) != before => cx.now + PHASE_CHECK_INTERVAL,
+            // Until the next event, only the time changes.
+            _ => cx
+                .queue
+                .peek()
+                .map_or(0, |(at, _)| at + 1)
+                .clamp(cx.now + PHASE_CHECK_INTERVAL, cx.now + PHASE_CHECK_INTERVAL_MAX),
+        };
+        cx.schedule_at(next_check, 0, Event::CheckDone);
     }
 
     fn check_deadline(
