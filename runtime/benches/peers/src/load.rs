@@ -16,6 +16,8 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Clone, Copy, Debug)]
 pub enum Access {
     Quorum,
+    /// Quorum keys with R = 1.
+    One,
     Chain,
     Redis,
     Etcd,
@@ -81,6 +83,7 @@ impl Target<'_> {
         let prefix = match self.access {
             Access::Etcd => return Ok(Client::Etcd(Box::new(etcd::Client::connect(port).await?))),
             Access::Chain => b"cas:",
+            Access::One => b"one:",
             Access::Quorum | Access::Redis | Access::Plain | Access::Large => b"key:",
         };
         let (waits, is_large) = (matches!(self.access, Access::Redis), matches!(self.access, Access::Large));

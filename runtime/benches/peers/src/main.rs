@@ -10,6 +10,7 @@
 //! | suite | compares |
 //! |---|---|
 //! | `memory`, `durable` | quorum keys with Redis, which has two replicas and a `WAIT` after each pipeline of writes; durable chain keys with quorum keys |
+//! | `slow` | quorum reads in an open loop with one slow replica, and with none |
 //! | `etcd` | durable quorum and chain keys with etcd, at 50 clients |
 //! | `chains` | chain keys with etcd at 1 and 200 clients and in an open loop; reads through one to three members |
 //! | `kvrocks` | pipelined reads on one node with Kvrocks |
@@ -30,8 +31,8 @@ use servers::{Cluster, Processes};
 use std::time::Duration;
 use workload::Kind;
 
-const SUITES: [&str; 6] = ["memory", "durable", "etcd", "chains", "kvrocks", "zipfian"];
-const DEFAULT_SUITES: usize = 4;
+const SUITES: [&str; 7] = ["memory", "durable", "slow", "etcd", "chains", "kvrocks", "zipfian"];
+const DEFAULT_SUITES: usize = 5;
 const CHAIN_KINDS: [Kind; 3] = [Kind::Put, Kind::Get, Kind::Swap];
 
 struct Bench {
@@ -50,16 +51,37 @@ impl Bench {
         for side in sides {
             side.fill().await?;
         }
-        for (kind, clients, pipeline) in
-            [(Kind::Put, 50, 16), (Kind::Put, 50, 1), (Kind::Get, 50, 1), (Kind::Put, 1, 1)]
-        {
-            self.compare(sides, Load { pipeline, ..closed_loop(kind, clients) }).await?;
+        let level_one = Target { access: Access::One, ..sides[0] };
+        let mut loads = vec![(sides[0], Kind::Put)];
+        if !is_durable {
+            level_one.fill().await?;
+            loads.extend([(level_one, Kind::Get), (sides[0], Kind::Get)]);
         }
+
+        // The clients of Redis stay on its primary.
+        for (ours, kind) in loads {
+            for (pipeline, nodes) in [(1, 1), (1, 3), (16, 1), (16, 3)] {
+                self.compare([Target { nodes, ..ours }, sides[1]], Load { pipeline, ..closed_loop(kind, 50) }).await?;
+            }
+        }
+        self.compare(sides, closed_loop(Kind::Put, 1)).await?;
         for clients in [50, 1].into_iter().filter(|_| is_durable) {
             self.compare([Target { access: Access::Chain, ..sides[0] }, sides[0]], closed_loop(Kind::Put, clients))
                 .await?;
         }
         Ok(())
+    }
+
+    async fn with_slow_replica(&self) -> Result<()> {
+        let slow = Cluster::quorate(&self.quorate, "memory", 3)?;
+        let target = |cluster| Target { cluster, access: Access::Quorum, nodes: 1, keys: 10_000 };
+        target(&slow).fill().await?;
+        let healthy = Cluster::quorate(&self.quorate, "memory", 3)?;
+        target(&healthy).fill().await?;
+
+        let _throttle = slow.processes.slow_down_last()?;
+        let load = Load { rate: Some(3_000.0), ..closed_loop(Kind::Get, 50) };
+        self.compare([target(&slow), target(&healthy)], load).await.map(drop)
     }
 
     async fn against_kvrocks(&self) -> Result<()> {
@@ -125,8 +147,9 @@ impl Bench {
         let (rates, cpu) = (medians(&|round| round.rate), medians(&|round| round.cpu.iter().sum()));
         let [least, ratio, most] = spread(rounds[0].iter().zip(&rounds[1]).map(|(ours, other)| ours.rate / other.rate));
         let Load { kind, clients, pipeline, rate } = load;
+        let Target { access, nodes, .. } = sides[0];
         let name =
-            format!("{:?} {kind:?}, {clients} x {pipeline}{}", sides[0].access, rate.map_or("", |_| ", open loop"));
+            format!("{access:?} {kind:?}, {clients} x {pipeline} on {nodes}{}", rate.map_or("", |_| ", open loop"));
         let cells = [rates, p50, p99, cpu].map(|[ours, other]| format!("{ours:.0} / {other:.0}")).join(" | ");
         println!("| {} | {ratio:.2}x ({least:.2}-{most:.2}) | {cells} |", name.to_lowercase());
         Ok(rates[0].min(rates[1]))
@@ -172,11 +195,12 @@ async fn main() -> Result<()> {
     let is_default = |suite| suites.is_empty() && SUITES[..DEFAULT_SUITES].contains(&suite);
     for suite in SUITES.into_iter().filter(|suite| is_default(*suite) || suites.iter().any(|wanted| wanted == suite)) {
         println!(
-            "\n| {suite}: clients x pipeline | Quorate / other | requests/s | p50, µs | p99, µs | server CPU, µs |"
+            "\n| {suite}: clients x pipeline on nodes | Quorate / other | requests/s | p50, µs | p99, µs | server CPU, µs |"
         );
         println!("|---|--:|--:|--:|--:|--:|");
         match suite {
             "memory" | "durable" => bench.against_redis(suite == "durable").await?,
+            "slow" => bench.with_slow_replica().await?,
             "kvrocks" => bench.against_kvrocks().await?,
             "zipfian" => bench.run_zipfian().await?,
             _ => bench.against_etcd(suite == "chains").await?,

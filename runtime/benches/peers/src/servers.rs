@@ -18,6 +18,15 @@ impl Processes {
         Ok(spinners)
     }
 
+    /// Stops the last process for 20 ms at a time, and lets it run for about 2 ms in between.
+    pub fn slow_down_last(&self) -> Result<Self> {
+        let pid = self.0.last().context("there is no process")?.id();
+        let script = format!("while kill -STOP {pid}; do sleep 0.02; kill -CONT {pid}; sleep 0.002; done");
+        let mut throttle = Self(Vec::new());
+        throttle.spawn(Command::new("sh").args(["-c", &script]))?;
+        Ok(throttle)
+    }
+
     fn spawn(&mut self, command: &mut Command) -> Result<()> {
         let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         self.0.push(child.with_context(|| format!("cannot start {}", command.get_program().display()))?);
@@ -81,13 +90,14 @@ impl Cluster {
         self.ports[node][0]
     }
 
-    /// Keys that start with `cas:` use chains, and the others quorums with R = W = 2.
+    /// Keys that start with `cas:` use chains, those with `one:` quorums with R = 1, and the others R = W = 2.
     pub fn quorate(binary: &str, engine: &str, nodes: usize) -> Result<Self> {
         let mut cluster = Self::reserve()?;
         let addresses =
             |[client, peer, _]: [u16; 3]| format!("client = '127.0.0.1:{client}'\npeer = '127.0.0.1:{peer}'\n");
         let mut shared = format!("[cluster]\nbootstrap = true\nrf = {nodes}\n[storage]\nengine = '{engine}'\n");
         shared += "[[keyspace]]\nprefix = ''\nmode = 'lww'\n[[keyspace]]\nprefix = 'cas:'\nmode = 'chain'\n";
+        shared += "[[keyspace]]\nprefix = 'one:'\nmode = 'lww'\nr = 1\n";
         for (id, ports) in (1..=nodes).zip(cluster.ports) {
             shared += &format!("[[member]]\nid = {id}\nname = 'n{id}'\n{}", addresses(ports));
         }
