@@ -55,6 +55,8 @@ pub(crate) struct NodeView<'a> {
     /// Whether any disk of this machine was ever damaged, and whether rows of the current one became unreadable.
     pub(crate) is_disk_damaged: bool,
     pub(crate) has_lost_rows: bool,
+    /// Whether the disk takes no more writes until a restart.
+    pub(crate) has_disk_failed: bool,
     /// The node's GC delay in microseconds.
     pub(crate) gc_delay: u64,
 }

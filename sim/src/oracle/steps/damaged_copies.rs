@@ -2,13 +2,20 @@
 
 use super::Check;
 use crate::oracle::property::Guarantee::ValueRepair;
+use quorate_node::Input;
 use quorate_node::io::effect::Notice;
+use quorate_node::io::storage_op::{StoreError, StoreOutcome};
 
 const GIVEN_UP: &str = "chain: a member gives up its damaged copy";
 
 pub(super) fn on_step(check: &Check<'_>) {
     if check.notices().any(|notice| matches!(notice, Notice::CoveragePoint(reached) if reached == GIVEN_UP)) {
-        check.require(ValueRepair, None, check.view.has_lost_rows, || {
+        // A joiner also gives up a transfer if its disk has stored only a part of the first page.
+        let is_full = matches!(
+            check.input,
+            Some(Input::Stored { outcome: StoreOutcome::Failed { error: StoreError::Full }, .. })
+        );
+        check.require(ValueRepair, None, check.view.has_lost_rows || check.view.has_disk_failed || is_full, || {
             "gives up its copy of a chain, although it has lost no rows".to_owned()
         });
     }

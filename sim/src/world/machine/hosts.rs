@@ -179,6 +179,7 @@ impl Hosts {
             gc_delay: host.gc_delay.as_micros(),
             is_disk_damaged: host.is_disk_damaged,
             has_lost_rows: host.tree().has_lost_rows(),
+            has_disk_failed: running.has_disk_failed,
         };
         cx.observe(Observation::Node { view, event });
     }

@@ -48,7 +48,7 @@ use idle::{IDLE_DURATION, await_cleanup, enter_idle, latest_epoch};
 use outages::Outage;
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_traces::{FaultKind, LastReads};
-use readiness::{describe_pending, is_ready, may_back_off};
+use readiness::{describe_pending, is_only_busy, is_ready, may_back_off};
 use replicas::{check_final_records, check_hinted_handoff, has_future_version, is_repaired};
 use requests::{
     allow_for_slow_chains, retry_until_acknowledged, start_closing_write, start_final_read, start_final_write,
@@ -143,7 +143,8 @@ impl Phase {
                 // Without a Raft log, no replica can be given up and rebuilt.
                 let damaged =
                     (0..hosts.len()).find(|node| hosts.has_unreported_damage(*node) && hosts.uses_elections());
-                if let Some(node) = damaged.filter(|_| is_settled && is_repaired(cx, hosts, service)) {
+                let is_due = || is_settled || awaited_repair.is_none() && is_only_busy(cx, clients, hosts, service);
+                if let Some(node) = damaged.filter(|_| is_due() && is_repaired(cx, hosts, service)) {
                     hosts.restart_damaged(cx, node);
                 }
                 let is_settled = is_settled && damaged.is_none();
