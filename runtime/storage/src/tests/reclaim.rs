@@ -123,7 +123,8 @@ fn idle_store_frees_a_partition_that_moved_away(engine: DiskEngine) {
     let folder = tempfile::tempdir().unwrap();
     let (mut harness, before) = filled_store(engine, folder.path());
     run(&mut harness, 0..10, |_| Step::DeleteRange { range: row(1_000).range, after: None, bytes_max: 64 << 10 });
-    wait_for_shrinking(&mut harness, folder.path(), before * 3 / 4 + before / 4 / 20);
+    // A rewrite may begin before the last deletion, whose rows are then too few for another: less than an eighth of the table.
+    wait_for_shrinking(&mut harness, folder.path(), before * 7 / 8);
     assert_eq!(stored_keys(&mut harness), (0..1_000).chain(2_000..KEYS).collect::<Vec<_>>());
 }
 
