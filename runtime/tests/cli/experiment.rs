@@ -62,7 +62,7 @@ fn mean(results: &Value, table: &str, labels: &[&str], metric: &str) -> f64 {
 
 #[test]
 #[ignore = "slow"]
-fn staleness_follows_the_pbs_model_once_the_value_arrives_first() {
+fn staleness_follows_the_pbs_model() {
     check_pbs(false);
 }
 
@@ -75,7 +75,7 @@ fn check_pbs(is_long: bool) {
     }
     assert!(at("DISK", "0ms", "fresh") < at("DISK", "10ms", "fresh") && at("DISK", "45.5ms", "fresh") > 99.0);
     let excess = |case| at(case, "0ms", "fresh") - at(case, "0ms", "model");
-    assert!(excess("DISK") > 8.0 && excess("DISK, value first").abs() < 4.0);
+    assert!(["SSD", "DISK", "DISK, value first", "YMMR", "WAN"].into_iter().all(|case| excess(case).abs() < 4.0));
     assert_eq!(at("DISK, control: R = W = 2", "0ms", "fresh"), 100.0);
 }
 
