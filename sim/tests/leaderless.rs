@@ -33,6 +33,8 @@ fn operations_do_not_fail_or_stall_without_leader() {
         (timeout.election, timeout.probe) = (4 * timeout.request, timeout.request);
         // Short client timeouts and low request limits cause occasional failures even without faults, so raise them.
         (timeout.client, timeout.in_flight_max, timeout.siblings_max) = (10 * timeout.request, 16_384, 64);
+        // In either run, a read may happen to ask a slow replica, and wait for its hedge.
+        let hedge_delay_max = timeout.resend;
         let (with_leader, leaderless) = (run(&plan), run(&without_raft_messages(plan)));
         assert_eq!((&with_leader.violations, &leaderless.violations), (&vec![], &vec![]), "seed {seed}");
         let (without, with) = (failures(&leaderless), failures(&with_leader));
@@ -41,7 +43,7 @@ fn operations_do_not_fail_or_stall_without_leader() {
             "seed {seed}: {without:?} failures, {with:?} with a leader"
         );
         assert!(
-            max_latency(&leaderless) <= 2 * max_latency(&with_leader),
+            max_latency(&leaderless) <= 2 * max_latency(&with_leader) + hedge_delay_max,
             "seed {seed}: {} µs",
             max_latency(&leaderless)
         );
