@@ -13,13 +13,6 @@ impl Host {
     pub(in crate::world) fn check_indexes(&self, cx: &mut Context, from: usize, count: usize) {
         let violation = |partition: PartitionRef| match self.index_status(partition) {
             IndexStatus::Absent => None,
-            // A crash can split a write-off from the deletion of the index. The next start replays both, and checks again.
-            IndexStatus::Wrong(_)
-                if self.running().is_none()
-                    && self.tree().is_damaged_in(RowRange::data(partition.group, partition.id)) =>
-            {
-                None
-            }
             IndexStatus::Wrong(key) => {
                 let (node, PartitionRef { group, id: partition }) = (self.id, partition);
                 let reason = format!("index row {key:?} of partition {partition} of group {group} on {node} is wrong");

@@ -358,13 +358,22 @@ pub(super) fn write_off<T: Tree + ?Sized>(
     [before, at]: [LogPosition; 2],
 ) -> Result<(), StoreError> {
     let Step::WriteOff(written_off) = &steps.first else { return Ok(()) };
+    sometimes!(changes.reached, "store: lost rows are written off");
+
+    // Data and index rows are lost independently, so the index no longer describes the data.
+    let discard_indexes = |changes: &mut Changes| {
+        written_off.partitions.iter().for_each(|&partition| changes.insert(header_row(partition.into()), None));
+    };
+
+    // The indexes go first, because a crash or a transient read error can hold back the batch after the write-off.
+    discard_indexes(changes);
     let batch = changes.take(before);
     if !batch.rows.is_empty() {
         tree.apply(batch)?;
     }
-    sometimes!(changes.reached, "store: lost rows are written off");
-    // Data and index rows are lost independently, so the index no longer describes the data.
-    written_off.partitions.iter().for_each(|&partition| changes.insert(header_row(partition.into()), None));
+
+    // An earlier batch may have written a header at the same position, and a tree need not order those two writes.
+    discard_indexes(changes);
     tree.write_off(written_off, at)
 }
 
