@@ -369,7 +369,10 @@ impl Protocols {
                 self.coordinator.on_forward(cx, from, message, is_serving)
             }
             Body::Repair(message) => self.repair.on_message(cx, from, message),
-            Body::Membership(message) => self.membership.on_message(cx, from, message),
+            Body::Membership(message) => {
+                self.membership.on_message(cx, from, message);
+                self.chain.on_member_states(cx);
+            }
             Body::Scan(ScanMessage::Request(request)) => self.scan_replica.on_request(cx, &self.chain, from, request),
             Body::Scan(ScanMessage::Reply(id, reply)) => self.on_scan_reply(cx, from, id, reply),
             Body::Scan(ScanMessage::Abandoned(id)) => self.on_scan_reply(cx, from, id, RowsReply::Elsewhere),
@@ -609,6 +612,7 @@ impl Protocols {
             Timer::Backfill => self.backfill.advance(cx, is_serving),
             Timer::Membership(timer) => {
                 self.membership.on_timeout(cx, timer, is_serving);
+                self.chain.on_member_states(cx);
                 self.identity.save_positions(cx);
                 disk_space::refresh(cx, is_serving);
             }

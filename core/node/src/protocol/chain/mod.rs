@@ -443,6 +443,14 @@ impl Chain {
         self.schedule_check_if_needed(cx);
     }
 
+    /// Schedules a check if the failure detector has declared a member down. The transport does not report a member that
+    /// stays connected, such as a fenced one, and an idle chain sends it nothing that could go unanswered.
+    pub(crate) fn on_member_states(&mut self, cx: &mut Context<'_>) {
+        if cx.shared.reachability.down_members().next().is_some() {
+            self.schedule_check_if_needed(cx);
+        }
+    }
+
     fn schedule_check_if_needed(&mut self, cx: &mut Context<'_>) {
         if !cx.shared.timers.is_set(ChainTimer::Look) && self.needs_check(cx) {
             self.schedule_check(cx);
