@@ -168,11 +168,17 @@ impl Membership {
         suspect.or_else(|| self.next_in_round(cx))
     }
 
-    /// Returns the next member of the round. Each round visits every member once, in random order.
+    /// Returns the next member of the round. Each round visits every member once, in random order, except that a member
+    /// that the transport has lost goes first. It could otherwise wait for almost two rounds.
     fn next_in_round(&mut self, cx: &mut Context<'_>) -> Option<NodeId> {
         let me = cx.shared.me;
         loop {
-            match self.probe_order.pop() {
+            let is_lost = |node: &NodeId| {
+                !cx.shared.reachability.is_reachable(*node) && self.rumours.get(*node).presence == MemberState::Alive
+            };
+            let lost = self.probe_order.iter().rposition(is_lost);
+
+            match lost.map(|at| self.probe_order.remove(at)).or_else(|| self.probe_order.pop()) {
                 Some(node) if cx.shared.cluster.is_member(node) => return Some(node),
                 Some(_) => {}
                 None => {
