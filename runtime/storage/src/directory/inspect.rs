@@ -9,8 +9,9 @@ use bytes::Bytes;
 use quorate_node::io::storage_op::{IdentityRecord, StoreError};
 use quorate_node::storage::store::{MapTree, OpenError, Opened, Piece, Store, Tree, TreeBatch};
 use quorate_node::storage::wal::{Disk, Lost};
+use quorate_node::types::chain_update::row_at;
 use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowRange, RowValue};
+use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 
 use super::format_1::OldStore;
 use super::marker;
@@ -199,7 +200,7 @@ impl Tree for MetadataTree {
     }
 
     fn apply(&mut self, mut batch: TreeBatch) -> Result<(), StoreError> {
-        self.has_keys |= batch.rows.iter().any(|(row, value)| !row.range.kind.is_own() && value.is_some());
+        self.has_keys |= batch.rows.iter().any(|(row, value)| value.is_some() && holds_client_data(row));
         batch.rows.retain(|(row, _)| row.range.kind.is_own());
         self.rows.apply(batch)
     }
@@ -211,5 +212,28 @@ impl Tree for MetadataTree {
     /// This tree has no partition rows, so it never finds the updates that a record applies.
     fn mark_lost(&mut self, _: &[std::ops::RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
         Ok(())
+    }
+}
+
+/// A node that has never seen a request writes rows of its partitions too: their indexes, and the checkpoints of chains.
+fn holds_client_data(row: &Row) -> bool {
+    row.range.kind.holds_records() || row.range.kind == RowKind::Chain && *row != row_at(row.range, 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_and_chain_updates_count_as_keys() {
+        let has_keys = |kind, sequence| {
+            let mut tree = MetadataTree::new(Vec::new(), LogPosition::ZERO, false);
+            let rows = vec![(row_at(RowRange::own(kind), sequence), Some(RowValue::Bytes(Bytes::new())))];
+            tree.apply(TreeBatch { rows, applied: LogPosition(1), keys_more: 0 }).unwrap();
+            tree.has_keys
+        };
+
+        assert!(has_keys(RowKind::Data, 0) && has_keys(RowKind::Hint, 0) && has_keys(RowKind::Chain, 1));
+        assert!(!has_keys(RowKind::Index, 0) && !has_keys(RowKind::Progress, 0) && !has_keys(RowKind::Chain, 0));
     }
 }
