@@ -90,7 +90,7 @@ use quorate_node::cluster::{Change, ClusterState, Entry, Replicas};
 use quorate_node::io::effect::Notice;
 use quorate_node::io::message::{Body, IdentityMessage, Message};
 use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, PartitionRef};
+use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, PartitionRef, Term};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::row::{Row, RowValue};
 use quorate_node::types::version::{Record, Summary};
@@ -166,6 +166,8 @@ struct ProcessOracles {
     voter_restraint: voter_restraint::VoterRestraintOracle,
     write_back: write_back::WriteBackOracle,
     faulty_disks: Vec<NodeId>,
+    /// The last Raft entry that the process has written as the leader.
+    last_written: Option<(Term, Epoch)>,
 }
 
 /// The node whose step is checked, and what is known about the rest of the run.
@@ -182,6 +184,8 @@ struct Check<'a> {
     has_forced_recovery: bool,
     /// The disks that the node has taken for faulty before or after this step.
     faulty_disks: Vec<NodeId>,
+    /// The last Raft entry that the node has written as the leader before this step.
+    last_written: Option<(Term, Epoch)>,
     violations: RefCell<&'a mut ViolationSink>,
 }
 
@@ -269,6 +273,7 @@ impl Oracles {
         let check = &Check {
             topics,
             faulty_disks,
+            last_written: processes[view.index].last_written,
             id,
             view,
             cluster,
@@ -333,6 +338,9 @@ impl Oracles {
                     check.notify(joins, |oracle| oracle.on_step(check));
                 }
                 process.on_step(check, across_boots, restores);
+                if let Some((epoch, entry)) = check.new_entries().last() {
+                    process.last_written = Some((entry.term, epoch));
+                }
             }
             NodeEvent::Wrote { records: changes, has_raft_rows } => {
                 for change in changes {
@@ -462,12 +470,14 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Returns the Raft entries of its own term that a leader writes.
+    /// Returns the Raft entries of its own term that a leader writes for the first time. After a failed write it repeats
+    /// them, which is no new decision.
     fn new_entries(&self) -> impl Iterator<Item = (Epoch, &'a Entry)> + '_ {
         self.storage_steps().filter_map(|step| {
             let Step::Fact(fact) = step else { return None };
             let Fact::Entry { epoch, entry } = &**fact else { return None };
-            (self.view.node.leader() == (entry.term, Some(self.id))).then_some((*epoch, entry))
+            let is_repeated = self.last_written.is_some_and(|(term, last)| term == entry.term && *epoch <= last);
+            (self.view.node.leader() == (entry.term, Some(self.id)) && !is_repeated).then_some((*epoch, entry))
         })
     }
 

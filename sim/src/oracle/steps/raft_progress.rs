@@ -8,7 +8,6 @@ use quorate_node::Input;
 use quorate_node::cluster::{Change, Entry, Voter};
 use quorate_node::io::effect::{MembershipNotice, Notice};
 use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-
 use quorate_node::types::id::{Epoch, NodeId, Owner, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
