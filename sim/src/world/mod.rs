@@ -24,6 +24,7 @@
 //! | frontend_calls.rs | the calls of a run whose requests come from the server's front end |
 //! | context.rs | the state that all components share |
 //! | step.rs, delivery.rs, heartbeats.rs | handling one input on one node, message delivery, and peer reachability |
+//! | store_ops.rs, notices.rs | the storage operations and the notices that result from a step |
 //! | faults.rs, links.rs | the effect of each planned fault on machines and links |
 //! | clients/ | the clients: their requests and their handling of responses |
 //! | frontend.rs | the inputs of a front end, in place of those clients |
@@ -54,6 +55,7 @@ mod links;
 mod load;
 pub(crate) mod machine;
 pub(crate) mod network;
+mod notices;
 mod operations;
 mod operator;
 mod phases;
@@ -62,6 +64,7 @@ mod queue;
 mod rollback_detection;
 mod service;
 mod step;
+mod store_ops;
 mod triggers;
 mod value_damage;
 
