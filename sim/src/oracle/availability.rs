@@ -6,6 +6,7 @@
 //! known what each side can reach.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
+use super::request_time::{longest_round_trips, phases_max};
 use crate::keys::KeyInfo;
 use crate::layout::Layout;
 use quorate_node::io::effect::{Effect, Notice, Outcome};
@@ -26,6 +27,7 @@ const QUOTA_EXCEEDED: &str = "hints: a fallback write exceeds the hint quota";
 pub(crate) struct AvailabilityOracle {
     split: Option<NetworkSplit>,
     layout: Layout,
+    delays: Delays,
     /// The newest timestamp assigned to each key.
     newest: BTreeMap<usize, Hlc>,
     /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
@@ -47,6 +49,14 @@ struct NetworkSplit {
     to: u64,
     /// For each node, the side of the partition it is on.
     side: Vec<bool>,
+}
+
+/// The request timeout, and the longest round trips within a region and anywhere, in microseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Delays {
+    timeout: u64,
+    local_round_trip: u64,
+    round_trip: u64,
 }
 
 impl AvailabilityOracle {
@@ -75,7 +85,14 @@ impl AvailabilityOracle {
         };
         let dedup_may_evict = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
         let hints_may_fill = plan.shape.patience.hint_bytes_max < 64 << 20;
-        Self { split, layout, dedup_may_evict, hints_may_fill, ..Self::default() }
+        let delays = longest_round_trips(&plan.shape.net, &layout)
+            .map(|(local_round_trip, round_trip)| Delays {
+                timeout: plan.shape.patience.request,
+                local_round_trip,
+                round_trip,
+            })
+            .unwrap_or_default();
+        Self { split, layout, delays, dedup_may_evict, hints_may_fill, ..Self::default() }
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -107,6 +124,13 @@ impl AvailabilityOracle {
                 (0..self.layout.regions()).map(count_in_region).filter(|&(all, _)| all > 0).all(has_quorum)
             }
         }
+    }
+
+    /// Returns whether the round trips of a request can take longer than its timeout, although no message is lost.
+    pub(crate) fn may_time_out(&self, info: &KeyInfo, need: Need, is_read: bool) -> bool {
+        let is_local = matches!(need, Need::Regional(level) if level.is_local());
+        let round_trip = if is_local { self.delays.local_round_trip } else { self.delays.round_trip };
+        phases_max(info, is_read) * round_trip > self.delays.timeout
     }
 
     /// Records that a node has not finished the bootstrap at time `at`. That needs every member, so a partition stops it.

@@ -21,6 +21,7 @@
 //! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
 //! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
 //! | service_level/ | with the default settings, requests succeed and repairs finish in time once conditions are stable |
+//! | request_time.rs | the bounds on round trips that those two share |
 //! | replies.rs | each operation takes effect at most once, and each call is answered exactly once |
 //! | request_ids.rs | a write never gets the result of another with the same ID, and an unissued ID is refused |
 //! | epochs.rs | no client sees a stale epoch |
@@ -75,6 +76,7 @@ mod regions;
 mod repair_rate;
 mod replies;
 mod request_ids;
+mod request_time;
 mod rollbacks;
 mod routing;
 mod scans;

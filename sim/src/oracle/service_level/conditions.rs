@@ -4,10 +4,11 @@
 //! one that says less is still held to what its reachable peers allow.
 
 use crate::layout::Layout;
+use crate::oracle::request_time::longest_round_trips;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::types::id::NodeId;
-use quorate_traces::{Fault, FaultRecord, Latency, Plan, Timeouts};
+use quorate_traces::{Fault, FaultRecord, Plan, Timeouts};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -83,15 +84,14 @@ impl Conditions {
         let restored =
             |record: &FaultRecord| if let Fault::Restore { n, .. } = record.fault { Some(index(n)) } else { None };
         let (net, regions) = (&shape.net, layout.regions());
-        let Latency::Uniform { max, .. } = net.latency else { return None };
-        let local_round_trip = 2 * (max + net.rack_penalty);
+        let (local_round_trip, round_trip) = longest_round_trips(net, &layout)?;
         let remote_bandwidth = if regions > 1 { region_bandwidth } else { 0 };
         Some(Self {
             timeouts: shape.patience.clone(),
             chain_members_min,
             layout,
             local_round_trip,
-            round_trip: local_round_trip + if regions > 1 { 2 * net.region_penalty } else { 0 },
+            round_trip,
             bandwidth: [remote_bandwidth, net.bandwidth].into_iter().filter(|&it| it > 0).min().unwrap_or(u64::MAX),
             machines: Vec::new(),
             claims: Vec::new(),
