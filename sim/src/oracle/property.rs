@@ -202,7 +202,7 @@ guarantees! {
     /// Updates and joining members keep each deadline. With accurate clocks, no request sees a value long after it.
     ChainDeadlines "chain-deadlines" EndsOnTime ["E10", "E12"],
     /// With accurate clocks, a healed chain deletes its overdue values without any request.
-    ChainSweep "chain-sweep" Liveness ["E08"],
+    ChainSweep "chain-sweep" Liveness ["E08", "E13"],
 
     /// A chain with fewer members than `chain_members_min` acknowledges no value.
     ChainMinimum "chain-minimum" DurableAck ["BD05"],
@@ -253,7 +253,7 @@ guarantees! {
     /// A damaged value is repaired without a restart, and its chain member keeps the partition.
     ValueRepair "value-repair" Liveness ["SS03", "SS06"],
     /// The stored index of a partition matches its data rows.
-    IndexConsistency "index-consistency" HonestSums [],
+    IndexConsistency "index-consistency" HonestSums ["M13", "M21"],
 
     // Transfers
     /// A streamed batch has all rows of its range and is stored whole, and a stream skips no range.
@@ -291,7 +291,7 @@ guarantees! {
     /// A node whose disk has failed, hangs or is far slower than the others is not ready, and its peers know. No other node says so.
     DiskReadiness "disk-readiness" Available ["BD03", "BD06"],
     /// A level whose replicas have long been unreachable fails at once.
-    FailFast "fail-fast" Available ["H02"],
+    FailFast "fail-fast" Available ["H02", "W06"],
     /// A level that spans the cluster counts no replica that only its region has confirmed.
     ConfirmedReplicas "confirmed-replicas" QuorumsMeet ["H14"],
     /// A region that has lost power still detects an old disk, if it has stored a write since the copy was taken.
