@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `labels` | label names and values |
 //! | `requests` | completed client requests |
+//! | `request_histogram` | the histogram of their latencies |
 //! | `refusals` | commands that were refused as unsupported |
 //! | `members` | peer state and cluster health |
 //! | `replicas` | requests sent to other replicas on behalf of clients |
@@ -19,6 +20,7 @@ mod maintenance;
 mod members;
 mod refusals;
 mod replicas;
+mod request_histogram;
 mod requests;
 mod restart;
 mod text_format;
@@ -58,15 +60,13 @@ use quorate_node::io::effect::Outcome;
 use quorate_node::types::id::{Incarnation, NodeId};
 use quorate_storage::Space;
 use quorate_storage::alarms::{AlarmKind, Alarms};
+use request_histogram::RequestHistogram;
 use requests::RequestSeries;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// Buckets for client requests, from 0.1 ms (an in-memory hit) to 10 s (the longest reasonable wait).
-const REQUEST_SECONDS: [f64; 16] =
-    [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
 /// Buckets for replica requests, from 0.2 ms (a replica on the same machine) to 1 s (the request timeout).
 const REPLICA_SECONDS: [f64; 11] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0];
 /// Buckets for log syncs, from 50 us (a preallocated file on a fast disk) to 1 s (a failing disk).
@@ -76,9 +76,6 @@ const SIBLINGS: [f64; 7] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0];
 
 fn histogram_with_bounds(bounds: &'static [f64]) -> Histogram {
     Histogram::new(bounds.iter().copied())
-}
-fn request_histogram() -> Histogram {
-    histogram_with_bounds(&REQUEST_SECONDS)
 }
 fn replica_histogram() -> Histogram {
     histogram_with_bounds(&REPLICA_SECONDS)
@@ -172,8 +169,7 @@ macro_rules! metrics {
 // counters) and the help text. To add a metric, add a row here and update it where the event occurs.
 metrics! {
     requests: Family<RequestLabels, Counter>, "quorate_requests", "Completed client requests";
-    durations: Family<DurationLabels, Histogram, fn() -> Histogram> = Family::new_with_constructor(request_histogram),
-        "quorate_request_duration_seconds", "Client request latency";
+    durations: Family<DurationLabels, RequestHistogram>, "quorate_request_duration_seconds", "Client request latency";
     pub in_flight: Gauge, "quorate_inflight_requests", "Client requests in progress";
     clients: Family<ApiLabel, Gauge>, "quorate_clients_connected", "Open client connections";
     pub connections_refused: Counter, "quorate_client_connections_refused", "Client connections rejected at the connection limit";

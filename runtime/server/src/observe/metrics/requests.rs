@@ -1,12 +1,12 @@
 //! Metrics for completed client requests.
 //!
 //! Series are looked up by index rather than by label, in a table whose cells are filled on first use. An idle node
-//! therefore exports few series, and a busy one pays two atomic additions per request.
+//! therefore exports few series, and a busy one pays only a few atomic additions per request.
 
 use super::labels::{DurationLabels, OpLabel, RequestLabels};
+use super::request_histogram::RequestHistogram;
 use super::{Api, Level, Metrics, Op, RequestResult};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::histogram::Histogram;
 use quorate_console::failure_counts::{FailureKind, SLOW_MICROS};
 use quorate_node::types::keyspace::Keyspace;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -17,7 +17,7 @@ const LABELLED_KEYSPACES_MAX: usize = 16;
 /// The table of lazily created series. See the module documentation.
 pub(super) struct RequestSeries {
     requests: Vec<OnceLock<Counter>>,
-    durations: Vec<OnceLock<Histogram>>,
+    durations: Vec<OnceLock<RequestHistogram>>,
     /// Prefix and mode of each keyspace, by its number.
     keyspaces: Mutex<Vec<(String, &'static str)>>,
 }
@@ -69,7 +69,7 @@ impl Metrics {
             let labels = DurationLabels { api: api.label(), op: op.label(), keyspace, mode, level: level.label() };
             self.durations.get_or_create(&labels).clone()
         });
-        histogram.observe(micros as f64 / 1e6);
+        histogram.observe(micros);
         let cell = &self.cells.requests[row * RequestResult::ALL.len() + result as usize];
         let counter = cell.get_or_init(|| {
             let labels =
