@@ -6,11 +6,11 @@
 //! known what each side can reach.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use super::request_time::{longest_round_trips, phases_max};
+use super::request_time::longest_round_trips;
 use crate::keys::KeyInfo;
 use crate::layout::Layout;
 use quorate_node::io::effect::{Effect, Notice, Outcome};
-use quorate_node::types::keyspace::{Need, Regional};
+use quorate_node::types::keyspace::{Need, Regional, Versions};
 use quorate_node::types::version::Hlc;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Fault, Latency, Plan, Scheduler};
@@ -27,7 +27,6 @@ const QUOTA_EXCEEDED: &str = "hints: a fallback write exceeds the hint quota";
 pub(crate) struct AvailabilityOracle {
     split: Option<NetworkSplit>,
     layout: Layout,
-    delays: Delays,
     /// The newest timestamp assigned to each key.
     newest: BTreeMap<usize, Hlc>,
     /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
@@ -49,10 +48,11 @@ struct NetworkSplit {
     to: u64,
     /// For each node, the side of the partition it is on.
     side: Vec<bool>,
+    delays: Delays,
 }
 
 /// The request timeout, and the longest round trips within a region and anywhere, in microseconds.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Delays {
     timeout: u64,
     local_round_trip: u64,
@@ -63,8 +63,8 @@ impl AvailabilityOracle {
     pub(crate) fn new(plan: &Plan, steps: &PlanSteps) -> Self {
         let cluster = &plan.shape.cluster;
         let layout = Layout::of(cluster, steps);
-        let split = match &plan.faults[..] {
-            [only] if has_no_other_faults(plan, steps) => {
+        let split = match (&plan.faults[..], longest_round_trips(&plan.shape.net, &layout)) {
+            ([only], Some((local_round_trip, round_trip))) if has_no_other_faults(plan, steps) => {
                 let side = |node: u32| match &only.fault {
                     Fault::Partition { a, .. } => a.iter().any(|id| id.0 == node + 1),
                     Fault::RegionCut { region, .. } => layout.region(node) == *region,
@@ -74,25 +74,20 @@ impl AvailabilityOracle {
                     Fault::Partition { a, b, .. } => a.len() + b.len() == cluster.nodes as usize,
                     fault => matches!(fault, Fault::RegionCut { .. }),
                 };
-                let to = only.fault.until().map_or(0, |until| until.saturating_sub(plan.shape.patience.request));
+                let timeout = plan.shape.patience.request;
+                let to = only.fault.until().map_or(0, |until| until.saturating_sub(timeout));
                 covers_all_nodes.then(|| NetworkSplit {
                     from: only.at + DETECTION_DELAY,
                     to,
                     side: (0..cluster.nodes).map(side).collect(),
+                    delays: Delays { timeout, local_round_trip, round_trip },
                 })
             }
             _ => None,
         };
         let dedup_may_evict = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
         let hints_may_fill = plan.shape.patience.hint_bytes_max < 64 << 20;
-        let delays = longest_round_trips(&plan.shape.net, &layout)
-            .map(|(local_round_trip, round_trip)| Delays {
-                timeout: plan.shape.patience.request,
-                local_round_trip,
-                round_trip,
-            })
-            .unwrap_or_default();
-        Self { split, layout, delays, dedup_may_evict, hints_may_fill, ..Self::default() }
+        Self { split, layout, dedup_may_evict, hints_may_fill, ..Self::default() }
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -101,7 +96,7 @@ impl AvailabilityOracle {
 
     /// Returns whether a request that starts at `now` must be served by its coordinator `via`.
     pub(crate) fn must_serve(&self, now: u64, via: u32, info: &KeyInfo, need: Need, is_sloppy: bool) -> bool {
-        let Some(NetworkSplit { from, to, side }) = &self.split else { return false };
+        let Some(NetworkSplit { from, to, side, .. }) = &self.split else { return false };
         if !(*from..*to).contains(&now) {
             return false;
         }
@@ -126,11 +121,22 @@ impl AvailabilityOracle {
         }
     }
 
-    /// Returns whether the round trips of a request can take longer than its timeout, although no message is lost.
-    pub(crate) fn may_time_out(&self, info: &KeyInfo, need: Need, is_read: bool) -> bool {
+    /// Returns whether a request has used up its timeout after `elapsed`, and its round trips alone can take that long.
+    pub(crate) fn is_too_slow(&self, info: &KeyInfo, need: Need, is_read: bool, elapsed: u64) -> bool {
+        let Some(NetworkSplit { delays, .. }) = &self.split else { return false };
+        let phases = match info.versions {
+            // Query, fetch and repair.
+            _ if is_read => 3,
+            Versions::Clock => 1,
+            // Query and store.
+            Versions::Quorum => 2,
+            // Forward, query and store.
+            Versions::Home | Versions::Head => 3,
+        };
+
         let is_local = matches!(need, Need::Regional(level) if level.is_local());
-        let round_trip = if is_local { self.delays.local_round_trip } else { self.delays.round_trip };
-        phases_max(info, is_read) * round_trip > self.delays.timeout
+        let round_trip = if is_local { delays.local_round_trip } else { delays.round_trip };
+        elapsed >= delays.timeout && phases * round_trip > delays.timeout
     }
 
     /// Records that a node has not finished the bootstrap at time `at`. That needs every member, so a partition stops it.
@@ -221,25 +227,45 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use quorate_node::types::id::Key;
-    use quorate_node::types::keyspace::{Keyspace, Mode, Versions};
+    use quorate_node::types::keyspace::{Keyspace, Mode};
 
-    #[test]
-    fn side_with_enough_replicas_must_serve_during_partition() {
-        // Nodes 0 and 1 are on one side, 2 to 4 on the other. The regions are {0, 2, 4} and {1, 3}.
-        let split = NetworkSplit { from: 100, to: 200, side: vec![true, true, false, false, false] };
-        let mut available =
-            AvailabilityOracle { split: Some(split), layout: Layout::in_turn(1, 2), ..AvailabilityOracle::default() };
-        let info = KeyInfo {
+    /// Nodes 0 and 1 are on one side, 2 to 4 on the other. The regions are {0, 2, 4} and {1, 3}.
+    fn oracle_with_split() -> AvailabilityOracle {
+        let delays = Delays { timeout: 100, local_round_trip: 10, round_trip: 40 };
+        let split = NetworkSplit { from: 100, to: 200, side: vec![true, true, false, false, false], delays };
+        AvailabilityOracle { split: Some(split), layout: Layout::in_turn(1, 2), ..AvailabilityOracle::default() }
+    }
+
+    fn key_info(versions: Versions) -> KeyInfo {
+        KeyInfo {
             key: Key::new(Bytes::from_static(b"k")).unwrap(),
             partition: Default::default(),
             name: "k".into(),
             replicas: vec![0, 2, 3],
             fallbacks: vec![1, 4],
             is_register: false,
-            versions: Versions::Clock,
+            versions,
             linearizable: false,
             keyspace: Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]),
-        };
+        }
+    }
+
+    #[test]
+    fn timeout_is_excused_only_if_it_has_passed_and_the_round_trips_can_exceed_it() {
+        let available = oracle_with_split();
+        let register = key_info(Versions::Quorum);
+        let two = Need::Homes(2);
+
+        assert!(available.is_too_slow(&register, two, true, 100));
+        assert!(!available.is_too_slow(&register, two, true, 99), "the request was given up early");
+        assert!(!available.is_too_slow(&register, two, false, 100), "two round trips fit");
+        assert!(!available.is_too_slow(&register, Need::Regional(Regional::LocalQuorum), true, 100));
+    }
+
+    #[test]
+    fn side_with_enough_replicas_must_serve_during_partition() {
+        let mut available = oracle_with_split();
+        let info = key_info(Versions::Clock);
         let must = |via, need, is_sloppy| available.must_serve(150, via, &info, need, is_sloppy);
         let two = Need::Homes(2);
         assert_eq!([must(0, two, false), must(0, two, true), must(4, two, false)], [false, true, true]);

@@ -189,15 +189,16 @@ impl Oracles {
             let is_unknown = response.outcome == Outcome::Unknown;
             let is_timeout =
                 is_unknown || matches!(response.outcome, Outcome::Unavailable(Unavailable::TimedOut { .. }));
-            let OpState { need, what, .. } = self.ops[op as usize];
-            let may_time_out = self.available.may_time_out(&keys[key as usize], need, what == Some(OpKind::Get));
+            let OpState { need, what, invoke, .. } = self.ops[op as usize];
+            let elapsed = self.clocks.now(node).saturating_sub(invoke);
+            let is_too_slow = self.available.is_too_slow(&keys[key as usize], need, what == Some(OpKind::Get), elapsed);
 
             let result = AvailabilityOracle::check_response(node, &response.outcome)
                 .excused_by(Exemption::SessionBehind, response.outcome == Outcome::Unavailable(Unavailable::Behind))
                 .excused_by(Exemption::HintQuota, self.available.is_over_hint_quota(op))
                 .excused_by(Exemption::EvictedRetry, is_unknown && self.available.may_be_evicted(op))
                 .excused_by(Exemption::OvertakenWrite, is_unknown && self.available.is_overtaken(key as usize, bound))
-                .excused_by(Exemption::SlowHardware, is_timeout && may_time_out);
+                .excused_by(Exemption::SlowHardware, is_timeout && is_too_slow);
             violations.record(key as usize, op, result);
         }
         if let Outcome::Values(_) | Outcome::Missing = response.outcome {

@@ -3,7 +3,6 @@
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
-use crate::oracle::request_time::phases_max;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas};
 use quorate_node::types::keyspace::{Need, Regional, Versions};
@@ -279,7 +278,8 @@ impl Assessment<'_> {
         }
         // A batch waits for the one in flight.
         let write_time = |node: usize| 2 * conditions.machines[node].sync;
-        let phases = phases_max(info, request.is_read);
+        // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
+        let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
         let phase = conditions.round_trip_between(request.via, node) + write_time(node) + request.transfer_time;
         // The coordinator may first have to renew its timestamp bound, after a renewal that began too early for it.
         phases * phase + 2 * write_time(request.via) + conditions.timeouts.resend + delay <= conditions.timeouts.request
