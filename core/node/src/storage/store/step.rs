@@ -666,7 +666,7 @@ fn purge<T: Tree + ?Sized>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::storage_op::StoreOp;
+    use crate::io::storage_op::{StoreOp, WrittenOff};
     use crate::storage::store::{MapTree, execute};
     use crate::types::version::{Content, Version};
 
@@ -682,6 +682,23 @@ mod tests {
             }
             assert_eq!(tree.rows(range).count(), if kind == RowKind::Hint { 0 } else { 2 });
         }
+    }
+
+    #[test]
+    fn write_off_discards_the_index_both_before_and_with_its_own_batch() {
+        let partition = PartitionRef::default();
+        let header = header_row(partition);
+        let mut tree = MapTree::default();
+        let rows = alloc::vec![(header.clone(), Some(RowValue::Bytes(Bytes::new())))];
+        tree.change(TreeBatch { rows, applied: LogPosition(1), keys_more: 0 });
+
+        let written_off = WrittenOff { up_to: 1, partitions: alloc::vec![partition.into()], is_all: true };
+        let steps = NonEmpty::one(Step::WriteOff(Box::new(written_off)));
+        let mut changes = Changes::default();
+        write_off(&mut tree, &mut changes, &steps, [LogPosition(1), LogPosition(2)]).unwrap();
+
+        assert_eq!(tree.value(&header), None, "the index is gone even if no further batch is applied");
+        assert_eq!(changes.take(LogPosition(2)).rows, [(header, None)]);
     }
 
     #[test]
