@@ -9,7 +9,7 @@
 //! A client that sends HTTP or TLS to this port gets a specific error ([`Malformed::Http`], [`Malformed::Tls`]), and
 //! none of its further bytes are parsed as commands.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use std::fmt;
 use std::ops::Range;
 
@@ -497,6 +497,8 @@ struct Buffer<'a> {
 
 /// A slice may keep a read buffer allocated only if it covers at least 1/`SLICE_SHARE` of it.
 pub(super) const SLICE_SHARE: usize = 4;
+/// A key that outlives its request keeps the value next to it allocated, so only small pairs are copied together.
+const JOINT_COPY_BYTES_MAX: usize = 512;
 
 impl<'a> Request<'a> {
     /// Returns the number of arguments, including the command name. An empty line has none.
@@ -538,15 +540,19 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Returns two consecutive arguments as owned bytes, with at most one allocation.
+    /// Returns two consecutive arguments as owned bytes. Small ones share one allocation.
     pub fn own_two(&self, first: usize) -> (Bytes, Bytes) {
-        if self.shared.is_some() {
+        let (one, two) = (self.range(first), self.range(first + 1));
+        let bytes = two.end - one.start;
+        if self.shared.is_some_and(|shared| bytes >= shared.slice_bytes_min.min(JOINT_COPY_BYTES_MAX)) {
             return (self.own(first), self.own(first + 1));
         }
-        let (one, two) = (self.range(first), self.range(first + 1));
+
         // Copying the few framing bytes between them is cheaper than a second allocation.
-        let both = Bytes::copy_from_slice(&self.bytes[one.start..two.end]);
-        (both.slice(..one.len()), both.slice(two.start - one.start..))
+        let mut rest = Bytes::copy_from_slice(&self.bytes[one.start..two.end]);
+        let head = rest.split_to(one.len());
+        rest.advance(two.start - one.end);
+        (head, rest)
     }
 
     /// Returns all bytes of the request as owned bytes, in which [`Self::range`] finds the arguments.

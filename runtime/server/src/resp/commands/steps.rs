@@ -21,7 +21,7 @@ pub(in crate::resp) fn parse(name: &str, request: &Request<'_>, now: WallTime) -
     let read_ttl = |in_millis, is_absolute| read(Projection::Ttl { in_millis, is_absolute });
     let (last, previous) = (request.len() - 1, StepReply::Before(Projection::Value));
     Ok(Some(match name {
-        "set" => ttl::set(request, now)?,
+        "set" => ttl::set(request, request.own(2), now)?,
         "setex" | "psetex" => ttl::setex(name, request, now)?,
         "getex" => ttl::getex(request, now)?,
         "expire" | "pexpire" | "expireat" | "pexpireat" => ttl::expire(name, request, now)?,

@@ -15,6 +15,7 @@ use crate::resp::pipeline::ReplyShape;
 use crate::resp::step::{Plan, Step, StepReply};
 use crate::security::Right;
 use crate::service::checks::{key, version};
+use bytes::Bytes;
 use quorate_node::io::input::{Command, Lifetime};
 use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::id::Key;
@@ -25,14 +26,16 @@ const NEEDS_CHAIN: &str = "it needs a key in a keyspace with mode \"chain\"; see
 
 /// Handles `SET`.
 pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
-    send(exchange, turn, request, ttl::set(request, turn.now.wall)?, Options::default())
+    let (key, value) = request.own_two(1);
+    let step = ttl::set(request, value, turn.now.wall)?;
+    send(exchange, turn, request, key, step, Options::default())
 }
 
 /// Handles any other command on one key that has a step.
 pub(super) fn step(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let name = String::from_utf8_lossy(request.arg(0)).to_ascii_lowercase();
     let step = steps::parse(&name, request, turn.now.wall)?.expect("the table has this handler only for steps");
-    send(exchange, turn, request, step, Options::default())
+    send(exchange, turn, request, request.own(1), step, Options::default())
 }
 
 /// Handles `MEMORY`.
@@ -76,20 +79,22 @@ pub(super) fn cas(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: 
     };
     let operation = Operation::Write { when, then: Edit::Put(request.own(end - 1)), ttl };
     let step = Step { operation, reply: StepReply::Flag };
-    send(exchange, turn, request, step, Options { id, ..Options::default() })
+    send(exchange, turn, request, request.own(1), step, Options { id, ..Options::default() })
 }
 
 fn send(
     exchange: &mut Exchange,
     turn: &mut CallContext<'_>,
     request: &Request<'_>,
+    key_bytes: Bytes,
     step: Step,
     options: Options,
 ) -> Result<(), String> {
     if step.needs_read_right() {
         exchange.auth.authorize(Right::Read(request.arg(1)))?;
     }
-    let (key, now) = (key(request.own(1))?, turn.now.wall);
+    let key = key(key_bytes)?;
+    let now = turn.now.wall;
     let (shape, command) = match (step.operation, step.reply) {
         (Operation::Read, StepReply::Before(projection)) => {
             return read(exchange, turn, ReplyShape::Read(projection), request);

@@ -6,6 +6,7 @@ use crate::resp::decode::Request;
 use crate::resp::options::integer;
 use crate::resp::projection::Projection;
 use crate::resp::step::{Step, StepReply};
+use bytes::Bytes;
 use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::operation::{Operation, Ttl, TtlCondition};
 use quorate_node::types::time::{Duration, WallTime};
@@ -78,8 +79,8 @@ fn invalid_expiry_error(command: &str) -> String {
     format!("ERR invalid expire time in '{command}' command")
 }
 
-/// Parses `SET`, whose options may be in any order.
-pub(super) fn set(request: &Request<'_>, now: WallTime) -> Result<Step, String> {
+/// Parses a `SET` of `value`, whose options may be in any order.
+pub(super) fn set(request: &Request<'_>, value: Bytes, now: WallTime) -> Result<Step, String> {
     let (mut when, mut reply, mut argument) = (Condition::Always, StepReply::OkOrNull, TtlArgument::default());
     let mut at = 3;
     while let Some(option) = request.arg_if(at).map(<[u8]>::to_ascii_lowercase) {
@@ -110,7 +111,7 @@ pub(super) fn set(request: &Request<'_>, now: WallTime) -> Result<Step, String> 
         Some(TtlOption::Persist) => return Err(syntax_error()),
         Some(TtlOption::Expiry(unit)) => unit.positive_ttl(argument.number, now, "set")?,
     };
-    Ok(Step { operation: Operation::Write { when, then: Edit::Put(request.own(2)), ttl }, reply })
+    Ok(Step { operation: Operation::Write { when, then: Edit::Put(value), ttl }, reply })
 }
 
 /// Parses `SETEX` and `PSETEX`.

@@ -189,6 +189,20 @@ fn owned_argument_is_copied_unless_it_is_a_quarter_of_its_buffer() {
     }
 }
 
+#[test]
+fn only_a_small_key_and_value_share_an_allocation() {
+    for (value_bytes, is_joint) in [(0, true), (100, true), (1_000, false)] {
+        let value = "v".repeat(value_bytes);
+        let frame = Bytes::from(format!("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n${value_bytes}\r\n{value}\r\n"));
+        let mut decoder = Decoder::default();
+        decoder.step(&frame, AUTHENTICATED).unwrap();
+
+        let (owned_key, owned_value) = decoder.shared_request(&frame, 1 << 16).own_two(1);
+        assert_eq!((&owned_key[..], &owned_value[..]), (&b"key"[..], value.as_bytes()));
+        assert_eq!(owned_key.is_unique(), !is_joint, "{value_bytes} bytes");
+    }
+}
+
 /// Generates streams that mix valid requests with fragments and random bytes.
 fn almost_valid_streams() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![
