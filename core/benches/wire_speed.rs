@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_node::io::message::{
-    Body, Message, QueryDetail, ReplicaReply, ReplicaRequest, Round, Route, Sender, TimestampRule,
+    Body, HintTargets, Message, QueryDetail, ReplicaReply, ReplicaRequest, Round, Route, Sender, TimestampRule,
 };
 use quorate_node::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId, RequestId};
 use quorate_node::types::time::Duration;
@@ -37,7 +37,7 @@ fn main() {
             key: key.clone(),
             record,
             stamp: TimestampRule::Fresh,
-            keep_for: vec![],
+            keep_for: HintTargets::NONE,
             route: Route::Direct,
         })
     };

@@ -54,7 +54,7 @@ pub(crate) fn store_for(
             key: super::harness::key(k),
             record,
             stamp: timestamp,
-            keep_for: targets,
+            keep_for: targets.into(),
             route: Route::Direct,
         }),
     );

@@ -59,7 +59,7 @@ fn write_late_to_fallback(cluster: &mut TestCluster, record: Record) {
         key: key("{p64}k"),
         record,
         stamp,
-        keep_for,
+        keep_for: keep_for.into(),
         route: Route::Direct,
     };
     cluster.inject(a, d, Body::Replica(store));

@@ -346,6 +346,7 @@ impl ClusterRows {
     }
 
     /// Returns the newest known configuration of a partition, if it has changed since bootstrap.
+    #[inline]
     fn newest(&self, group: GroupId, partition: PartitionId) -> Option<&PartitionConfig> {
         let key = PartitionRef::new(group, partition);
         let learned = if self.learned.is_empty() { None } else { self.learned.get(&key) };

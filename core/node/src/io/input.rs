@@ -104,6 +104,9 @@ pub enum Input {
     },
 }
 
+// See the same limit of `Effect`.
+const _: () = assert!(size_of::<Input>() <= 256);
+
 /// A client request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {

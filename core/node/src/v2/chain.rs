@@ -4,18 +4,18 @@
 //! mode. The slot of the request id names the protocol; chain requests use slot 0.
 
 use super::attempt::{Envelope, placeholder_key};
-use super::mirror::mirror;
+use super::mirror::{mirror, mirror_boxed};
 use super::update::Update;
 use crate::io::message::gc::GcMessage;
 use crate::io::message::kind::kinds;
 use crate::io::message::scan::{RowsRequest, ScanMessage};
 use crate::io::message::stream::StreamMessage;
 use crate::io::message::{self as new, Body, ChainId, JoinBase, ObservedValue};
-use crate::types::chain_update::Attempt;
+use crate::types::chain_update::{self, Attempt};
 use crate::types::codec;
 use crate::types::id::{Boot, Incarnation, Key, NamedRequest, RequestId};
 use crate::types::time::Duration;
-use crate::types::transaction::Observation;
+use crate::types::transaction::{ChainWrite, Observation};
 use crate::types::version::{Record, Version};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -129,6 +129,9 @@ pub enum ChainMessage {
         of: ChainId,
     },
 }
+
+mirror_boxed!(Attempt = ChainWrite);
+mirror_boxed!(Update = chain_update::Update);
 
 mirror! {
     enum ChainMessage = new::ChainMessage {

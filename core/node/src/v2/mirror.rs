@@ -69,6 +69,24 @@ macro_rules! mirror {
 }
 pub(super) use mirror;
 
+/// Implements the conversions that [`mirror`] needs for a field that only the internal type boxes.
+macro_rules! mirror_boxed {
+    ($old:ty = $new:ty) => {
+        impl From<$old> for alloc::boxed::Box<$new> {
+            fn from(old: $old) -> Self {
+                Self::new(old.into())
+            }
+        }
+
+        impl From<alloc::boxed::Box<$new>> for $old {
+            fn from(new: alloc::boxed::Box<$new>) -> Self {
+                (*new).into()
+            }
+        }
+    };
+}
+pub(super) use mirror_boxed;
+
 /// Implements serde for an internal type by converting it to and from its released form.
 macro_rules! serde_as {
     ($internal:ty, $released:ty) => {

@@ -86,7 +86,7 @@ fn chain_update_with_a_ttl_has_golden_bytes() {
         [
             ("row", update.encode()),
             ("stub", update.clone().into_stub().encode()),
-            ("append", frame(Body::Chain(ChainMessage::Append { of: CHAIN, update }))),
+            ("append", frame(Body::Chain(ChainMessage::Append { of: CHAIN, update: update.into() }))),
         ],
     );
 }
@@ -125,7 +125,15 @@ fn batch_frame_has_golden_bytes() {
         |wanted| Body::Replica(ReplicaRequest::Query { round, within: TIMEOUT, key: key(), wanted, of_hints: false });
     let store = |stamp| {
         let (key, record, route) = (key(), record(), Route::Direct);
-        Body::Replica(ReplicaRequest::Store { round, within: TIMEOUT, key, record, stamp, keep_for: vec![], route })
+        Body::Replica(ReplicaRequest::Store {
+            round,
+            within: TIMEOUT,
+            key,
+            record,
+            stamp,
+            keep_for: HintTargets::NONE,
+            route,
+        })
     };
     let found = |found| Body::ReplicaReply(ReplicaReply::Found { round, found });
     let bodies = [

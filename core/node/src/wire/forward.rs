@@ -11,6 +11,7 @@ use crate::types::id::{Boot, Incarnation, RequestId};
 use crate::types::keyspace::{Need, Regional};
 use crate::types::time::Duration;
 use crate::types::version::Version;
+use alloc::boxed::Box;
 use bytes::Bytes;
 
 pub(super) fn encode(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
@@ -104,7 +105,7 @@ fn decode_write(meta: meta::Write, tail: Bytes) -> Result<ForwardMessage, FrameE
         key: decode_key(meta.key)?,
         content: content.ok_or(malformed("content", Fault::Absent))?,
         ttl: meta.ttl.map(Duration::from_micros),
-        seen: decode_summary(decode_version(meta.head, meta.seen, "seen", "seen.hlc")?, meta.events)?,
+        seen: Box::new(decode_summary(decode_version(meta.head, meta.seen, "seen", "seen.hlc")?, meta.events)?),
         need: decode_need(meta.need)?.into(),
         is_sloppy: meta.sloppy,
     })

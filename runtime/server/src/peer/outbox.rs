@@ -260,7 +260,9 @@ fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::io::message::{Body, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule};
+    use quorate_node::io::message::{
+        Body, HintTargets, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule,
+    };
     use quorate_node::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
     use quorate_node::types::time::{Duration, Instant, WallTime};
     use quorate_node::types::version::{Content, Hlc, Record, Version};
@@ -282,7 +284,7 @@ mod tests {
             key: Key::new(Bytes::from_static(b"key")).unwrap(),
             record,
             stamp: TimestampRule::Fresh,
-            keep_for: Vec::new(),
+            keep_for: HintTargets::NONE,
             route: Route::Direct,
         }))
     }

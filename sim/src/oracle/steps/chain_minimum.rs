@@ -23,8 +23,8 @@ impl Subscriber for ChainMinimumOracle {
 
 impl ChainMinimumOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
-        if let Some((_, Body::Chain(ChainMessage::Order { of, request_id, write: ChainWrite::Attempt(attempt), .. }))) =
-            check.received()
+        if let Some((_, Body::Chain(ChainMessage::Order { of, request_id, write, .. }))) = check.received()
+            && let ChainWrite::Attempt(attempt) = &**write
             && attempt.then != Edit::Delete
         {
             self.writes.insert(*request_id, *of);

@@ -131,7 +131,7 @@ fn forwarded_write(need: ForwardedLevel) -> Bytes {
         key: key(),
         content: Content::Value(VALUE),
         ttl: None,
-        seen: Summary::of(version()),
+        seen: Summary::of(version()).into(),
         need,
         is_sloppy: false,
     }))

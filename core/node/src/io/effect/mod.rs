@@ -65,8 +65,9 @@ impl Effect {
     }
 }
 
-// Every effect and input has the size of the largest, so box the fields of any variant that would exceed this.
-const _: () = assert!(size_of::<Effect>() <= 296 && size_of::<Message>() <= 288);
+// Every effect has the size of the largest, and a copy of more than 256 bytes takes twice as many instructions. Box the
+// fields of any message that would exceed this.
+const _: () = assert!(size_of::<Effect>() <= 256);
 
 /// The response to a client call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

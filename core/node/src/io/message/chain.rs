@@ -8,6 +8,7 @@ use crate::types::id::{ClientId, Epoch, GroupId, Key, NamedRequest, PartitionId,
 use crate::types::time::Duration;
 use crate::types::transaction::{ChainWrite, Observation};
 use crate::types::version::{Record, Version};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,7 @@ pub enum ChainMessage {
         /// The key.
         key: Key,
         /// The write to apply.
-        write: ChainWrite,
+        write: Box<ChainWrite>,
     },
     /// Asks a serving member for the current value of a key.
     Read {
@@ -71,7 +72,7 @@ pub enum ChainMessage {
         /// The chain.
         of: ChainId,
         /// The write to apply.
-        update: Update,
+        update: Box<Update>,
     },
     /// Reports that all members hold every update up to `up_to`.
     Committed {
@@ -172,7 +173,7 @@ impl ChainMessage {
             return ClusterVersion(3);
         }
         ClusterVersion::needed_if(match self {
-            Self::Order { write, .. } => !matches!(write, ChainWrite::Attempt(_)),
+            Self::Order { write, .. } => !matches!(**write, ChainWrite::Attempt(_)),
             Self::Answer { answer, .. } => matches!(answer, ChainAnswer::Expiring(_)),
             Self::Append { update, .. } => update.expiry.is_some(),
             Self::Rows { rows, .. } => rows.iter().any(|(_, record)| record.earliest_expiry().is_some()),

@@ -5,6 +5,7 @@ use crate::cluster::ForwardedLevel;
 use crate::types::id::{Boot, Incarnation, Key, RequestId};
 use crate::types::time::Duration;
 use crate::types::version::{Content, Summary, Version};
+use alloc::boxed::Box;
 use serde::{Deserialize, Serialize};
 
 /// A write forwarding message.
@@ -35,7 +36,7 @@ pub enum ForwardMessage {
         /// The TTL of the value, or `None` if it never expires.
         ttl: Option<Duration>,
         /// The writer's causal context, which the write supersedes.
-        seen: Summary,
+        seen: Box<Summary>,
         /// The replicas on which the write must be durable.
         need: ForwardedLevel,
         /// Whether fallback replicas may be used (sloppy quorum).

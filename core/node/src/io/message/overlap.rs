@@ -4,6 +4,7 @@ use super::chain::ChainId;
 use super::kind::kinds;
 use crate::types::chain_update::Update;
 use crate::types::id::Boot;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ pub enum OverlapMessage {
         /// Whether all updates before this one are durable on the head.
         follows_durable: bool,
         /// The update.
-        update: Update,
+        update: Box<Update>,
     },
     /// Asks the predecessor which of the updates that a restarted member has loaded belong to the chain.
     Verify {

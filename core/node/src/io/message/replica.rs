@@ -1,5 +1,6 @@
 //! Messages between a coordinator and the replicas of a key.
 
+use super::hint_targets::HintTargets;
 use super::kind::kinds;
 use crate::cluster::PartitionConfig;
 use crate::types::id::{Epoch, Key, NodeId, RequestId};
@@ -44,7 +45,7 @@ pub enum ReplicaRequest {
         stamp: TimestampRule,
         /// Empty if the recipient is a replica. Otherwise the recipient is a fallback replica, and holds the record as
         /// a hint until these replicas have it.
-        keep_for: Vec<NodeId>,
+        keep_for: HintTargets,
         /// How the record is routed.
         route: Route,
     },

@@ -312,7 +312,7 @@ impl Chain {
                 Self::send_keepalive(cx, partition_ref, from)
             }
             ChainMessage::Order { request_id, named, key, write, .. } => {
-                self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, write });
+                self.on_write_request(cx, partition_ref, key, WriteRequest { from, request_id, named, write: *write });
             }
             ChainMessage::Read { request, key, is_for_metadata, .. } => {
                 self.on_read_request(cx, partition_ref, ReadRequest { from, request, key, is_for_metadata })
@@ -321,7 +321,7 @@ impl Chain {
                 Self::relay_answer(cx, request, answer)
             }
             ChainMessage::Answer { request, answer } => self.on_answer(cx, request, answer),
-            ChainMessage::Append { update, .. } => self.on_append(cx, partition_ref, from, update),
+            ChainMessage::Append { update, .. } => self.on_append(cx, partition_ref, from, *update),
             ChainMessage::Committed { up_to, .. } => self.on_committed(cx, partition_ref, from, up_to),
             ChainMessage::Ready { up_to, stored, .. } => self.on_ready(cx, partition_ref, from, (up_to, stored)),
             ChainMessage::Confirm { of: chain, round } => {

@@ -36,6 +36,7 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Duration;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// A write that takes less is not worth the messages to overlap it.
@@ -45,7 +46,7 @@ impl Chain {
     pub(crate) fn on_overlap_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: OverlapMessage) {
         match message {
             OverlapMessage::Prepare { of, head, follows_durable, update } => {
-                self.on_prepare(cx, of, (from, head), follows_durable, update)
+                self.on_prepare(cx, of, (from, head), follows_durable, *update)
             }
             OverlapMessage::Verify { of, member, first, digests } => {
                 self.on_verify(cx, of, (from, member), first, &digests)
@@ -67,10 +68,8 @@ impl Chain {
             if is_remote(cx, member) || !cx.shared.reachability.is_reachable(member) {
                 break;
             }
-            cx.send(
-                member,
-                Body::Overlap(OverlapMessage::Prepare { of, head, follows_durable, update: update.clone() }),
-            );
+            let update = Box::new(update.clone());
+            cx.send(member, Body::Overlap(OverlapMessage::Prepare { of, head, follows_durable, update }));
         }
     }
 

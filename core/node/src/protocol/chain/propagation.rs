@@ -17,6 +17,7 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::version::Content;
+use alloc::boxed::Box;
 
 /// Maximum bytes of updates sent to the successor in one burst.
 const BURST_BYTES_MAX: usize = 1 << 20;
@@ -180,7 +181,7 @@ impl Chain {
             }
             bytes += update.bytes();
             (link.sent_up_to, *sent_at) = (*at, cx.instant());
-            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: update.clone() }));
+            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: Box::new(update.clone()) }));
         }
     }
 

@@ -31,6 +31,7 @@ use crate::types::operation::{Operation, Ttl, TtlCondition};
 use crate::types::time::{Duration, Instant};
 use crate::types::transaction::{ChainWrite, Observation, Transaction};
 use crate::types::version::{Hlc, Version};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -252,7 +253,9 @@ impl Chain {
         let key = request.key.clone();
         let (message, timeout) = match &request.write {
             Some(write) => {
-                let (named, within, write) = (request.named, request.deadline.since(now), write.clone());
+                let named = request.named;
+                let within = request.deadline.since(now);
+                let write = Box::new(write.clone());
                 let queued = target.map_or(Duration::ZERO, |head| transit(cx, head, self.request_bytes));
                 let timeout = write_timeout(cx, &members, request.bytes()) + queued;
                 (ChainMessage::Order { of: chain, request_id, named, within, key, write }, timeout)

@@ -12,6 +12,7 @@ use crate::io::message::{Body, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// The number of local write times that a successor may need to persist a new configuration.
@@ -43,7 +44,7 @@ impl Chain {
             self.forward(cx, partition, from);
         } else if let Some((next, entry)) = next.filter(|_| is_silent).zip(link.updates.get(&(committed + 1))) {
             // A successor that has every update sends nothing while a later member is slow. One more copy probes it.
-            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: entry.update.clone() }));
+            cx.send(next, Body::Chain(ChainMessage::Append { of: chain, update: Box::new(entry.update.clone()) }));
         }
         // The link to a member that is no neighbour can be cut without holding up any update. A member that has lost its
         // disk is reachable, and would hold up reads until the next write.

@@ -30,6 +30,7 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
 use crate::types::keyspace::Versions;
 use crate::types::version::{CausalContext, Content, Hlc, Version};
+use alloc::boxed::Box;
 
 impl Coordinator {
     /// Starts a write that has no version yet. It queries the replicas first if its version depends on theirs, and
@@ -167,7 +168,7 @@ impl Coordinator {
                 Lifetime::For(ttl) => Some(ttl),
                 Lifetime::Forever | Lifetime::AsBefore => None,
             },
-            seen: write.seen.clone(),
+            seen: Box::new(write.seen.clone()),
             need: pending.scaling.to_forwarded(pending.need, cx.shared.cluster.version()),
             is_sloppy: pending.is_sloppy,
         };
@@ -198,7 +199,7 @@ impl Coordinator {
                 }
                 match self.forwarded.register(from, origin, request) {
                     ForwardStatus::New => {
-                        let context = Some(CausalContext::of(seen));
+                        let context = Some(CausalContext::of(*seen));
                         let command = match content {
                             Content::Value(value) => {
                                 let lifetime = lifetime.map_or(Lifetime::Forever, Lifetime::For);

@@ -9,7 +9,7 @@ use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, queued_value
 use crate::cluster::Stage;
 use crate::cluster::quorum::{Requirement, Tally, Target, TargetSet, Verdict};
 use crate::io::effect::Unavailable;
-use crate::io::message::{Body, QueryDetail, ReplicaRequest, Route, TimestampRule};
+use crate::io::message::{Body, HintTargets, QueryDetail, ReplicaRequest, Route, TimestampRule};
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
@@ -239,7 +239,7 @@ fn send_store(cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally, rec
     for target in tally.unanswered_among(direct) {
         queued_values::on_value_sent(cx, target.node, pending.request, record.value_bytes());
 
-        let keep_for = if target.node == target.stands_for { Vec::new() } else { tally.missing().collect() };
+        let keep_for = if target.node == target.stands_for { HintTargets::NONE } else { tally.missing().collect() };
         let route = relays.as_mut().and_then(|relays| relays.remove(&target.node)).map_or(Route::Direct, Route::HandOn);
         let key = pending.key.clone();
         let record = record.clone();

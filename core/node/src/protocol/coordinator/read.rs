@@ -12,7 +12,7 @@ use super::{Coordinator, LINGERING_READS_MAX, Phase, Query, RequestKind, Write};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind};
 use crate::io::input::Lifetime;
-use crate::io::message::{Body, Found, QueryDetail, ReplicaRequest, Round, Route, TimestampRule};
+use crate::io::message::{Body, Found, HintTargets, QueryDetail, ReplicaRequest, Round, Route, TimestampRule};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
@@ -355,7 +355,7 @@ impl Coordinator {
         let key = pending.key.clone();
         let timestamp = TimestampRule::Existing;
         let within = Duration::ZERO;
-        let keep_for = Vec::new();
+        let keep_for = HintTargets::NONE;
         cx.send(
             replica,
             Body::Replica(ReplicaRequest::Store {

@@ -328,7 +328,7 @@ impl Hints {
     ) -> Option<Vec<Step>> {
         match request {
             ReplicaRequest::Store { key, record, keep_for, .. } if !keep_for.is_empty() => {
-                let (key, replicas) = (key.clone(), keep_for.clone());
+                let (key, replicas) = (key.clone(), keep_for.to_vec());
                 self.accept_as_fallback(
                     cx,
                     &FallbackRecord { partition, key, bytes: record.value_bytes(), targets: replicas },

@@ -50,6 +50,7 @@ impl Summary {
     }
 
     /// Like [`Self::of`], with the write's expiry.
+    #[inline]
     pub(super) fn with_expiry(newest: Version, expiry: Option<&Expiry>) -> Self {
         Self { newest, more: expiry.map(|expiry| Box::new(SummaryDetail::Expiry(*expiry))) }
     }
@@ -166,6 +167,11 @@ impl Summary {
 impl From<Version> for Summary {
     fn from(version: Version) -> Self {
         Self::of(version)
+    }
+}
+impl From<Box<Self>> for Summary {
+    fn from(summary: Box<Self>) -> Self {
+        *summary
     }
 }
 impl From<&Self> for Summary {

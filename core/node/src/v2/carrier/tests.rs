@@ -67,7 +67,7 @@ fn overlap_messages_have_golden_bytes() {
     let (version, content) = (record().summary().newest(), Some(Content::Value("v".into())));
     let update = Update { version, request_id: REQUEST, named: None, key: key(), content, expiry: None, is_met: true };
     let messages = [
-        ("prepare", OverlapMessage::Prepare { of, head: link, follows_durable: true, update: update.clone() }),
+        ("prepare", OverlapMessage::Prepare { of, head: link, follows_durable: true, update: update.clone().into() }),
         ("verify", OverlapMessage::Verify { of, member: link, first: 301, digests: vec![update.digest()] }),
         ("verified", OverlapMessage::Verified { of, member: link, up_to: 301 }),
     ];
