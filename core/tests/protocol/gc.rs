@@ -16,6 +16,8 @@ use quorate_node::types::row::Row;
 use quorate_node::types::time::Duration;
 use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
+use std::cell::Cell;
+use std::rc::Rc;
 
 const SECOND: Duration = Duration::from_secs(1);
 const DELAY: Duration = Duration::from_secs(2);
@@ -331,6 +333,39 @@ fn hint_that_was_read_before_a_fence_is_read_again() {
     cluster.hold(|_, _| false);
     cluster.run_for(Duration::from_secs(5));
     assert_eq!(holders(&cluster, "{p64}second"), []);
+}
+
+#[test]
+fn replay_that_a_fence_ends_starts_again_at_once() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Register] {
+        let mut cluster = TestCluster::one_partition(mode, false);
+        let [a, b, c, _] = cluster.roles();
+        call(&mut cluster, a, put("{p64}hinted", "v"));
+        cluster.request_hint(c, b, "{p64}hinted");
+
+        let offers = Rc::new(Cell::new(0));
+        let counter = Rc::clone(&offers);
+        cluster.hold(move |_, body| {
+            counter.set(counter.get() + u32::from(*body == Body::Hint(HintMessage::Offer)));
+            matches!(body, Body::Hint(HintMessage::Taken { .. }))
+        });
+        cluster.run_until(TestCluster::is_holding);
+
+        call(&mut cluster, a, put("{p64}deleted", "v"));
+        call(&mut cluster, a, delete("{p64}deleted"));
+        cluster.hosts.get_mut(&a).unwrap().node.set_gc_delay(Duration::from_micros(1));
+        let offers_before_fence = Cell::new(0);
+        cluster.run_until(|cluster| {
+            let is_fenced = [a, b, c].iter().any(|&id| floor(cluster, id, "{p64}hinted") > Hlc::ZERO);
+            if !is_fenced {
+                offers_before_fence.set(offers.get());
+            }
+            is_fenced
+        });
+
+        cluster.run_for(Duration::from_millis(30));
+        assert!(offers.get() > offers_before_fence.get(), "{mode:?}");
+    }
 }
 
 #[test]

@@ -273,7 +273,13 @@ impl Hints {
             partitions.contains(&PartitionRef::new(group, partition))
                 && cx.shared.cluster.gc_floor(group, partition) > Hlc::ZERO
         };
+        let handoffs = self.handoffs.len();
         self.handoffs.retain(|_, handoff| !handoff.targets().any(is_outdated));
+        // GC fences again and again while it has a backlog. A replay that starts now has the most time until the next one.
+        if self.handoffs.len() < handoffs {
+            cx.shared.timers.set(HintTimer::Look, cx.now.monotonic);
+        }
+
         for &PartitionRef { group, id: partition } in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
             self.rebuilds.retain(|target, (generation, _)| {
