@@ -112,6 +112,8 @@ pub(super) struct ServiceLevelOracle {
     large_keys: BTreeMap<usize, u64>,
     /// The time at which the last write of each key with timestamps arrived.
     last_writes: BTreeMap<usize, u64>,
+    /// The latest timestamp that a clock which is far ahead may have given to a write of each key.
+    future_timestamps: BTreeMap<usize, u64>,
     /// The time at which the slowest link would have sent every large value so far.
     link_busy_until: u64,
     progress: Progress,
@@ -210,6 +212,7 @@ impl ServiceLevelOracle {
             open: BTreeMap::new(),
             large_keys: BTreeMap::new(),
             last_writes: BTreeMap::new(),
+            future_timestamps: BTreeMap::new(),
             link_busy_until: 0,
             progress,
             costs: Costs::default(),
@@ -256,6 +259,13 @@ impl ServiceLevelOracle {
         }
         if !request.is_read && keys[request.key].versions == Versions::Clock {
             self.last_writes.insert(request.key, request.at);
+
+            let step = self.conditions.machines.get(request.via).map_or(0, |machine| machine.clock_step);
+            let ahead = step.max(0).unsigned_abs();
+            if ahead > self.conditions.timeouts.drift_max / 2 {
+                let latest = self.future_timestamps.entry(request.key).or_default();
+                *latest = (request.at + ahead).max(*latest);
+            }
         }
         if bytes >= LARGE_BYTES_MIN {
             let largest = self.large_keys.entry(request.key).or_default();
@@ -317,18 +327,17 @@ impl ServiceLevelOracle {
                 self.costs.check_latency(&self.conditions, cluster, (&request, &keys[request.key]), at - request.at)
             });
         }
-        found.record(
-            request.key,
-            request.op,
-            result.excused_by(Exemption::OvertakenWrite, self.is_overtaken(&request, outcome)),
-        );
+        let result = result
+            .excused_by(Exemption::OvertakenWrite, self.is_hidden_by(&self.last_writes, &request, outcome))
+            .excused_by(Exemption::WrongClock, self.is_hidden_by(&self.future_timestamps, &request, outcome));
+        found.record(request.key, request.op, result);
     }
 
-    /// Returns whether a slow write has met the version of a much later one, which looks like that of a wrong clock.
-    fn is_overtaken(&self, request: &Request, outcome: &Outcome) -> bool {
+    /// Returns whether an indeterminate write may have met a version that is much later than its own.
+    fn is_hidden_by(&self, timestamps: &BTreeMap<usize, u64>, request: &Request, outcome: &Outcome) -> bool {
         // The other half allows for the offset between the two coordinators' clocks.
         let later = request.at + self.conditions.timeouts.drift_max / 2;
-        *outcome == Outcome::Unknown && self.last_writes.get(&request.key).is_some_and(|&at| at > later)
+        *outcome == Outcome::Unknown && timestamps.get(&request.key).is_some_and(|&at| at > later)
     }
 
     /// Returns the duty on which the coordinator's configuration and the latest one agree.
