@@ -35,7 +35,9 @@ use crate::protocol::value_repair::ValueRepair;
 use crate::protocol::version_gate::VersionGate;
 use crate::protocol::{disk_health, disk_space};
 use crate::state::context::{Context, NodeState, ToSelf};
-use crate::types::id::{EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken, Term};
+use crate::types::id::{
+    EntryId, Epoch, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, RequestId, StoreToken, Term,
+};
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 
@@ -178,8 +180,11 @@ impl Protocols {
                 if message.epoch > cx.shared.cluster.epoch() {
                     self.config_log.on_peer_ahead(cx, from, message.epoch);
                 }
-                if !self.route_request_path(cx, from, &mut message.body) {
-                    self.route(cx, from, (message.sender, message.epoch), message.body);
+                // The messages of the request path are not moved. Every disk version admits them.
+                match message.body {
+                    Body::Replica(ref mut request) => self.on_replica_request(cx, from, request),
+                    Body::ReplicaReply(ref reply) => self.on_replica_reply(cx, from, reply),
+                    body => self.route(cx, from, (message.sender, message.epoch), body),
                 }
             } else {
                 self.on_unadmitted_message(cx, from, message);
@@ -307,21 +312,20 @@ impl Protocols {
         }
     }
 
-    /// Handles a message between a coordinator and a replica without moving it. Returns false for any other.
-    #[inline(always)]
-    fn route_request_path(&mut self, cx: &mut Context<'_>, from: NodeId, body: &mut Body) -> bool {
-        // Every disk version admits these messages.
-        match body {
-            Body::Replica(request) => self.on_replica_request(cx, from, request),
-            Body::ReplicaReply(reply) => self.on_replica_reply(cx, from, reply),
-            _ => return false,
-        }
-        true
+    fn on_replica_request(&mut self, cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaRequest) {
+        let partition = cx.shared.cluster.partition_of(request.key());
+        self.serve_request(cx, from, partition, request);
     }
 
-    fn on_replica_request(&mut self, cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaRequest) {
+    fn serve_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        partition: PartitionId,
+        request: &mut ReplicaRequest,
+    ) {
         cx.shared.last_request_at = Some(cx.instant());
-        let Some(admitted) = Replica::on_message(cx, from, request) else { return };
+        let Some(admitted) = Replica::on_message(cx, from, partition, request) else { return };
         match self.hints.fallback_steps(cx, admitted.partition, request) {
             Some(more) => self.replica.execute(cx, admitted, request, more),
             None => Replica::reject_hint_quota(cx, admitted, request),
@@ -433,17 +437,12 @@ impl Protocols {
     // Most inputs cause none, and should not pay for this function's stack frame.
     #[inline(never)]
     fn on_self_messages(&mut self, cx: &mut Context<'_>) {
+        let me = cx.shared.me;
         while let Some(mut message) = cx.shared.to_self.pop_front() {
-            if let ToSelf::Message(body) = &mut message
-                && self.route_request_path(cx, cx.shared.me, body)
-            {
-                continue;
-            }
             match message {
-                ToSelf::Message(body) => {
-                    let (me, sender) = (cx.shared.me, (cx.shared.sender, cx.shared.cluster.epoch()));
-                    self.route(cx, me, sender, body);
-                }
+                ToSelf::Request { partition, ref mut request } => self.serve_request(cx, me, partition, request),
+                ToSelf::Message(Body::ReplicaReply(ref reply)) => self.on_replica_reply(cx, me, reply),
+                ToSelf::Message(body) => self.route(cx, me, (cx.shared.sender, cx.shared.cluster.epoch()), body),
                 ToSelf::AssignDot { request, version, fallback } => {
                     let hint_steps = self.hints.accept_as_fallback(cx, &fallback);
                     self.coordinator.assign_dot_as_fallback(cx, request, version, hint_steps);

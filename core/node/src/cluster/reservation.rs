@@ -53,7 +53,16 @@ impl ClusterState {
 
     /// Like [`Self::locate`], but returns `None` for a fenced key.
     pub(crate) fn locate_served(&self, key: &Key) -> Option<KeyLocation<'_>> {
-        self.locate(key).filter(|_| !self.is_fenced(key))
+        let (keyspace, group) = self.served_keyspace(key)?;
+        Some(KeyLocation { keyspace, group, partition: self.partition_of(key) })
+    }
+
+    /// Returns a key's keyspace and its group, or `None` if the key has none or is fenced.
+    #[inline]
+    pub(crate) fn served_keyspace(&self, key: &Key) -> Option<(&Keyspace, GroupId)> {
+        let number = self.keyspace_number(key.bytes()).filter(|_| !self.is_fenced(key))?;
+        let (_, group) = self.layout().keyspaces[number];
+        Some((&self.keyspaces()[number], group))
     }
 
     /// Returns whether a record from a peer may be stored in a partition: its key is served there, in its mode.

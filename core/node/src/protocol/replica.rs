@@ -11,7 +11,6 @@
 //! State: the requester of each storage operation in flight. It is lost in a crash, which is safe because a coordinator
 //! that gets no reply retries.
 
-use crate::cluster::KeyLocation;
 use crate::io::effect::Notice;
 use crate::io::message::{
     Body, Found, QueryDetail, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, TimestampRule,
@@ -24,7 +23,7 @@ use crate::state::restart::Service;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::fifo_map::FifoMap;
-use crate::types::id::{Boot, Incarnation, Key, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::id::{Boot, Incarnation, Key, NodeId, Owner, PartitionId, PartitionRef, StoreToken};
 use crate::types::keyspace::Versions;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
@@ -125,10 +124,16 @@ enum PendingKind {
 }
 
 impl Replica {
-    /// Checks whether this node may serve a request. If not, sends the reason to the coordinator and returns `None`.
-    pub(crate) fn on_message(cx: &mut Context<'_>, from: NodeId, request: &mut ReplicaRequest) -> Option<Admitted> {
+    /// Checks whether this node may serve a request, whose key is in `partition`. If not, sends the reason to the
+    /// coordinator and returns `None`.
+    pub(crate) fn on_message(
+        cx: &mut Context<'_>,
+        from: NodeId,
+        partition: PartitionId,
+        request: &mut ReplicaRequest,
+    ) -> Option<Admitted> {
         let from = region_relay::forward(cx, from, request)?;
-        match admit(cx, from, request) {
+        match admit(cx, from, partition, request) {
             // The coordinator resends the request.
             Ok(partition_ref) if !cx.is_screened(partition_ref) => None,
             Ok(partition_ref) => Some(Admitted { from, partition: partition_ref }),
@@ -294,9 +299,16 @@ fn peer_write_bytes_max(config: &Config) -> usize {
 
 /// Checks that this node may serve a request, and returns the key's partition. The request's epoch must equal the
 /// partition's epoch on this node; on a mismatch, the side that is behind gets the newer configuration.
-fn admit(cx: &mut Context<'_>, from: NodeId, request: &ReplicaRequest) -> Result<PartitionRef, ReplicaRefusal> {
+fn admit(
+    cx: &mut Context<'_>,
+    from: NodeId,
+    partition: PartitionId,
+    request: &ReplicaRequest,
+) -> Result<PartitionRef, ReplicaRefusal> {
     let cluster = &cx.shared.cluster;
-    let Some(KeyLocation { keyspace, group, partition }) = cluster.locate_served(request.key()) else {
+    debug_assert_eq!(partition, cluster.partition_of(request.key()));
+    // Unlike its partition, a key's keyspace can change while its request is open.
+    let Some((keyspace, group)) = cluster.served_keyspace(request.key()) else {
         return Err(ReplicaRefusal::NotAReplica);
     };
     if let ReplicaRequest::Store { record, .. } = request

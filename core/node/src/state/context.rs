@@ -2,7 +2,7 @@
 
 use crate::cluster::{ClusterState, ClusterVersion, PartitionConfig};
 use crate::io::effect::{ClientResponse, Effect, Effects, Notice};
-use crate::io::message::{Body, Message, Sender};
+use crate::io::message::{Body, Message, ReplicaRequest, Sender};
 use crate::io::storage_op::{Fact, Step, StoreOp, StoreOutcome};
 use crate::io::timers::{Timer, Timers};
 use crate::state::clock_skew::ClockSkew;
@@ -28,7 +28,7 @@ use crate::state::write_times::WriteTimes;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
-    Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionRef, RequestId, StoreToken,
+    Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, RequestId, StoreToken,
 };
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Duration, Instant, Now};
@@ -77,7 +77,8 @@ pub(crate) struct NodeState {
     pub(crate) damaged_partitions: BTreeMap<PartitionRef, Epoch>,
     /// The earliest expiry time in each partition.
     pub(crate) next_expiry: NextExpiry,
-    /// Messages from this node to itself. They are handled within the current input and never reach the network.
+    /// Messages from this node to itself. They are handled at the end of the current input and never reach the network.
+    /// A direct call would reorder the effects and their storage tokens, and recordings would no longer replay.
     pub(crate) to_self: VecDeque<ToSelf>,
     pub(crate) local_partitions: LocalPartitions,
     pub(crate) lease_guard: LeaseGuard,
@@ -158,6 +159,8 @@ pub(crate) enum ToSelf {
     /// A put that this node assigns a dot to as a fallback for all its replicas. The hints must be written in the same
     /// storage operation.
     AssignDot { request: RequestId, version: Version, fallback: FallbackRecord },
+    /// A request for the local replica, with the partition of its key.
+    Request { partition: PartitionId, request: ReplicaRequest },
 }
 
 /// A record to hold as a fallback for replicas that missed it.
@@ -232,6 +235,21 @@ impl Context<'_> {
             Some(_) | None => *sender,
         };
         self.effects.push_with(|| Effect::Send { to, message: Message { sender, clock, epoch, body: body() } });
+    }
+
+    /// Like [`Self::send_with`], for a request whose key is in `partition`. The local replica need not hash it again.
+    #[inline(always)]
+    pub(crate) fn send_request(
+        &mut self,
+        to: NodeId,
+        partition: PartitionId,
+        request: impl FnOnce() -> ReplicaRequest,
+    ) {
+        if to == self.shared.me {
+            self.shared.to_self.push_back(ToSelf::Request { partition, request: request() });
+        } else {
+            self.send_with(to, || Body::Replica(request()));
+        }
     }
 
     /// Issues a storage operation. The returned token comes back with the outcome.

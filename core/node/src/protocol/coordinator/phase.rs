@@ -9,7 +9,7 @@ use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, queued_value
 use crate::cluster::Stage;
 use crate::cluster::quorum::{Requirement, Tally, Target, TargetSet, Verdict};
 use crate::io::effect::Unavailable;
-use crate::io::message::{Body, HintTargets, QueryDetail, ReplicaRequest, Route, TimestampRule};
+use crate::io::message::{HintTargets, QueryDetail, ReplicaRequest, Route, TimestampRule};
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
@@ -208,6 +208,7 @@ impl Recipients {
 }
 
 fn send_query(cx: &mut Context<'_>, pending: &PendingRequest, query: &Query, recipients: Recipients) {
+    let round = pending.round();
     let within = pending.deadline.since(cx.instant());
 
     for target in query.tally.unanswered_among(recipients.select(cx, pending, &query.tally) & !query.spares) {
@@ -215,14 +216,14 @@ fn send_query(cx: &mut Context<'_>, pending: &PendingRequest, query: &Query, rec
         let wanted = if returns_value { query.wanted } else { QueryDetail::Summary };
         let of_hints = target.node != target.stands_for;
         let key = pending.key.clone();
-        cx.send_with(target.node, || {
-            Body::Replica(ReplicaRequest::Query { round: pending.round(), within, key, wanted, of_hints })
-        });
+        let request = || ReplicaRequest::Query { round, within, key, wanted, of_hints };
+        cx.send_request(target.node, pending.partition, request);
     }
 }
 
 /// A record goes to all N replicas, not only W: the slowest ones then stay up to date, and a lost message costs no retry.
 fn send_store(cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally, record: &Record, recipients: Recipients) {
+    let round = pending.round();
     let within = pending.deadline.since(cx.instant());
     let stamp = match &pending.kind {
         RequestKind::Get { .. } | RequestKind::Expire { .. } => TimestampRule::Existing,
@@ -243,8 +244,7 @@ fn send_store(cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally, rec
         let route = relays.as_mut().and_then(|relays| relays.remove(&target.node)).map_or(Route::Direct, Route::HandOn);
         let key = pending.key.clone();
         let record = record.clone();
-        cx.send_with(target.node, || {
-            Body::Replica(ReplicaRequest::Store { round: pending.round(), within, key, record, stamp, keep_for, route })
-        });
+        let request = || ReplicaRequest::Store { round, within, key, record, stamp, keep_for, route };
+        cx.send_request(target.node, pending.partition, request);
     }
 }
