@@ -4,19 +4,20 @@
 //! mode. The slot of the request id names the protocol; chain requests use slot 0.
 
 use super::attempt::{Envelope, placeholder_key};
-use super::mirror::{mirror, mirror_boxed};
+use super::mirror::mirror;
 use super::update::Update;
 use crate::io::message::gc::GcMessage;
 use crate::io::message::kind::kinds;
 use crate::io::message::scan::{RowsRequest, ScanMessage};
 use crate::io::message::stream::StreamMessage;
 use crate::io::message::{self as new, Body, ChainId, JoinBase, ObservedValue};
-use crate::types::chain_update::{self, Attempt};
+use crate::types::chain_update::Attempt;
 use crate::types::codec;
 use crate::types::id::{Boot, Incarnation, Key, NamedRequest, RequestId};
 use crate::types::time::Duration;
-use crate::types::transaction::{ChainWrite, Observation};
+use crate::types::transaction::Observation;
 use crate::types::version::{Record, Version};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -130,15 +131,12 @@ pub enum ChainMessage {
     },
 }
 
-mirror_boxed!(Attempt = ChainWrite);
-mirror_boxed!(Update = chain_update::Update);
-
 mirror! {
     enum ChainMessage = new::ChainMessage {
-        Order { of, once, named, within, key, attempt }
+        Order { of, once, named, within, key, attempt: Box }
             => Order { of, request_id: once, named, within, key, write: attempt },
         Answer { request, answer },
-        Append { of, update },
+        Append { of, update: Box },
         Committed { of, up_to },
         Ready { of, up_to, stored },
         Confirm { of, round },

@@ -17,6 +17,7 @@ use crate::types::keyspace::Need;
 use crate::types::member_state::Rumour;
 use crate::types::time::{Duration, Instant};
 use crate::types::version::{Content, Hlc, Record, Summary};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -431,7 +432,7 @@ pub enum ForwardMessage {
 
 mirror! {
     enum ForwardMessage = new::ForwardMessage {
-        Write { request, once, incarnation, boot, within, key, content, lasts, seen, need, is_sloppy }
+        Write { request, once, incarnation, boot, within, key, content, lasts, seen: Box, need, is_sloppy }
             => Write { request, request_id: once, incarnation, boot, within, key, content, ttl: lasts, seen, need, is_sloppy },
         Ended { request, end },
     }

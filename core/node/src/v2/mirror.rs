@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 /// Implements `From` in both directions.
 ///
 /// Each line names a released variant and its fields, followed by the internal form if that differs. Every field is
-/// converted with `into`. The arms in `from_released` and `to_released` come first, and handle the rest. In them, `Old` is the
-/// released type and `New` the internal one.
+/// converted with `into`; `field: Box` marks one that only the internal type boxes. The arms in `from_released` and
+/// `to_released` come first, and handle the rest. In them, `Old` is the released type and `New` the internal one.
 macro_rules! mirror {
     (struct $old:ident { $($field:ident),* } = $($new:ident)::+) => {
         mirror!(struct $old { $($field),* } = $($new)::+ { $($field),* });
@@ -27,7 +27,7 @@ macro_rules! mirror {
     };
     (
         enum $old:ident = $($new:ident)::+ {
-            $($variant:ident $({ $($field:ident),* })? $(($($item:ident),*))?
+            $($variant:ident $({ $($field:ident $(: $boxed:ident)?),* })? $(($($item:ident),*))?
                 $(=> $renamed:ident $({ $($fields:tt)* })? $(($($items:tt)*))?)?,)*
         }
         $(from_released { $($up:pat $(if $up_guard:expr)? => $up_value:expr,)* })?
@@ -42,7 +42,7 @@ macro_rules! mirror {
                     match old {
                         $($($up $(if $up_guard)? => $up_value,)*)?
                         $(Old::$variant $({ $($field),* })? $(($($item),*))? => {
-                            $($(let $field = $field.into();)*)?
+                            $($(let $field = $field.into(); $(let $field = $boxed::new($field);)?)*)?
                             $($(let $item = $item.into();)*)?
                             mirror!(@last [New::$variant $({ $($field),* })? $(($($item),*))?]
                                 $([New::$renamed $({ $($fields)* })? $(($($items)*))?])?)
@@ -57,6 +57,7 @@ macro_rules! mirror {
                         $($($down $(if $down_guard)? => $down_value,)*)?
                         $(mirror!(@last [New::$variant $({ $($field),* })? $(($($item),*))?]
                             $([New::$renamed $({ $($fields)* })? $(($($items)*))?])?) => {
+                            $($($(let $field: $boxed<_> = $field; let $field = *$field;)?)*)?
                             Old::$variant $({ $($field: $field.into()),* })? $(($($item.into()),*))?
                         })*
                     }
@@ -68,24 +69,6 @@ macro_rules! mirror {
     (@last [$($first:tt)*] [$($second:tt)*]) => { $($second)* };
 }
 pub(super) use mirror;
-
-/// Implements the conversions that [`mirror`] needs for a field that only the internal type boxes.
-macro_rules! mirror_boxed {
-    ($old:ty = $new:ty) => {
-        impl From<$old> for alloc::boxed::Box<$new> {
-            fn from(old: $old) -> Self {
-                Self::new(old.into())
-            }
-        }
-
-        impl From<alloc::boxed::Box<$new>> for $old {
-            fn from(new: alloc::boxed::Box<$new>) -> Self {
-                (*new).into()
-            }
-        }
-    };
-}
-pub(super) use mirror_boxed;
 
 /// Implements serde for an internal type by converting it to and from its released form.
 macro_rules! serde_as {

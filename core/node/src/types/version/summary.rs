@@ -169,11 +169,6 @@ impl From<Version> for Summary {
         Self::of(version)
     }
 }
-impl From<Box<Self>> for Summary {
-    fn from(summary: Box<Self>) -> Self {
-        *summary
-    }
-}
 impl From<&Self> for Summary {
     fn from(summary: &Self) -> Self {
         summary.clone()
