@@ -120,7 +120,7 @@ exemptions! {
     FullReplicas "full-replicas" Stated counted,
     /// The first value that meets a full chain member waits for its exclusion, which may take two election timeouts.
     FullChainMember "full-chain-member" Stated counted,
-    /// A node whose clock is off, or was until just now, need not take part in requests that use timestamps. An `lww` write is indeterminate if it meets a version from a clock that is far ahead.
+    /// A node whose clock is off, or was until just now, need not take part in requests that use timestamps. After a clock that is far ahead has written an `lww` key, its writes may be indeterminate until that time has come.
     WrongClock "wrong-clock" Stated counted,
     /// A chain need not serve if more than one link is cut among the members that are still connected.
     CutLinks "cut-links" Stated counted,
