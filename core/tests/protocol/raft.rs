@@ -64,6 +64,26 @@ fn leader_is_elected_and_all_nodes_apply_committed_changes() {
 }
 
 #[test]
+fn proposal_reaches_a_leader_that_gets_nothing_from_its_follower() {
+    for nodes in [3, 5] {
+        let mut cluster = TestCluster::with_raft(nodes);
+        cluster.run_for(SECOND + SECOND);
+        let all = cluster.ids();
+        let leader = leader(&cluster, &all);
+        let follower = others(&all, leader)[0];
+        cluster.block(follower, leader);
+        cluster.lose_connection(follower, leader);
+
+        for _ in 0..8 {
+            cluster.run_for(Duration::from_millis(300));
+            assert_eq!(cluster.hosts[&follower].node.leader().1, Some(NodeId(leader)));
+            cluster.propose(follower, &admitting(20, "a"));
+        }
+        assert!(state(&cluster, leader).is_member(NodeId(20)), "{nodes} nodes");
+    }
+}
+
+#[test]
 fn committed_entries_survive_leader_crash() {
     let mut cluster = TestCluster::with_raft(3);
     cluster.run_for(SECOND);

@@ -1,7 +1,7 @@
 //! The peers that may not get this node's messages, although theirs arrive.
 //!
 //! Any message makes its sender count as reachable. That is good enough for a request to several replicas, but a
-//! forwarded write depends on one.
+//! forwarded write or proposal depends on one.
 
 use crate::types::id::NodeId;
 use alloc::collections::BTreeSet;

@@ -157,7 +157,10 @@ impl Raft {
             return;
         }
         let known = cx.shared.cluster.epoch();
-        match self.known_leader() {
+        // The heartbeats of a leader that gets nothing from this node keep it a follower, so it must try other voters.
+        let is_one_way =
+            |leader| cx.shared.reachability.is_reachable(leader) && cx.shared.one_way_peers.contains(leader);
+        match self.known_leader().filter(|leader| !is_one_way(*leader)) {
             _ if matches!(change, Change::Alone(_)) => self.force_recovery(cx, change),
             _ if matches!(self.role, Role::Leader(_)) => self.append_proposal(cx, known, change),
             // The leader sends entries only to voters. Others get them in reply to a proposal that is not forwarded.
