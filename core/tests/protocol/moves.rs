@@ -3,6 +3,7 @@
 use super::harness::{TestCluster, key, scripted_config, value};
 use super::online_changes::finalized;
 use quorate_node::Input;
+use quorate_node::cluster::availability::{WriteLimits, keyspace_health};
 use quorate_node::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
 use quorate_node::types::config::{Config, Member};
 use quorate_node::types::id::NodeId;
@@ -58,6 +59,30 @@ fn move_to(cluster: &mut TestCluster, nodes: &[u32]) {
     let (group, partition) = state(cluster).locate(&key("{k}")).map(|at| (at.group, at.partition)).unwrap();
     for step in [Step::WriteBoth { replicas: nodes.iter().copied().map(NodeId).collect() }, Step::UseNew] {
         commit(cluster, &Change::Partitions(vec![PartitionChange { group, partition, step }]));
+    }
+}
+
+#[test]
+fn status_needs_the_new_replicas_of_a_move_that_no_leader_can_abort() {
+    for (name, prefix) in [("k", ""), ("reg/k", "reg/"), ("cas/k", "cas/")] {
+        let mut cluster = TestCluster::new(7);
+        let place = state(&cluster).locate(&key(name)).unwrap();
+        let (group, partition) = (place.group, place.partition);
+        let old = cluster.replicas(name);
+        let target = (1..=7).find(|id| !old.contains(id)).unwrap();
+        // The old replicas have a quorum without these nodes, and the new ones have none.
+        let down = if prefix == "cas/" { vec![target] } else { vec![target, old[1]] };
+        // No voter can store an entry.
+        let unreadable = |cluster: &TestCluster| {
+            let limits = WriteLimits { faulty_disks: (1..=7).map(NodeId).collect(), ..WriteLimits::default() };
+            let rated = keyspace_health(state(cluster), |node| !down.contains(&node.0), &limits);
+            rated.into_iter().find(|keyspace| keyspace.prefix == prefix).unwrap().availability.unreadable
+        };
+        let before = unreadable(&cluster);
+
+        let step = Step::WriteBoth { replicas: [old[1], old[2], target].map(NodeId).into() };
+        commit(&mut cluster, &Change::Partitions(vec![PartitionChange { group, partition, step }]));
+        assert_eq!(unreadable(&cluster), before + 1, "{name}");
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The host says which members it reaches. The simulator tests each claim with requests (`world/phases/outages.rs`).
 
-use super::ClusterState;
+use super::{ClusterState, ReplicaSlot, Stage};
 use crate::types::id::{GroupId, NodeId, PartitionId, PartitionRef};
 use crate::types::keyspace::{Keyspace, Levels, Regional};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -196,7 +196,8 @@ impl Reachable<'_> {
                 true => Quorum::Count { replicas: 1, is_sloppy },
                 false => Quorum::Majority { is_sloppy },
             };
-            self.margin(PartitionRef::new(group, PartitionId(partition)), quorum) > 0
+            let partition = PartitionRef::new(group, PartitionId(partition));
+            self.margin_among(partition, self.state.replicas(group, partition.id).old_replicas(), quorum) > 0
         })
     }
 
@@ -207,32 +208,60 @@ impl Reachable<'_> {
 
     /// Returns the number of further failures that can make requests fail, or 0 if they fail already.
     fn margin(&self, partition: PartitionRef, quorum: Quorum) -> usize {
+        let replicas = self.state.replicas(partition.group, partition.id);
+        let margin = self.margin_among(partition, replicas.old_replicas(), quorum);
+        if self.has_voter_majority {
+            return margin;
+        }
+
+        // Only the Raft leader can take a failed member out of a chain, or abort a move whose new replicas have no quorum.
+        match (quorum, replicas.stage()) {
+            (Quorum::Chain { .. }, _) if replicas.chain().all().any(|member| !self.members.contains(&member)) => 0,
+            (Quorum::Chain { .. }, _) | (_, Stage::Settled) => margin,
+            (_, Stage::WriteBoth) => margin.min(self.margin_among(partition, replicas.new_replicas(), quorum)),
+        }
+    }
+
+    /// Like [`Self::margin`], for one replica set.
+    fn margin_among(&self, partition: PartitionRef, set: impl Iterator<Item = ReplicaSlot>, quorum: Quorum) -> usize {
+        match quorum {
+            Quorum::Majority { is_sloppy } => self.count_margin(set, |all| all / 2 + 1, is_sloppy),
+            Quorum::Count { replicas, is_sloppy } => self.count_margin(set, |all| all.min(replicas.into()), is_sloppy),
+            Quorum::Regional(level) => self.regional_margin(partition, set, level),
+            Quorum::Chain { members_min } => self.count_margin(set, |all| all.min(members_min.into()), false),
+        }
+    }
+
+    /// Returns the margin of a quorum whose size depends only on that of the replica set.
+    fn count_margin(
+        &self,
+        replicas: impl Iterator<Item = ReplicaSlot>,
+        needed_of: impl Fn(usize) -> usize,
+        is_sloppy: bool,
+    ) -> usize {
         let (mut all, mut in_sync, mut up, mut serving) = (0, 0, 0, 0);
-        for replica in self.state.replicas(partition.group, partition.id).old_replicas() {
+        for replica in replicas {
             let is_up = self.members.contains(&replica.node);
             all += 1;
             in_sync += usize::from(replica.counted);
             up += usize::from(is_up);
             serving += usize::from(is_up && replica.counted);
         }
-        let margin = |needed: usize, is_sloppy: bool| {
-            // A fallback stands in only for a replica that is in sync.
-            let fallbacks = if is_sloppy && in_sync >= needed { self.members.len() - up } else { 0 };
-            (serving + fallbacks + 1).saturating_sub(needed)
-        };
-        match quorum {
-            Quorum::Majority { is_sloppy } => margin(all / 2 + 1, is_sloppy),
-            Quorum::Count { replicas, is_sloppy } => margin(all.min(replicas.into()), is_sloppy),
-            Quorum::Regional(level) => self.regional_margin(partition, level),
-            // Only the Raft leader can take a failed member out of the chain.
-            Quorum::Chain { .. } if serving < in_sync && !self.has_voter_majority => 0,
-            Quorum::Chain { members_min } => margin(all.min(members_min.into()), false),
-        }
+
+        let needed = needed_of(all);
+        // A fallback stands in only for a replica that is in sync.
+        let fallbacks = if is_sloppy && in_sync >= needed { self.members.len() - up } else { 0 };
+        (serving + fallbacks + 1).saturating_sub(needed)
     }
 
-    fn regional_margin(&self, partition: PartitionRef, level: Regional) -> usize {
+    fn regional_margin(
+        &self,
+        partition: PartitionRef,
+        replicas: impl Iterator<Item = ReplicaSlot>,
+        level: Regional,
+    ) -> usize {
         let mut regions: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-        for replica in self.state.replicas(partition.group, partition.id).old_replicas() {
+        for replica in replicas {
             let is_in_sync = replica.counted || self.state.is_in_sync_for_region(partition, replica.node);
             let (all, serving) = regions.entry(self.state.region(replica.node).unwrap_or_default()).or_default();
             *all += 1;
