@@ -18,6 +18,7 @@ use crate::types::time::WallTime;
 use crate::types::transaction::{Observation, Transaction};
 use crate::types::version::{Content, Summary, Version};
 use crate::wire::Batch;
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
@@ -33,7 +34,7 @@ fn transactions_have_golden_bytes() {
             named: None,
             within: TIMEOUT,
             key: key(),
-            write: attempt.into(),
+            write: Box::new(attempt.into()),
         }))
     };
     let now = WallTime::from_micros(1_700_000_000_000_000);
