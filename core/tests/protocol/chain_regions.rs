@@ -124,6 +124,27 @@ fn large_update_in_transit_is_not_resent() {
 }
 
 #[test]
+fn silent_successor_is_probed_although_the_bytes_in_transit_have_gone() {
+    let mut cluster = finalized("abc", 3, short_timeouts());
+    let chain = serving(&cluster, 1);
+    let head_of = |name: &String| {
+        let place = state(&cluster, 1).locate(&key(name)).unwrap();
+        state(&cluster, 1).replicas(place.group, place.partition).chain().serving[0].0
+    };
+    let elsewhere = (0..).map(|number| format!("k{number}")).find(|name| head_of(name) != chain[0]).unwrap();
+
+    // The large request puts off the probes of the successor, until it times out.
+    let epoch = state(&cluster, 1).epoch();
+    cluster.hold(|_, body| {
+        matches!(body, Body::Chain(ChainMessage::Order { .. } | ChainMessage::Append { .. }) | Body::Overlap(_))
+    });
+    cluster.submit(chain[0], put(&elsewhere, &"v".repeat(1 << 20)));
+    cluster.submit(chain[0], put(KEY, "v"));
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(state(&cluster, 1).epoch(), epoch);
+}
+
+#[test]
 fn lost_update_is_resent_across_regions() {
     let mut cluster = finalized("abc", 3, server_defaults(true));
     let chain = serving(&cluster, 1);
