@@ -191,6 +191,8 @@ guarantees! {
     MoveLimit "move-limit" NoStorm ["RU05"],
     /// The leader starts a move only for a reason that the manual gives, and aborts none whose target may still return.
     MoveRestraint "move-restraint" NoFlapping ["RS01", "RS02", "RS03", "RS04"],
+    /// The leader aborts a move whose target stays down beyond the grace period.
+    MoveAbort "move-abort" Liveness ["T04"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
     ValidSettings "valid-settings" OneOrder [],
 
@@ -283,7 +285,7 @@ guarantees! {
 
     // Service under stable conditions
     /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
-    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H18", "H19", "HC06", "HS01", "FD01", "FD02", "FD03"],
+    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H19", "HC06", "HS01", "FD01", "FD02", "FD03"],
     /// Once `can-stop` has called a member safe, every key can be written while it is down or its disk has failed or hangs.
     SafeStop "safe-stop" Available ["BD01", "BD02"],
     /// While members are down, a key that the status calls writable can be written.
@@ -309,7 +311,7 @@ guarantees! {
     /// The members that a chain has in one region become adjacent. Its head sends no new update meanwhile.
     ChainPlacement "chain-placement" Liveness ["HC10", "HC12"],
     /// Replicas do not change while all members are healthy and at most one link is cut, nor voters while none is.
-    StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08", "HC14"],
+    StableLayout "stable-layout" NoFlapping ["HC03", "HC04", "HC07", "HC08"],
     /// Without faults, a value is sent to each other region once, and a chain update to each successor once.
     OneCopy "one-copy" NoStorm ["H17", "HC01", "HC02"],
     /// Without faults, local levels wait for no other region, and leased chain reads for no other node.

@@ -14,6 +14,8 @@ use quorate_traces::{Fault, KeyspacePlan, Level, Op, OpKind, OperatorAction, Ret
 
 /// The length of a race, in election timeouts.
 const RACE_ELECTIONS: u64 = 10;
+/// A move waits for its target for 30 request timeouts, which are 60 election timeouts here.
+const BEYOND_GRACE_ELECTIONS: u64 = 85;
 /// The writes of a burst. With large values, two bursts exceed one batch of a small WAL.
 const BURST_OPS: u32 = 16;
 const BURST_KEYS: u32 = 8;
@@ -28,6 +30,8 @@ pub(super) enum Race {
     HintTargetMoves,
     /// Replicas move back to a member that is still deleting them.
     MoveIsUndone,
+    /// The target of some moves stays down for longer than they wait for it.
+    MoveTargetStaysDown,
     /// A chain grows again while its former members delete their rows.
     ChainRegrows,
     /// A keyspace leaves a region in which requests at a local level wait, and to which requests for hints are under way.
@@ -52,6 +56,7 @@ impl Race {
             Self::FallbackLeaves,
             Self::HintTargetMoves,
             Self::MoveIsUndone,
+            Self::MoveTargetStaysDown,
             Self::ChainRegrows,
             Self::RegionIsEmptied,
             Self::BacklogMeetsSlowDisk,
@@ -95,6 +100,7 @@ impl Series<'_> {
             Race::FallbackLeaves => self.remove_fallback(at, until),
             Race::HintTargetMoves => self.move_hint_target(at, until),
             Race::MoveIsUndone => self.undo_moves(at),
+            Race::MoveTargetStaysDown => self.stop_move_target(at),
             Race::ChainRegrows => self.regrow_chain(at),
             Race::RegionIsEmptied => self.empty_second_region(at, until),
             Race::BacklogMeetsSlowDisk => self.replay_to_slow_disk(at, until),
@@ -161,6 +167,20 @@ impl Series<'_> {
             self.add_command(at, OperatorAction::Weight(self.victim, weight));
             at += self.rng.between(2 * election, 7 * election);
         }
+    }
+
+    fn stop_move_target(&mut self, at: u64) {
+        let down_at = at + 4 * self.election;
+        let until = down_at + BEYOND_GRACE_ELECTIONS * self.election;
+        self.plan.shape.phases.heal_at = until;
+
+        // The moves cannot complete before their target stops.
+        self.add_command(at, OperatorAction::Weight(self.victim, 250));
+        self.lose_messages(Kind::Hint(HintKind::Fill), at, down_at);
+        self.strike(Incident::Crash, self.victim, down_at, until);
+
+        // These writes go to the old replicas and to the target.
+        self.add_burst(Mode::Lww, at, 5 * self.election);
     }
 
     fn empty_second_region(&mut self, at: u64, until: u64) {

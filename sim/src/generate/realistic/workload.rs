@@ -128,15 +128,18 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             shape.cluster.keyspaces.iter().flat_map(puts).collect()
         }
         Theme::FullDisks => {
-            // These writes are sent before the coordinator has heard of the full disks.
-            let keyspaces = &shape.cluster.keyspaces;
-            let keyspace =
-                keyspaces.iter().find(|it| it.n == 1).unwrap_or(&keyspaces[rng.below(keyspaces.len() as u64) as usize]);
             let steps = |key: String| {
-                let later = |what, seconds: u64| without_value(what, START + seconds * SECOND, via, &key);
-                [put(FULL_AT, via, &key, small.clone()), later(OpKind::Get, 24), later(OpKind::Delete, 27)]
+                let later =
+                    |what, seconds: u32, via| without_value(what, START + u64::from(seconds) * SECOND, via, &key);
+                // A read asks only a quorum, so one node's reads may never meet the replica that has the value.
+                let read =
+                    |number: u32| later(OpKind::Get, 22 + number, NodeId((via.0 + number) % shape.cluster.nodes + 1));
+
+                // The write is sent before the coordinator has heard of the full disks.
+                [put(FULL_AT, via, &key, small.clone()), read(0), read(1), read(2), later(OpKind::Delete, 27, via)]
             };
-            (0..4).flat_map(|number| steps(format!("{}last{number}", keyspace.prefix))).collect()
+            let keys = |it: &KeyspacePlan| [0, 1, 2, 3].map(|number| format!("{}last{number}", it.prefix));
+            shape.cluster.keyspaces.iter().flat_map(keys).flat_map(steps).collect()
         }
         Theme::Growth | Theme::RegionCut | Theme::RegionDown | Theme::DeadNode | Theme::CutLink => Vec::new(),
         Theme::LoneSurvivor | Theme::SlowDisks | Theme::BadDisk | Theme::LargeCluster => Vec::new(),

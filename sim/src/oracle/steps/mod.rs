@@ -39,6 +39,7 @@
 //! | joins.rs | a joiner deletes the rows that it cannot keep |
 //! | moves.rs | the limit on concurrent moves |
 //! | move_restraint.rs | when the leader must neither start nor abort a move |
+//! | move_abort.rs | when it must abort a move |
 //! | voter_restraint.rs | when it must not replace a voter |
 //! | peers.rs | what a node has heard of its peers, and the disks that it may take for faulty |
 //! | write_back.rs | a read whose quorum agrees writes nothing back |
@@ -54,6 +55,7 @@ mod handoff;
 mod handshake;
 mod joins;
 mod lease_grants;
+mod move_abort;
 mod move_restraint;
 mod moves;
 mod old_values;
@@ -163,6 +165,7 @@ struct ProcessOracles {
     partial_reads: partial_reads::PartialReadOracle,
     peers: peers::Peers,
     move_restraint: move_restraint::MoveRestraintOracle,
+    move_abort: move_abort::MoveAbortOracle,
     voter_restraint: voter_restraint::VoterRestraintOracle,
     write_back: write_back::WriteBackOracle,
     faulty_disks: Vec<NodeId>,
@@ -218,6 +221,7 @@ impl ProcessOracles {
         check.notify(&mut self.moves, |oracle| oracle.on_step(check));
         check.notify(&mut self.peers, |oracle| oracle.on_input(check, &self.faulty_disks));
         check.notify(&mut self.move_restraint, |oracle| oracle.on_step(check, &self.peers, &self.moves, restores));
+        check.notify(&mut self.move_abort, |oracle| oracle.on_step(check, &self.peers));
         check.notify(&mut self.voter_restraint, |oracle| oracle.on_step(check, &self.peers));
         check.notify(&mut self.peers, |oracle| oracle.on_effects(check));
         check.notify(&mut self.gc_rounds, |oracle| oracle.on_step(check));

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 /// The coverage point that announces a leader's own moves and aborts.
 const PLANS_MOVES: &str = "leader: partition moves are proposed";
 /// The request timeouts for which a move waits for a target that is down.
-const GRACE_TIMEOUTS: u64 = 30;
+pub(super) const GRACE_TIMEOUTS: u64 = 30;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MoveRestraintOracle {
