@@ -295,6 +295,18 @@ fn node_without_a_report_is_not_presumed_to_serve_while_a_member_cannot_reach_it
 }
 
 #[test]
+fn view_of_a_minority_completes_no_command_that_the_majority_can_undo() {
+    let weight = Amendment::SetWeight { node: NodeId(1), weight: 200 };
+    let state = amend(&cluster(3), weight.clone());
+    let admissions = [Command::Add("n1".into()), Command::Replace("n1".into())].map(Run::new);
+
+    for mut run in admissions.into_iter().chain([Run::amending(&weight)]) {
+        assert!(matches!(run.progress(&survey(&state, &[2, 3])).obstacle, Some(Obstacle::NoMajority { .. })));
+        assert_eq!(run.poll(&survey(&state, &[])), Outcome::Done);
+    }
+}
+
+#[test]
 fn node_without_a_report_serves_only_on_the_evidence_of_a_current_member() {
     for command in [Command::Add("n4".into()), Command::Replace("n4".into())] {
         let (mut run, mut survey) = (Run::new(command), survey(&admit(&cluster(3), 4), &[4]));

@@ -49,7 +49,8 @@ impl Admission {
             None if is_admitted => {
                 return match member.out_of_sync() {
                     _ if member.is_leaving => Err(Refusal::Leaving(self.name.clone())),
-                    0 if survey.is_current() => Ok(Outcome::Done),
+                    // A minority cannot know whether the others have removed the member since.
+                    0 if survey.is_current() && Obstacle::no_majority(survey).is_none() => Ok(Outcome::Done),
                     0 => poll.wait_for_metadata(Some(0)),
                     remaining => poll.wait(Some(remaining), Obstacle::to_rebuilds(survey, Some(&self.name))),
                 };
