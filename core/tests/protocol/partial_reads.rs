@@ -1,7 +1,9 @@
 //! Tests of reads that ask only as many replicas as their level needs.
 
-use super::harness::{TestCluster, get, value};
+use super::harness::{TestCluster, get, key, value};
+use quorate_node::cluster::{Change, PartitionChange, Step};
 use quorate_node::io::storage_op::StoreError;
+use quorate_node::types::id::NodeId;
 use quorate_node::types::row::RowKind;
 use quorate_node::types::time::Duration;
 
@@ -60,6 +62,32 @@ fn refusal_brings_in_the_spare_without_delay() {
 
     assert_eq!(value(&cluster.get(1, "plain")), "old");
     assert_eq!(take_queried(&mut cluster), [asked, spare]);
+}
+
+#[test]
+fn refusal_brings_in_the_spare_together_with_a_fallback() {
+    for k in ["any/x", "anysib/x"] {
+        let mut cluster = TestCluster::new(5);
+        let [local, asked, spare] = cluster.replicas(k)[..] else { panic!("there are three replicas") };
+        let target = (1..=5).find(|id| ![local, asked, spare].contains(id)).unwrap();
+        cluster.put(local, k, "old");
+
+        // The target stays out of sync, so the new replicas have no quorum without the one that refuses.
+        let place = cluster.hosts[&local].node.cluster().unwrap().locate(&key(k)).unwrap();
+        let (group, partition) = (place.group, place.partition);
+        let replicas = [local, asked, target].map(NodeId).into();
+        cluster.block_incoming(target);
+        for (epoch, step) in [(2, Step::WriteBoth { replicas }), (3, Step::Out { node: NodeId(target) })] {
+            let change = PartitionChange { group, partition, step };
+            cluster.commit(&cluster.ids(), epoch, &Change::Partitions(vec![change]));
+        }
+        cluster.hosts.get_mut(&local).unwrap().node.enable_partial_reads();
+        cluster.hosts.get_mut(&asked).unwrap().failing_reads = Some((RowKind::Data, StoreError::Io));
+
+        let response = cluster.get(local, k);
+        assert_eq!((value(&response).as_str(), response.hints), ("old", 1), "{k}");
+        assert!(take_queried(&mut cluster).contains(&spare), "{k}");
+    }
 }
 
 #[test]

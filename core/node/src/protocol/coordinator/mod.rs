@@ -364,8 +364,10 @@ impl Coordinator {
             return self.on_late_response(cx, pending, from, None);
         }
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return };
-        if tally.nack(from) != Verdict::Unreachable {
-            self.ask_spares(cx, pending);
+        let verdict = tally.nack(from);
+        // Even if the quorum now needs a fallback: a spare has the key, which a fallback may lack.
+        self.ask_spares(cx, pending);
+        if verdict != Verdict::Unreachable {
             return sometimes!(cx, "coordinator: a replica refuses but a quorum is still possible");
         }
         if self.widen_local_read(cx, pending) {
