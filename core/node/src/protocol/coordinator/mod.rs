@@ -365,7 +365,7 @@ impl Coordinator {
         }
         let (Phase::Query(Query { tally, .. }) | Phase::Store { tally, .. }) = &mut pending.phase else { return };
         let verdict = tally.nack(from);
-        // Even if the quorum now needs a fallback: a spare has the key, which a fallback may lack.
+        // Ask the remaining replicas even if the quorum now needs a fallback replica, which holds only hints.
         self.ask_spares(cx, pending);
         if verdict != Verdict::Unreachable {
             return sometimes!(cx, "coordinator: a replica refuses but a quorum is still possible");
