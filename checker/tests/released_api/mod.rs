@@ -14,3 +14,8 @@ mod c59d46f;
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/8616ce8/mod.rs"]
 mod r8616ce8;
+
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/f6581cf9/mod.rs"]
+mod f6581cf9;

@@ -60,17 +60,36 @@ fn printed_commands_repeat_the_failure() {
     }
 }
 
+async fn example_of_the_readme(sim: Sim) {
+    let client = sim.connect().await;
+    for _ in 0..20 {
+        while client.increment("cas:sales", 1).await.is_err() {}
+    }
+    sim.healed().await;
+    assert_eq!(client.get("cas:sales").await.unwrap().values, [b"20"]);
+}
+
+#[test]
+fn released_trace_runs_the_test_again_under_its_faults() {
+    const NAME: &str = "failures::released_trace_runs_the_test_again_under_its_faults";
+    if std::env::var_os("QUORATE_REPLAY").is_some() {
+        return Simulation::new().run(example_of_the_readme);
+    }
+
+    for file in ["application.trace.jsonl", "application-connection.trace.jsonl"] {
+        let trace = format!("{}/../tests/recordings/f6581cf9/{file}", env!("CARGO_MANIFEST_DIR"));
+        let mut test = Command::new(std::env::current_exe().unwrap());
+        let output = test.args([NAME, "--exact"]).arg("--nocapture").env("QUORATE_REPLAY", trace).output().unwrap();
+        // A later build may send its requests at other times, so that they miss the faults.
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(printed.contains("left == right") || printed.contains("OK  under the faults of"), "{file}: {printed}");
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn example_of_the_readme_fails() {
-    let failure = failure_of(|sim| async move {
-        let client = sim.connect().await;
-        for _ in 0..20 {
-            while client.increment("cas:sales", 1).await.is_err() {}
-        }
-        sim.healed().await;
-        assert_eq!(client.get("cas:sales").await.unwrap().values, [b"20"]);
-    });
+    let failure = failure_of(example_of_the_readme);
     assert_says(&failure, "left == right");
     assert!(failure.seed().is_some());
 }

@@ -15,10 +15,11 @@ use tempfile::TempDir;
 
 use crate::support::binary::capture;
 
+/// The releases that have `TRACES` and `SNAPSHOTS`.
 const RELEASES: [&str; 4] = ["303aaef", "c59d46f", "8616ce8", "753466d5"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
 const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
-const RECORDINGS: [(&str, &str); 10] = [
+const RECORDINGS: [(&str, &str); 13] = [
     ("303aaef", "simulated.node.jsonl"),
     ("c59d46f", "simulated.node.jsonl"),
     ("c59d46f", "served.node.jsonl"),
@@ -30,7 +31,21 @@ const RECORDINGS: [(&str, &str); 10] = [
     ("753466d5", "simulated.node.jsonl"),
     ("753466d5", "served.node.jsonl"),
     ("753466d5", "mid-run.node.jsonl"),
+    ("f6581cf9", "simulated.node.jsonl"),
+    ("f6581cf9", "served.node.jsonl"),
+    ("f6581cf9", "mid-run.node.jsonl"),
 ];
+
+/// Snapshots of f6581cf9 after the first event of a seed, with the kinds of step that no earlier release has.
+const NEW_STEPS: [(&str, &[&str]); 3] = [
+    ("default-145.snap", &["chain-members-min", "closing-sockets", "down-after", "outage"]),
+    ("default-40.snap", &["disks-hang-from", "strict", "value-damage"]),
+    ("realistic-15.snap", &["send-queue"]),
+];
+
+/// Traces that `quorate-testing` of f6581cf9 has saved for the README's example, and a fault of each.
+const APPLICATION_TRACES: [(&str, &str); 2] =
+    [("application.trace.jsonl", "slow-disk"), ("application-connection.trace.jsonl", "reset during replies")];
 
 /// Recordings that a change has made diverge: the release, the file, and the first step with other effects. Add an entry,
 /// with a comment that names the change, only if the new effects are intended. All earlier steps must still replay.
@@ -152,6 +167,31 @@ fn released_snapshots_can_be_branched_compared_and_saved_again() {
             assert_eq!(compared, "OK  the two runs are identical\n");
             assert_eq!(stderr.matches("re-ran its plan").count(), 1, "{commit}: {stderr}");
         }
+    }
+}
+
+#[test]
+fn released_snapshots_keep_every_kind_of_step() {
+    let release = Release::unpack("f6581cf9");
+    for (name, kinds) in NEW_STEPS {
+        let (session, _) = Session::resume(&release.bytes(name), &build_fingerprint()).unwrap();
+        // A step that this build cannot decode would count as a directive for a message.
+        assert_eq!(session.plan().message_directives().count(), 0, "{name}");
+        let plan = serde_json::to_string(session.plan()).unwrap();
+        kinds.iter().for_each(|kind| assert!(plan.contains(kind), "{name} has lost `{kind}`"));
+    }
+}
+
+#[test]
+fn released_application_traces_replay_to_their_verdict_or_to_none() {
+    let release = Release::unpack("f6581cf9");
+    for (name, fault) in APPLICATION_TRACES {
+        let (shown, _) = release.run(&format!("trace show {name}"), &[0]);
+        assert!(shown.contains(fault), "{name}: {shown}");
+
+        // The verdict is unknown if the nodes now give other responses than the application has seen.
+        let (replayed, _) = release.run(&format!("replay {name}"), &[1, 3]);
+        assert!(replayed.contains("left == right") || replayed.contains("unknown"), "{name}: {replayed}");
     }
 }
 

@@ -43,3 +43,27 @@ mod r753466d5_client;
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/753466d5-server/mod.rs"]
 mod r753466d5_server;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/f6581cf9-client/mod.rs"]
+mod f6581cf9_client;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/f6581cf9-server/mod.rs"]
+mod f6581cf9_server;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/f6581cf9-storage/mod.rs"]
+mod f6581cf9_storage;
+
+#[cfg(feature = "store")]
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/f6581cf9-testing/mod.rs"]
+mod f6581cf9_testing;

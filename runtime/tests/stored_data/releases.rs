@@ -89,6 +89,12 @@ fn single_node_of_753466d5_keeps_every_key() {
     verify_single("753466d5", "single");
 }
 
+/// Its pointers to large values hold the metadata of their records.
+#[test]
+fn single_node_of_f6581cf9_keeps_every_key() {
+    verify_single("f6581cf9", "single");
+}
+
 /// Includes keyspaces with `n < rf`, which 303aaef placed on other nodes than a new cluster would.
 #[test]
 #[ignore = "slow"]
@@ -179,7 +185,7 @@ fn verify_cluster(commit: &str, prefixes: &[&str]) {
 #[test]
 fn example_configuration_of_each_release_is_accepted() {
     // The example of 303aaef lists no members, so it needs `rf = 1`, as it did in that release.
-    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3), ("8616ce8", 3), ("753466d5", 3)] {
+    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3), ("8616ce8", 3), ("753466d5", 3), ("f6581cf9", 3)] {
         let fixture = Fixture::unpack(commit, "single");
         fs::copy(fixtures_dir(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
         let settings = format!("--set node.id=n1 --set cluster.rf={rf}");

@@ -19,3 +19,8 @@ mod r8616ce8;
 #[allow(warnings, clippy::all)]
 #[path = "fixtures/753466d5/mod.rs"]
 mod r753466d5;
+
+#[rustfmt::skip]
+#[allow(warnings, clippy::all)]
+#[path = "fixtures/f6581cf9/mod.rs"]
+mod f6581cf9;
