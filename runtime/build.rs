@@ -4,12 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The server's build script includes this file through a symbolic link, for programs that embed the server.
+const IS_SERVER: bool = matches!(env!("CARGO_PKG_NAME").as_bytes(), b"quorate-server");
+
 /// This package's path within Quorate's repository.
-const PATH_IN_REPOSITORY: &str = match env!("CARGO_PKG_NAME").as_bytes() {
-    // The server reports the commit too; its build script includes this file through a symbolic link.
-    b"quorate-server" => "runtime/server",
-    _ => "runtime",
-};
+const PATH_IN_REPOSITORY: &str = if IS_SERVER { "runtime/server" } else { "runtime" };
 
 pub(crate) fn main() {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
@@ -35,7 +34,14 @@ fn checked_out_commit(package: &Path) -> Option<String> {
     if manifest != format!("{PATH_IN_REPOSITORY}/Cargo.toml") {
         return None;
     }
-    let head = git(package, &["rev-parse", "HEAD"])?;
+    // Every commit would compile the server again. Its value is exact in a git dependency, whose checkout never changes.
+    if !IS_SERVER {
+        watch_head(package);
+    }
+    git(package, &["rev-parse", "HEAD"])
+}
+
+fn watch_head(package: &Path) {
     // A new commit moves the branch; a checkout rewrites HEAD.
     let branch = git(package, &["symbolic-ref", "-q", "HEAD"]);
     for watched in ["HEAD", "packed-refs"].into_iter().map(String::from).chain(branch) {
@@ -45,7 +51,6 @@ fn checked_out_commit(package: &Path) -> Option<String> {
             println!("cargo::rerun-if-changed={}", package.join(path).display());
         }
     }
-    Some(head)
 }
 
 fn git(folder: &Path, arguments: &[&str]) -> Option<String> {

@@ -9,17 +9,8 @@
 //! | `quorate-storage` | the storage engine: write-ahead log files and an LSM tree        |
 //! | `quorate-console` | non-blocking standard error, log macros, number formatting       |
 
-mod build_info;
-mod cli;
 #[doc(hidden)]
 mod compat;
-mod html;
 
 pub use compat::*;
 pub use quorate_console as console;
-
-/// The entry point of the `quorate` binary. It is not part of the API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::cli::run;
-}

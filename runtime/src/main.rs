@@ -1,4 +1,4 @@
-//! The `quorate` binary. Its commands are in the module `cli` of this package's library.
+//! The `quorate` binary. Its commands are in `quorate-cli`, so that a new commit compiles only this package.
 
 use std::process::ExitCode;
 
@@ -8,5 +8,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    quorate_runtime::internal::run()
+    quorate_cli::run(env!("QUORATE_COMMIT"))
 }

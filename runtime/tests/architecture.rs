@@ -8,7 +8,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand, TargetKind};
 
 /// For each crate: its name, its directory, the workspace crates it may depend on, and the strings forbidden in its
 /// sources.
-const CRATES: [(&str, &str, &[&str], &[&str]); 11] = [
+const CRATES: [(&str, &str, &[&str], &[&str]); 12] = [
     ("quorate-node", "core/node", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
     ("quorate-core", "core", &["quorate-node"], &["std::", "tokio"]),
     ("quorate-checker", "checker", &[], &["quorate_core", "quorate_sim", "quorate_traces", "quorate_runtime"]),
@@ -40,8 +40,8 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 11] = [
         &["SystemTime::now", "std::time::Instant", "std::net", "tokio::net", "HashMap<", "HashSet"],
     ),
     (
-        "quorate-runtime",
-        "runtime",
+        "quorate-cli",
+        "runtime/cli",
         &[
             "quorate-testing",
             "quorate-node",
@@ -54,8 +54,9 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 11] = [
             "quorate-storage",
             "quorate-server",
         ],
-        &[],
+        &["QUORATE_COMMIT"],
     ),
+    ("quorate-runtime", "runtime", &["quorate-cli", "quorate-console", "quorate-storage", "quorate-server"], &[]),
 ];
 
 /// External crates that core may depend on. None of them may read a clock, use entropy or call the operating system.

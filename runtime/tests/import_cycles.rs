@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// The crates that are checked.
+/// The crates that are checked. `quorate-runtime` has only `main` and re-exports.
 const CRATES: [&str; 11] = [
     "checker",
     "core",
     "core/node",
-    "runtime",
+    "runtime/cli",
     "runtime/client",
     "runtime/console",
     "runtime/testing",

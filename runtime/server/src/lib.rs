@@ -27,8 +27,10 @@
 //! | `descriptors`  | the budget of file descriptors                                    |
 //! | `log_limiter`  | a rate limit for log lines                                        |
 //! | `secret`       | secrets that are redacted when printed                            |
+//! | `build_info`   | the commit that the status and the metrics report                 |
 
 pub mod admin;
+mod build_info;
 pub mod client;
 mod cluster_identity;
 mod compat;
@@ -55,6 +57,7 @@ pub mod view;
 /// Items for the `quorate` binary and `quorate-testing`. They are not part of the stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::build_info::set_commit;
     pub use crate::cluster_identity::ClusterIdentity;
     pub use crate::config::compat::tls_section;
     pub use crate::config::joining::joining_nodes;

@@ -1,6 +1,6 @@
 """Reads the public API of the workspace's crates from rustdoc's JSON output, for `generate` and `.ci/api`.
 
-quorate-node is not a released crate, so an item that is re-exported from it belongs to the crate that re-exports it.
+quorate-node and quorate-cli are not released crates, so an item of theirs belongs to the crate that re-exports it.
 Modules named `internal` are left out. Hidden items are included.
 """
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 FORMAT = 57
-UNRELEASED = "quorate_node"
+UNRELEASED = ("quorate_node", "quorate_cli")
 # JSON output is unstable. Only rustdoc gets RUSTC_BOOTSTRAP, because cargo would rebuild the dependencies for it.
 WRAPPER = '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n'
 FLAGS = "-Z unstable-options --output-format json --document-hidden-items"
@@ -72,7 +72,7 @@ class Workspace:
         self.crates = {crate.name: crate for crate in crates}
 
     def released(self) -> list[Crate]:
-        return [crate for crate in self.crates.values() if crate.name != UNRELEASED]
+        return [crate for crate in self.crates.values() if crate.name not in UNRELEASED]
 
     def exports(self, crate: Crate) -> list[Export]:
         """The items that `crate` offers, each with all of its public paths."""
@@ -92,7 +92,7 @@ class Workspace:
                         raise NotImplementedError(f"glob re-export of {target['source']} in {prefix}")
                     walk(source, id, prefix, needed, True)
                     continue
-                is_own = item is not None and source.name in (crate.name, UNRELEASED)
+                is_own = item is not None and source.name in (crate.name, *UNRELEASED)
                 path = f"{prefix}::{target['name']}"
                 found.setdefault((source.name, id), Export(source, id, is_own, needed, is_globbed)).paths.append(path)
                 if is_module and is_own:

@@ -11,6 +11,7 @@ use super::document::{
 };
 use super::history::log_line;
 use super::{Status, domains, process_stats};
+use crate::build_info;
 use crate::join_request::JoinRequest;
 use crate::observe::health::{Health, ReplicationStatus, Verdict};
 use crate::observe::load::{LatencySummary, LoadSample, merge_samples};
@@ -212,7 +213,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
     NodeDetails {
         state: metrics.node_state().label().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
+        commit: Some(build_info::commit().to_owned()),
         supported_version: Some(metrics.supported_version()),
         disk_version: Some(metrics.disk_version()),
         pending_voters: metrics.pending_voters(),

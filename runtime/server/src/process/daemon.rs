@@ -15,6 +15,7 @@ use quorate_console::{error, info, warn};
 use super::signals::{self, ShutdownSignal, SignalRequest};
 use super::{ServeError, Serving, Stopped, load_security, logging, permissions, reload, serve_with};
 use crate::admin::{self, Status};
+use crate::build_info;
 use crate::config::{Problems, Settings};
 use crate::descriptors;
 use crate::driver::LoopProgress;
@@ -42,7 +43,7 @@ pub fn run(
     let is_serving = Arc::new(AtomicBool::new(false));
     let mut receiver = signals::listen(load, Arc::clone(&is_serving))
         .map_err(|source| ServeError::System { what: "cannot install signal handlers", source })?;
-    let metrics = Arc::new(Metrics::new(env!("CARGO_PKG_VERSION"), build_commit(), "1"));
+    let metrics = Arc::new(Metrics::new(env!("CARGO_PKG_VERSION"), build_info::commit(), "1"));
     let (started_at, progress) = (Instant::now(), Arc::new(OnceLock::<Arc<LoopProgress>>::new()));
     let shared_progress = Arc::clone(&progress);
     // Report progress before the event loop runs, so that a node replaying a long WAL counts as alive.
@@ -82,10 +83,6 @@ pub fn run(
     let result = serve_with(config, metrics, Arc::clone(&security), started, stop);
     stderr().flush(READER_TIMEOUT);
     result
-}
-
-fn build_commit() -> &'static str {
-    option_env!("QUORATE_COMMIT").unwrap_or("unknown")
 }
 
 fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<String>, grpc: Option<SocketAddr>) {

@@ -1,0 +1,188 @@
+//! One attempt at an import: resumes or starts over, copies the remaining pages, and checks both sides at the end.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::stream::{self, StreamExt};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::executor::Executor;
+use super::report::Report;
+use super::source::{Source, Survey, SurveyError};
+use super::state::State;
+use super::target::Target;
+use crate::shared::console::Console;
+use crate::shared::exit::{Exit, Failure, OrExit};
+use crate::shared::units::grouped;
+use crate::store::transfer::cluster::Cluster;
+use crate::store::transfer::identity::Resumption;
+use crate::store::transfer::sentinel::Sentinel;
+use crate::store::transfer::tally::Outcome;
+use crate::store::transfer::{advise, failure};
+
+/// The number of writes in flight.
+const WRITERS: usize = 128;
+/// The number of keys that are held in memory at once. Their values take at most 1 MiB each.
+const CHUNK_KEYS: usize = 256;
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Attempt<'a> {
+    pub(super) console: &'a Console,
+    pub(super) executor: &'a Executor,
+    pub(super) source: Source,
+    /// The source when this attempt began.
+    pub(super) survey: Survey,
+    pub(super) cluster: Cluster,
+    pub(super) target: Target,
+    pub(super) state_file: &'a Path,
+}
+
+/// The result of the checks after the last page.
+enum Verdict {
+    /// The copy is complete. This is the source at its end.
+    Complete(Survey),
+    /// Keys may be missing, and only starting over finds them.
+    Invalid(Failure),
+}
+
+impl Attempt<'_> {
+    pub(super) fn run(&self) -> Result<Report, Failure> {
+        let mut state = self.resume()?;
+        state.save(self.state_file)?;
+        let verdict = match self.complete(&mut state) {
+            Ok(verdict) => verdict,
+            Err(cause) => {
+                state.save(self.state_file)?;
+                let next = if self.survey.shows_restarts() { " to resume it" } else { ", which then starts over" };
+                return Err(advise(cause, format!("The import is incomplete; run the same command again{next}")));
+            }
+        };
+        std::fs::remove_file(self.state_file).or_exit(Exit::Io)?;
+
+        let end = match verdict {
+            Verdict::Complete(end) => end,
+            Verdict::Invalid(cause) => {
+                return Err(advise(cause, "Keys may be missing; run the import again, which then starts over"));
+            }
+        };
+        for (database, keys) in self.survey.other_databases().filter(|_| self.source.url.database.is_none()) {
+            state.keys.list(keys);
+            state.keys.record(Outcome::Skipped(&format!("in database {database}; name one database in the URL")), keys);
+        }
+        // `CONFIG RESETSTAT` lowers the counter. All that it has counted since then is new.
+        let rise = |(before, after): (u64, u64)| after.checked_sub(before).unwrap_or(after);
+        let evicted_keys = state.evicted_before.zip(end.evicted_keys()).map(rise);
+        Ok(Report { state, evicted_keys, unchecked: self.survey.unchecked(&self.source.url) })
+    }
+
+    /// Returns the state of the earlier attempt if it is still valid, or a new one.
+    fn resume(&self) -> Result<State, Failure> {
+        let job = format!("{} to {}", self.source_name(), self.cluster.settings.addresses.join(","));
+        let identity = self.cluster.identity();
+        if let Some(mut earlier) = State::load(self.state_file, &job)? {
+            let reason = match earlier.resumption(&self.survey, &identity) {
+                Resumption::OtherCluster => "the last attempt wrote to another cluster",
+                Resumption::StartOver(reason) => reason,
+                Resumption::Continue if self.has_lost_keys(&mut earlier)? => {
+                    "the target has lost keys since the last attempt, for example to FLUSHDB"
+                }
+                Resumption::Continue => {
+                    let (copied, shown) = (grouped(earlier.keys.copied()), self.state_file.display());
+                    self.console.note(format!("resuming after {copied} keys; remove {shown} to start over"));
+                    return Ok(earlier);
+                }
+            };
+            self.console.note(format!("{reason}; starting over"));
+        }
+        Ok(State::new(job, &self.survey, identity))
+    }
+
+    fn complete(&self, state: &mut State) -> Result<Verdict, Failure> {
+        // A sentinel that is placed later says nothing about the keys before it.
+        if state.keys.copied() == 0 {
+            let sentinel = self.sentinel(format!("{:016x}", getrandom::u64().or_exit(Exit::Io)?));
+            let placed = unless_refused(sentinel.place(&mut self.target.keys(self.executor)))?;
+            state.sentinel = placed.map(|()| sentinel.value);
+        }
+        self.executor.run(self.copy(state))?;
+
+        let sentinel = state.sentinel.clone().map(|value| self.sentinel(value));
+        let verdict = self.check(state)?;
+        if let Some(sentinel) = sentinel {
+            unless_refused(sentinel.remove(&mut self.target.keys(self.executor)))?;
+        }
+        Ok(verdict)
+    }
+
+    /// Copies the pages that `state` lacks. It changes only once a whole page is written.
+    async fn copy(&self, state: &mut State) -> Result<(), Failure> {
+        let expected = self.survey.keys();
+        let (mut progress, mut saved_at) = (self.console.progress(expected, "keys"), Instant::now());
+        for (at, master) in self.survey.masters.iter().enumerate() {
+            let mut pages = self.source.pages(master).await?;
+            while let Some(cursor) = state.cursors[at] {
+                let (next, keys) = pages.scan(cursor).await?;
+                let mut results = Vec::new();
+                for chunk in keys.chunks(CHUNK_KEYS) {
+                    let contents = pages.read(chunk).await?;
+                    let writes = chunk.iter().zip(contents).map(|(key, content)| self.target.write(key, content));
+                    let writes = stream::iter(writes).buffered(WRITERS).collect::<Vec<_>>();
+                    for result in pages.link.keep_alive_during(writes).await? {
+                        results.push(result?);
+                    }
+                }
+
+                state.add_page(at, next, keys, results);
+                progress.update(state.keys.listed().min(expected), String::new);
+                if saved_at.elapsed() > SAVE_INTERVAL {
+                    state.save(self.state_file)?;
+                    saved_at = Instant::now();
+                }
+            }
+        }
+        progress.end();
+        Ok(())
+    }
+
+    fn check(&self, state: &mut State) -> Result<Verdict, Failure> {
+        let invalid = |reason| Ok(Verdict::Invalid(failure(Exit::Temporary, reason)));
+        let end = match self.executor.run(self.source.survey()) {
+            Ok(end) => end,
+            Err(SurveyError::Moving(cause)) => return Ok(Verdict::Invalid(cause)),
+            Err(SurveyError::Failed(cause)) => return Err(cause),
+        };
+        if end.layout() != state.layout {
+            return invalid("the source has restarted, or its slots have moved, during the import");
+        }
+        if self.has_lost_keys(state)? {
+            return invalid("the target has lost keys during the import, for example to FLUSHDB");
+        }
+        Ok(Verdict::Complete(end))
+    }
+
+    /// Returns whether the sentinel is known to be gone. If it may not be read, the state forgets it.
+    fn has_lost_keys(&self, state: &mut State) -> Result<bool, Failure> {
+        let Some(value) = state.sentinel.clone() else { return Ok(false) };
+        let is_present = unless_refused(self.sentinel(value).is_present(&mut self.target.keys(self.executor)))?;
+        state.sentinel.take_if(|_| is_present.is_none());
+        Ok(is_present == Some(false))
+    }
+
+    /// The key is named after the source, so that the next import removes the sentinel of an abandoned one.
+    fn sentinel(&self, value: String) -> Sentinel {
+        let name = format!("quorate-import:{:016x}", xxh3_64(self.source_name().as_bytes()));
+        Sentinel { key: self.cluster.layout.temporary_key(&name), value }
+    }
+
+    fn source_name(&self) -> String {
+        format!("{}/{}", self.source.url.address, self.source.url.database.unwrap_or(0))
+    }
+}
+
+/// Returns `None` if the target does not allow a request. An import needs rights only for the keys that it copies.
+fn unless_refused<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(Failure { exit: Exit::Permission | Exit::Usage, .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}

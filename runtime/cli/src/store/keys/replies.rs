@@ -1,0 +1,79 @@
+//! The calls and replies that both kinds of listing use.
+
+use anyhow::anyhow;
+
+use crate::shared::exit::{Exit, Failure};
+use crate::store::error_reply::reply_failure;
+use crate::store::kv::NodeArgs;
+use crate::store::same_cluster::identity_in;
+use quorate_server::client::{Reply, reply_text};
+use quorate_server::internal::ClusterIdentity;
+
+/// The parts of `Q.CLUSTER` that a listing needs.
+pub(super) struct Overview {
+    pub(super) identity: ClusterIdentity,
+    pub(super) members: Vec<Member>,
+    pub(super) epoch: Reply,
+    pub(super) write_quorum_min: usize,
+    /// The level at which a scan finds every acknowledged write, unless the keyspaces' own levels do.
+    pub(super) scan_level: Option<String>,
+}
+
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) address: String,
+}
+
+impl Overview {
+    pub(super) fn fetch(node: &NodeArgs) -> Result<Self, Failure> {
+        let overview = call(node, &["Q.CLUSTER"])?;
+        let (Some(Reply::Array(members)), Some(epoch)) = (field(&overview, "members"), field(&overview, "epoch"))
+        else {
+            return Err(unexpected("Q.CLUSTER"));
+        };
+        let text = |map: &Reply, name: &str| field(map, name).and_then(reply_text).unwrap_or_default();
+        let member = |member| Member { name: text(member, "name"), address: text(member, "address") };
+        // Release 0.1.0 does not report its write quorum.
+        let write_quorum_min = match field(&overview, "write_quorum_min") {
+            Some(Reply::Integer(minimum)) => usize::try_from(*minimum).unwrap_or(1),
+            _ => 1,
+        };
+        let scan_level = field(&overview, "scan_level").and_then(reply_text).filter(|level| level != "keyspace");
+        let (members, epoch) = (members.iter().map(member).collect(), epoch.clone());
+        Ok(Self { identity: identity_in(overview), members, epoch, write_quorum_min, scan_level })
+    }
+}
+
+pub(super) fn call(node: &NodeArgs, words: &[&str]) -> Result<Reply, Failure> {
+    match node.call(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())? {
+        Reply::Error(words) => Err(reply_failure(&words)),
+        reply => Ok(reply),
+    }
+}
+
+/// Splits the reply to a scan command into the next cursor and the keys.
+pub(super) fn page(reply: Reply, command: &str) -> Result<(String, Vec<Vec<u8>>), Failure> {
+    let Reply::Array(page) = reply else { return Err(unexpected(command)) };
+    let Ok([next, Reply::Array(keys)]) = <[Reply; 2]>::try_from(page) else { return Err(unexpected(command)) };
+    let bytes = |key| if let Reply::BulkString(key) = key { Ok(key) } else { Err(unexpected(command)) };
+    Ok((reply_text(&next).ok_or_else(|| unexpected(command))?, keys.into_iter().map(bytes).collect::<Result<_, _>>()?))
+}
+
+/// Returns a field of a RESP2 map, which is an array of alternating names and values.
+fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let Reply::Array(items) = map else { return None };
+    items.chunks_exact(2).find(|pair| reply_text(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
+}
+
+pub(super) fn incomplete(reason: &str) -> Failure {
+    let error =
+        anyhow!("the listing may be incomplete: {reason}\nRun it again when `quorate cluster status` reports OK");
+    Failure { exit: Exit::Temporary, error }
+}
+
+pub(super) fn unexpected(command: &str) -> Failure {
+    Failure {
+        exit: Exit::Unreachable,
+        error: anyhow!("unexpected reply to {command}; check that the address is a Quorate node"),
+    }
+}
