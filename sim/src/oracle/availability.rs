@@ -9,7 +9,8 @@ use super::property::{CheckResult, Property, fail_check, node_id_at};
 use super::request_time::longest_round_trips;
 use crate::keys::KeyInfo;
 use crate::layout::Layout;
-use quorate_node::io::effect::{Effect, Notice, Outcome};
+use quorate_node::io::effect::{Effect, Outcome};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use quorate_node::types::version::Hlc;
 use quorate_traces::internal::PlanSteps;
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The time allowed for nodes to notice a partition, in microseconds.
 const DETECTION_DELAY: u64 = 1_000_000;
 /// A coordinator that is its own fallback refuses without a message, so only this coverage point shows it.
-const QUOTA_EXCEEDED: &str = "hints: a fallback write exceeds the hint quota";
+const QUOTA_EXCEEDED: CoveragePoint = CoveragePoint::named("hints: a fallback write exceeds the hint quota");
 
 /// Checks availability in runs whose only fault is one network partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -178,7 +179,7 @@ impl AvailabilityOracle {
     /// Excuses the operations that may have needed a fallback replica, if `effects` show that its quota is used up.
     pub(crate) fn on_step(&mut self, effects: &[Effect], open_sloppy_ops: impl Iterator<Item = u32>) {
         let is_refusal =
-            |effect: &Effect| matches!(effect, Effect::Notice(Notice::CoveragePoint(point)) if point == QUOTA_EXCEEDED);
+            |effect: &Effect| matches!(effect, Effect::Notice(notice) if notice.is_coverage_point(QUOTA_EXCEEDED));
         if self.hints_may_fill && self.split.is_some() && effects.iter().any(is_refusal) {
             self.over_hint_quota.extend(open_sloppy_ops);
         }
@@ -226,6 +227,7 @@ fn has_no_other_faults(plan: &Plan, steps: &PlanSteps) -> bool {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use quorate_node::io::effect::Notice;
     use quorate_node::types::id::Key;
     use quorate_node::types::keyspace::{Keyspace, Mode};
 
@@ -283,7 +285,7 @@ mod tests {
             !AvailabilityOracle::default().must_serve(150, 4, &info, two, false),
             "nothing is required unless a partition is the only fault"
         );
-        let over_quota = [Effect::Notice(Notice::CoveragePoint(QUOTA_EXCEEDED.into()))];
+        let over_quota = [Effect::Notice(Notice::CoveragePoint(QUOTA_EXCEEDED.name.into()))];
         available.on_step(&over_quota, 1..2);
         available.hints_may_fill = true;
         available.on_step(&[], 2..3);

@@ -7,7 +7,7 @@
 //! Protocols report a coverage point with a `Notice`. The log and the store emit no effects, so they keep a bit set
 //! that their host collects ([`Reached`]). Their points come first in the list, and a point's index is its bit.
 //!
-//! Coverage points never affect behaviour: no code does extra work for them, and no code acts on their names.
+//! Coverage points never affect behaviour: no code does extra work for them, and no node acts on their names.
 //!
 //! State: none. A point costs one bit, or one effect that the host may drop, and allocates nothing.
 
@@ -16,16 +16,17 @@ use serde::{Deserialize, Serialize};
 /// The names of this build's coverage points, grouped by file.
 pub const ALL_COVERAGE_POINTS: &[&str] = include!(concat!(env!("OUT_DIR"), "/coverage_points.rs"));
 
-/// A coverage point.
+/// A coverage point. An oracle that needs one keeps it in a constant, so that a reworded point fails the build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CoveragePoint {
-    pub(crate) name: &'static str,
+pub struct CoveragePoint {
+    /// The text in its `sometimes!` call.
+    pub name: &'static str,
     index: usize,
 }
 
 impl CoveragePoint {
     /// Returns the point with this name. For const contexts only, where an unknown name is a compile error.
-    pub(crate) const fn named(name: &'static str) -> Self {
+    pub const fn named(name: &'static str) -> Self {
         let mut index = 0;
         while index < ALL_COVERAGE_POINTS.len() {
             if is_equal(ALL_COVERAGE_POINTS[index].as_bytes(), name.as_bytes()) {
@@ -33,7 +34,7 @@ impl CoveragePoint {
             }
             index += 1;
         }
-        panic!("the build script missed this coverage point: its name must be the first string of the call")
+        panic!("unknown coverage point: its name must be the first string of a call of `sometimes!` in the core")
     }
 }
 

@@ -3,13 +3,13 @@
 use super::Check;
 use crate::oracle::property::Guarantee::ValueRepair;
 use quorate_node::Input;
-use quorate_node::io::effect::Notice;
 use quorate_node::io::storage_op::{StoreError, StoreOutcome};
+use quorate_node::types::coverage::CoveragePoint;
 
-const GIVEN_UP: &str = "chain: a member gives up its damaged copy";
+const GIVEN_UP: CoveragePoint = CoveragePoint::named("chain: a member gives up its damaged copy");
 
 pub(super) fn on_step(check: &Check<'_>) {
-    if check.notices().any(|notice| matches!(notice, Notice::CoveragePoint(reached) if reached == GIVEN_UP)) {
+    if check.has_reached(GIVEN_UP) {
         // A joiner also gives up a transfer if its disk has stored only a part of the first page.
         let is_full = matches!(
             check.input,

@@ -92,6 +92,7 @@ use quorate_node::cluster::{Change, ClusterState, Entry, Replicas};
 use quorate_node::io::effect::Notice;
 use quorate_node::io::message::{Body, IdentityMessage, Message};
 use quorate_node::io::storage_op::{Fact, Step, StoreOp};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, PartitionRef, Term};
 use quorate_node::types::keyspace::Need;
 use quorate_node::types::row::{Row, RowValue};
@@ -461,6 +462,10 @@ impl<'a> Check<'a> {
         self.effects.iter().filter_map(|effect| if let Effect::Notice(notice) = effect { Some(notice) } else { None })
     }
 
+    fn has_reached(&self, point: CoveragePoint) -> bool {
+        self.notices().any(|notice| notice.is_coverage_point(point))
+    }
+
     /// Returns whether the node has applied or learned a change of the configuration.
     fn is_reconfigured(&self) -> bool {
         self.topics & topics::CONFIGURATION != 0
@@ -487,8 +492,10 @@ impl<'a> Check<'a> {
 
     /// Returns the change that a leader appends in this step, if the step also reaches a coverage point. That tells the
     /// leader's own decisions from the proposals of others.
-    fn change_planned_at(&self, point: &str) -> Option<&'a Change> {
-        self.notices().find(|notice| matches!(notice, Notice::CoveragePoint(reached) if reached == point))?;
+    fn change_planned_at(&self, point: CoveragePoint) -> Option<&'a Change> {
+        if !self.has_reached(point) {
+            return None;
+        }
         let (_, entry) = self.new_entries().find(|(index, _)| *index == self.cluster.epoch().next())?;
         Some(&entry.change)
     }

@@ -10,13 +10,14 @@ use super::topics::{CONFIGURATION, FACT, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::MoveRestraint;
 use quorate_node::cluster::{Change, ClusterState, ClusterVersion, Metadata, PartitionChange, Replicas, Stage, Step};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::{GroupId, NodeId, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The coverage point that announces a leader's own moves and aborts.
-const PLANS_MOVES: &str = "leader: partition moves are proposed";
+const PLANS_MOVES: CoveragePoint = CoveragePoint::named("leader: partition moves are proposed");
 /// The request timeouts for which a move waits for a target that is down.
 pub(super) const GRACE_TIMEOUTS: u64 = 30;
 

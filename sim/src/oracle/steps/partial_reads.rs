@@ -5,12 +5,13 @@ use super::{Check, Subscriber};
 use crate::oracle::Property::{Available, ReadsRepair};
 use quorate_node::io::effect::{CoordinatorNotice, Notice};
 use quorate_node::io::message::{Body, ReplicaRefusal, ReplicaReply};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::{CallId, NodeId, RequestId};
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 
 /// The coverage point that announces a partial read.
-const IS_PARTIAL: &str = "coordinator: a read asks only a quorum";
+const IS_PARTIAL: CoveragePoint = CoveragePoint::named("coordinator: a read asks only a quorum");
 /// The manual promises that one read in 31 asks all replicas.
 const CONSECUTIVE_MAX: u32 = 30;
 
@@ -56,7 +57,7 @@ impl PartialReadOracle {
     }
 
     fn on_begun(&mut self, check: &Check<'_>, (call, request): (CallId, RequestId), key: usize) {
-        if !check.notices().any(|notice| matches!(notice, Notice::CoveragePoint(point) if point == IS_PARTIAL)) {
+        if !check.has_reached(IS_PARTIAL) {
             self.consecutive = 0;
             return;
         }

@@ -8,12 +8,13 @@ use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::TimestampRenewal;
 use quorate_node::io::effect::{ClockNotice, CoordinatorNotice, Notice};
 use quorate_node::io::storage_op::{Fact, Step};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::{CallId, RequestId};
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 
 /// A write waits without any message, so only this coverage point shows it.
-const WAITS: &str = "coordinator: a write waits for a timestamp lease";
+const WAITS: CoveragePoint = CoveragePoint::named("coordinator: a write waits for a timestamp lease");
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct RenewalOracle {
@@ -49,7 +50,7 @@ impl RenewalOracle {
                 Effect::Notice(Notice::Coordinator(CoordinatorNotice::Begun { call, request })) => {
                     begun = Some(WaitingWrite { call: *call, request: *request, renewals: 0 });
                 }
-                Effect::Notice(Notice::CoveragePoint(point)) if begun.is_some() && point == WAITS => {
+                Effect::Notice(notice) if begun.is_some() && notice.is_coverage_point(WAITS) => {
                     self.waiting.extend(begun.take());
                 }
                 Effect::Notice(Notice::Coordinator(CoordinatorNotice::Chosen { request, .. })) => {

@@ -10,13 +10,14 @@ use crate::oracle::property::Property::{DetectionBound, NoFlapping};
 use quorate_node::Effect;
 use quorate_node::io::effect::{MembershipNotice, Notice};
 use quorate_node::io::message::{Body, MembershipMessage};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::member_state::{MemberState, Rank, Rumour};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The coverage point that announces a longer probe period.
-const HEALTH_WORSENS: &str = "membership: a node's local health worsens";
+const HEALTH_WORSENS: CoveragePoint = CoveragePoint::named("membership: a node's local health worsens");
 /// The shortest suspicion, in probe periods. Above `SMALL_CLUSTER_MAX` members, an unconfirmed one lasts longer.
 const SUSPICION_PERIODS: u64 = 4;
 const SMALL_CLUSTER_MAX: usize = 5;
@@ -63,7 +64,7 @@ impl SwimOracle {
         for effect in check.effects {
             match effect {
                 Effect::Notice(Notice::Membership(notice)) => self.on_notice(check, notice),
-                Effect::Notice(Notice::CoveragePoint(point)) if *point == HEALTH_WORSENS => {
+                Effect::Notice(notice) if notice.is_coverage_point(HEALTH_WORSENS) => {
                     self.health = check.view.config.local_health_max.min(self.health + 1);
                     self.health_max = self.health_max.max(self.health);
                     self.probe.iter_mut().for_each(|(_, until)| *until += check.view.config.probe_interval.as_micros());

@@ -8,12 +8,13 @@ use crate::oracle::property::Guarantee::VoterRestraint;
 use quorate_node::cluster::{Change, Voter};
 use quorate_node::io::effect::{ConfigLogNotice, Notice};
 use quorate_node::io::message::{Body, ConfigLogMessage};
+use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The coverage point that announces a leader's change of the voters.
-const PLANS_VOTERS: &str = "leader: a voter is added or removed";
+const PLANS_VOTERS: CoveragePoint = CoveragePoint::named("leader: a voter is added or removed");
 /// The silence after which a voter is replaced, in microseconds.
 const SILENCE: u64 = 30_000_000;
 

@@ -2,6 +2,7 @@
 
 use crate::cluster::ChangeError;
 use crate::io::message::{ChainId, IdentityRefusal};
+use crate::types::coverage::CoveragePoint;
 use crate::types::id::{CallId, EntryId, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId, Term};
 use crate::types::version::{Summary, Version};
 use alloc::borrow::Cow;
@@ -293,6 +294,13 @@ pub enum MembershipNotice {
         /// The node.
         node: NodeId,
     },
+}
+
+impl Notice {
+    /// Returns whether this reports that `point` was reached.
+    pub fn is_coverage_point(&self, point: CoveragePoint) -> bool {
+        matches!(self, Self::CoveragePoint(name) if name == point.name)
+    }
 }
 
 impl MembershipNotice {
