@@ -5,6 +5,7 @@
 mod architecture;
 mod cli;
 mod endpoints;
+mod gate;
 mod import_cycles;
 mod released_api;
 mod scaled;

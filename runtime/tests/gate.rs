@@ -1,0 +1,110 @@
+//! Tests how `.ci/run` selects its steps, and when it trusts an earlier result. Requires `bash` and `git`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use tempfile::TempDir;
+
+/// Three steps that record their runs. The last fails while the file `broken` exists.
+const STEPS: &str = r#"
+    logs=$PWD/target PROPTEST_RNG_SEED=0
+    mkdir -p "$logs" && : >"$logs/results" && : >"$logs/ran"
+    source "$0"
+    note() { printf '%s ' "$1" >>"$logs/ran"; }
+    breakable() { note breakable; [ ! -e target/broken ]; }
+    steps() {
+        step code note code
+        reads=manual step examples note examples
+        step breakable breakable
+    }
+    select_steps "$(names_of steps)"
+    steps
+    finish
+"#;
+
+fn ci(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci").join(name)
+}
+
+struct Repository(TempDir);
+
+impl Repository {
+    fn new() -> Self {
+        let repository = Self(TempDir::new().unwrap());
+        assert!(repository.bash(&["git init -q && mkdir target && echo /target >.gitignore"]).status.success());
+        repository.write("lib.rs", "one");
+        repository.write("README.md", "one");
+        repository
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    fn bash(&self, arguments: &[&str]) -> Output {
+        let mut command = Command::new("bash");
+        // The gate and git hooks set these, and they would change what is tested.
+        for variable in ["reads", "needs", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {
+            command.env_remove(variable);
+        }
+        command.arg("-c").args(arguments).current_dir(self.0.path()).output().unwrap()
+    }
+
+    /// Returns whether all steps have passed, and the names of those that have run.
+    fn check(&self) -> (bool, String) {
+        let output = self.bash(&[STEPS, ci("steps.sh").to_str().unwrap()]);
+        (output.status.success(), fs::read_to_string(self.0.path().join("target/ran")).unwrap())
+    }
+}
+
+fn listed(arguments: &[&str]) -> Vec<String> {
+    let output = Command::new(ci("run")).args(arguments).arg("--list").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn passed_step_runs_again_only_after_a_change_of_what_it_reads() {
+    let repository = Repository::new();
+    assert_eq!(repository.check(), (true, "code examples breakable ".into()));
+    assert_eq!(repository.check(), (true, String::new()));
+
+    repository.write("README.md", "two");
+    assert_eq!(repository.check(), (true, "examples ".into()));
+    for file in ["lib.rs", "untracked.rs"] {
+        repository.write(file, "two");
+        assert_eq!(repository.check(), (true, "code examples breakable ".into()), "{file}");
+    }
+
+    let commit = "git add . && git -c user.name=test -c user.email=test@example.invalid commit -qm sources";
+    assert!(repository.bash(&[commit]).status.success());
+    assert_eq!(repository.check(), (true, String::new()));
+}
+
+#[test]
+fn failed_step_runs_until_it_passes() {
+    let repository = Repository::new();
+    repository.write("target/broken", "");
+    assert_eq!(repository.check(), (false, "code examples breakable ".into()));
+    assert_eq!(repository.check(), (false, "breakable ".into()));
+
+    fs::remove_file(repository.0.path().join("target/broken")).unwrap();
+    assert_eq!(repository.check(), (true, "breakable ".into()));
+}
+
+#[test]
+fn each_step_is_in_one_list_and_its_name_selects_only_itself() {
+    let (gate, long) = (listed(&[]), listed(&["long"]));
+    assert!(gate.contains(&"corpus".to_owned()) && long.contains(&"fresh seeds".to_owned()), "{gate:?} {long:?}");
+    for name in gate.iter().chain(&long) {
+        assert_eq!(listed(&[name]), [name.as_str()]);
+    }
+}
+
+#[test]
+fn unknown_step_is_an_error() {
+    for arguments in [&["no such step"][..], &["long", "corpus"], &["long", "--from", "x"]] {
+        assert_eq!(Command::new(ci("run")).args(arguments).output().unwrap().status.code(), Some(2), "{arguments:?}");
+    }
+}
