@@ -1,5 +1,5 @@
 //! Derives two things from the Rust files in this crate's `src` directory: their hash, in `QUORATE_SOURCE_HASH`, and
-//! the list of their coverage points, in `coverage_points.rs` of the output directory.
+//! their coverage points, in `coverage_points.rs` and `storage_point_count.rs` of the output directory.
 //!
 //! Each crate reads its own sources, so the results are the same in a checkout and in a package. `sim/build.rs` and
 //! `traces/build.rs` are symbolic links to `core/node/build.rs`.
@@ -15,8 +15,11 @@ fn main() -> io::Result<()> {
     files.sort();
     println!("cargo::rustc-env=QUORATE_SOURCE_HASH={:016x}", source_hash(&files)?);
     // The points of the storage modules come first, because their indexes must fit in a small bit set.
-    files.sort_by_key(|file| !file.starts_with("src/storage"));
+    let is_storage = |file: &PathBuf| file.starts_with("src/storage");
+    files.sort_by_key(|file| !is_storage(file));
+    let storage_points = coverage_points(&files[..files.partition_point(is_storage)])?;
     let output = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
+    fs::write(output.join("storage_point_count.rs"), storage_points.len().to_string())?;
     fs::write(output.join("coverage_points.rs"), format!("&{:?}", coverage_points(&files)?))
 }
 

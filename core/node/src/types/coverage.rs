@@ -16,12 +16,17 @@ use serde::{Deserialize, Serialize};
 /// The names of this build's coverage points, grouped by file.
 pub const ALL_COVERAGE_POINTS: &[&str] = include!(concat!(env!("OUT_DIR"), "/coverage_points.rs"));
 
+/// The number of points in the storage modules.
+const STORAGE_POINT_COUNT: usize = include!(concat!(env!("OUT_DIR"), "/storage_point_count.rs"));
+
 /// A coverage point. An oracle that needs one keeps it in a constant, so that a reworded point fails the build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CoveragePoint {
     /// The text in its `sometimes!` call.
     pub name: &'static str,
-    index: usize,
+    /// Its bit in a [`Reached`], if it is in a storage module. The others have no number, because a new point would
+    /// change the later ones, and an incremental build would compile most of the core again.
+    bit: Option<u8>,
 }
 
 impl CoveragePoint {
@@ -30,7 +35,7 @@ impl CoveragePoint {
         let mut index = 0;
         while index < ALL_COVERAGE_POINTS.len() {
             if is_equal(ALL_COVERAGE_POINTS[index].as_bytes(), name.as_bytes()) {
-                return Self { name, index };
+                return Self { name, bit: if index < STORAGE_POINT_COUNT { Some(index as u8) } else { None } };
             }
             index += 1;
         }
@@ -68,6 +73,7 @@ pub(crate) use sometimes;
 
 /// Number of bits in a [`Reached`]. The storage modules cannot have more points.
 const BITS: usize = 64 * 3;
+const _: () = assert!(STORAGE_POINT_COUNT <= BITS);
 
 /// The coverage points reached since the set was last taken. If the host collects them, it is empty between inputs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +81,8 @@ pub struct Reached([u64; BITS / 64]);
 
 impl Reached {
     pub(crate) fn sometimes(&mut self, point: CoveragePoint) {
-        self.0[point.index / 64] |= 1 << (point.index % 64);
+        let bit = usize::from(point.bit.expect("only the storage modules record their points in a set"));
+        self.0[bit / 64] |= 1 << (bit % 64);
     }
 
     pub(crate) fn join(&mut self, other: Self) {
@@ -115,7 +122,7 @@ mod tests {
 
     #[test]
     fn reached_points_are_reported_once_and_in_order() {
-        let (first, last) = (ALL_COVERAGE_POINTS[0], ALL_COVERAGE_POINTS[BITS - 1]);
+        let (first, last) = (ALL_COVERAGE_POINTS[0], ALL_COVERAGE_POINTS[STORAGE_POINT_COUNT - 1]);
         let mut reached = Reached::default();
         reached.sometimes(CoveragePoint::named(last));
         reached.sometimes(CoveragePoint::named(first));
