@@ -14,7 +14,9 @@
 use serde::{Deserialize, Serialize};
 
 /// The names of this build's coverage points, grouped by file.
-pub const ALL_COVERAGE_POINTS: &[&str] = include!(concat!(env!("OUT_DIR"), "/coverage_points.rs"));
+///
+/// A constant would be copied into the simulator, whose incremental build would then optimize it again for each new point.
+pub static ALL_COVERAGE_POINTS: &[&str] = include!(concat!(env!("OUT_DIR"), "/coverage_points.rs"));
 
 /// The number of points in the storage modules.
 const STORAGE_POINT_COUNT: usize = include!(concat!(env!("OUT_DIR"), "/storage_point_count.rs"));
