@@ -37,18 +37,34 @@ report() {
     echo "$1" | tee -a "$logs/results"
 }
 
+# hash_files PATHSPEC...: hashes the names, modes and contents of the files that git does not ignore.
+hash_files() {
+    local files=(git ls-files -z --cached --others --exclude-standard -- "$@")
+    {
+        "${files[@]}" | sort -z | xargs -0r stat -c '%A %N'
+        "${files[@]}" | sort -z | xargs -0r sha256sum
+    } 2>&1 | sha256sum
+}
+
+hash_code() {
+    hash_files . "${manual[@]/#/:!}"
+}
+
 # fingerprint COMMAND...: hashes everything that decides the result of a step. $reads is `manual` if the manual does,
 # and `commit` if the checked-out commit does too.
 fingerprint() {
-    local files=(git ls-files -z --cached --others --exclude-standard -- .)
-    [ -n "${reads:-}" ] || files+=("${manual[@]/#/:!}")
     {
         printf '%s\n' "$@" "$PROPTEST_RNG_SEED"
         rustc -vV
+        hash_code
+        [ -z "${reads:-}" ] || hash_files "${manual[@]}"
         [ "${reads:-}" != commit ] || git rev-parse HEAD
-        "${files[@]}" | sort -z | xargs -0 stat -c '%A %N'
-        "${files[@]}" | sort -z | xargs -0 sha256sum
-    } 2>&1 | sha256sum
+    } | sha256sum
+}
+
+begin() {
+    : >"$logs/results"
+    code_at_start=$(hash_code)
 }
 
 # run NAME COMMAND...: runs the command, and succeeds if it has passed. Its output is shown only if it fails. A command
@@ -94,8 +110,8 @@ step() {
     rm -f "$record"
     if [ -n "${needs:-}" ] && ! "$needs"; then
         report "FAIL                       $name: not run, because its build has failed"
-    # After an edit during the step, nobody knows which sources it has checked.
-    elif run "$@" && [ "$(fingerprint "$@")" = "$before" ]; then
+    # After an edit during the run, the step may have checked a binary of other sources.
+    elif run "$@" && [ "$(hash_code)" = "$code_at_start" ] && [ "$(fingerprint "$@")" = "$before" ]; then
         echo "$before" >"$record"
     fi
 }

@@ -6,19 +6,22 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-/// Three steps that record their runs. The last fails while the file `broken` exists.
+/// Three steps that record their runs. The first edits the sources once if `target/edit` exists, and the last
+/// fails while `target/broken` does.
 const STEPS: &str = r#"
     logs=$PWD/target PROPTEST_RNG_SEED=0
-    mkdir -p "$logs" && : >"$logs/results" && : >"$logs/ran"
+    mkdir -p "$logs" && : >"$logs/ran"
     source "$0"
     note() { printf '%s ' "$1" >>"$logs/ran"; }
+    editing() { note code; [ ! -e target/edit ] || mv target/edit lib.rs; }
     breakable() { note breakable; [ ! -e target/broken ]; }
     steps() {
-        step code note code
+        step code editing
         reads=manual step examples note examples
         step breakable breakable
     }
     select_steps "$(names_of steps)"
+    begin
     steps
     finish
 "#;
@@ -91,6 +94,15 @@ fn failed_step_runs_until_it_passes() {
 
     fs::remove_file(repository.0.path().join("target/broken")).unwrap();
     assert_eq!(repository.check(), (true, "breakable ".into()));
+}
+
+#[test]
+fn no_step_counts_as_passed_after_an_edit_during_the_run() {
+    let repository = Repository::new();
+    repository.write("target/edit", "two");
+    for ran in ["code examples breakable ", "code examples breakable ", ""] {
+        assert_eq!(repository.check(), (true, ran.into()));
+    }
 }
 
 #[test]
