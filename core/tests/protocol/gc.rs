@@ -6,13 +6,14 @@ use super::online_changes::{addition, amend, finalized, restart_all};
 use quorate_node::cluster::{Change, PartitionChange, Step as Move};
 use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
+use quorate_node::io::message::gc::{Action, GcMessage, Request};
 use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage, ReplicaRequest, Round, Route, TimestampRule};
-use quorate_node::io::storage_op::{Step, StoreOp};
+use quorate_node::io::storage_op::{Step, StoreError, StoreOp};
 use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::id::{NodeId, RequestId};
+use quorate_node::types::id::{NodeId, PartitionRef, RequestId};
 use quorate_node::types::keyspace::Mode;
 use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::row::Row;
+use quorate_node::types::row::{Row, RowKind};
 use quorate_node::types::time::Duration;
 use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
@@ -241,6 +242,25 @@ fn session_read_is_answered_after_its_deletion_is_purged() {
         let read = call(&mut cluster, 2, with_context(get("{p64}k"), context));
         assert_eq!((read.outcome, read.version.is_absent()), (Outcome::Missing, true));
     }
+}
+
+#[test]
+fn session_read_does_not_take_a_value_for_purged_while_its_replica_refuses() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let [a, b, c, _] = cluster.roles();
+    let context = call(&mut cluster, a, put("{p64}k", "v")).context;
+    call(&mut cluster, a, delete("{p64}other"));
+    collect(&mut cluster);
+    for id in [a, b] {
+        let row = Row::data(Default::default(), Default::default(), key("{p64}k"));
+        cluster.hosts.get_mut(&id).unwrap().disk.execute(StoreOp::step(Step::Delete { row }));
+    }
+
+    cluster.hosts.get_mut(&c).unwrap().failing_reads = Some((RowKind::Data, StoreError::Io));
+    let read = with_context(get("{p64}k"), context);
+    assert_ne!(call(&mut cluster, a, read.clone()).outcome, Outcome::Missing);
+    cluster.hosts.get_mut(&c).unwrap().failing_reads = None;
+    assert_eq!(value(&call(&mut cluster, a, read)), "v");
 }
 
 #[test]
@@ -555,6 +575,51 @@ fn expiry_of_a_sibling_does_not_keep_a_salvaged_value() {
         }
         assert!(cluster.stored_record(c, "{p64}k").is_none_or(Record::is_deleted), "{wait_millis} ms");
     }
+}
+
+/// A collector skips a partition while a replica is rebuilt, but the replica must not rely on that.
+#[test]
+fn replica_confirms_no_tombstone_while_it_is_screened() {
+    let mut cluster = TestCluster::one_partition(Mode::Siblings, false);
+    let [a, b, c, _] = cluster.roles();
+    call(&mut cluster, a, put("{p64}k", "deleted"));
+    let record = cluster.stored_record(c, "{p64}k").unwrap().clone();
+    call(&mut cluster, a, delete("{p64}k"));
+    collect(&mut cluster);
+    call(&mut cluster, b, put("{p64}k", "later"));
+    call(&mut cluster, b, delete("{p64}k"));
+    let page = vec![(key("{p64}k"), cluster.stored_record(b, "{p64}k").unwrap().encode())];
+
+    // The third replica is left with only the old value.
+    let row = Row::data(Default::default(), Default::default(), key("{p64}k"));
+    let partition = PartitionRef::new(row.range.group, row.range.partition);
+    let host = cluster.hosts.get_mut(&c).unwrap();
+    host.disk.execute(StoreOp::step(Step::Delete { row: row.clone() }));
+    host.disk.execute(StoreOp::step(Step::Merge { row, record }));
+    host.is_storage_stalled = true;
+    let step = Move::Out { node: NodeId(c) };
+    let change = PartitionChange { group: partition.group, partition: partition.id, step };
+    cluster.propose(a, &Change::Partitions(vec![change]));
+
+    // Its screening has scanned the row, and the purge waits for the disk.
+    let is_purge = |op: &StoreOp| matches!(op, StoreOp::Apply { steps } if matches!(steps.first, Step::Purge { .. }));
+    let is_purging = (0..100).any(|_| {
+        cluster.run_for(Duration::from_millis(10));
+        while cluster.hosts[&c].pending_storage.front().is_some_and(|(_, op)| !is_purge(op)) {
+            cluster.complete_next_storage_op(c);
+        }
+        !cluster.hosts[&c].pending_storage.is_empty()
+    });
+    assert!(is_purging);
+
+    let sender = cluster.hosts[&a].node.sender().unwrap();
+    let id = RequestId { incarnation: sender.incarnation, boot: sender.boot, counter: u64::MAX, slot: 0 };
+    let epoch = cluster.hosts[&c].node.cluster().unwrap().partition_epoch(partition.group, partition.id);
+    let request = Request { partition, epoch, action: Action::Confirm(page) };
+    let pending = cluster.hosts[&c].pending_storage.len();
+    cluster.inject(a, c, Body::Gc(GcMessage::Request(id, request)));
+    // A merge ahead of the purge would change the row, and the purge would then leave the old value in it.
+    assert_eq!(cluster.hosts[&c].pending_storage.len(), pending);
 }
 
 /// Reads a missing key through node `on`, and returns a transaction that watches it.

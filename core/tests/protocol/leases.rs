@@ -1,11 +1,11 @@
 //! Tests of read leases: with different `lease` and `election_timeout` settings, and during moves.
 
-use super::harness::{TestCluster, get, put, value};
+use super::harness::{TestCluster, get, key, put, value};
 use quorate_node::Input;
-use quorate_node::cluster::Change;
+use quorate_node::cluster::{Change, PartitionChange, Step};
 use quorate_node::io::message::{Body, ConfigLogMessage};
 use quorate_node::types::config::{Config, Member};
-use quorate_node::types::id::{Epoch, NodeId};
+use quorate_node::types::id::{Epoch, NodeId, PartitionId};
 use quorate_node::types::time::Duration;
 use std::collections::VecDeque;
 
@@ -98,6 +98,24 @@ fn moves_complete_under_reads_if_a_lease_is_much_shorter_than_the_election_timeo
     for (lease, election) in [(250, 1_000), (50, 300)] {
         assert!(rebalances_under_reads(settings(lease, election), [0; 3]), "lease {lease} ms, election {election} ms");
     }
+}
+
+#[test]
+fn waiting_exclusion_also_keeps_a_member_without_a_lease_from_getting_one() {
+    let (mut cluster, [leader, holder, other]) = started(settings(1_000, 1_000));
+    assert!(reads_under_lease(&mut cluster, holder));
+    let group = cluster.hosts[&leader].node.cluster().unwrap().locate(&key(KEY)).unwrap().group;
+    let exclude = |partition, node| PartitionChange {
+        group,
+        partition: PartitionId(partition),
+        step: Step::Out { node: NodeId(node) },
+    };
+    cluster.propose(leader, &Change::Partitions(vec![exclude(0, holder), exclude(1, other)]));
+    assert!(!reads_under_lease(&mut cluster, other));
+
+    // Nobody repeats the proposal, so the block ends.
+    cluster.run_for(millis(3_000));
+    assert!(reads_under_lease(&mut cluster, other));
 }
 
 #[test]
