@@ -3,7 +3,7 @@
 use super::harness::{TestCluster, delete, get, key, put, value};
 use bytes::Bytes;
 use quorate_node::IdentityStatus;
-use quorate_node::cluster::{Change, ClusterState};
+use quorate_node::cluster::{Change, ClusterState, Stage};
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
@@ -414,12 +414,20 @@ fn member_that_loses_disk_while_joining_is_readmitted() {
     cluster.run_for(Duration::from_secs(3));
     cluster.dropped_kind = Some("Rows");
     cluster.restart(3);
-    cluster.run_for(Duration::from_secs(2));
+    let join = |cluster: &TestCluster| {
+        let state = cluster.hosts[&1].node.cluster().unwrap();
+        let place = state.locate(&key(KEY)).unwrap();
+        let replicas = state.replicas(place.group, place.partition);
+        (replicas.chain().joins, replicas.stage())
+    };
+    cluster.run_until(|cluster| join(cluster).0 == Some(NodeId(3)));
     // Admit the new incarnation before any node has detected the failure of the old one.
     cluster.restart_wiped(3, 777);
     let incarnation = cluster.hosts[&3].node.sender().unwrap().incarnation;
     let member = Member::new(NodeId(3), "z", "r3");
     cluster.propose(1, &Change::Admit { member, address: String::new(), incarnation });
+    assert_eq!(join(&cluster), (None, Stage::Settled), "the admission ends the join of the old incarnation");
+
     cluster.dropped_kind = None;
     cluster.run_for(Duration::from_secs(10));
     assert_eq!((serving(&cluster, 1).len(), cluster.hosts[&3].node.rebuilding_partitions()), (3, 0));
