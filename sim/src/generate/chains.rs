@@ -305,6 +305,9 @@ fn read_during_partition(plan: &mut Plan, rng: &mut Stream, from_all: bool) {
 }
 
 fn isolate_reader(plan: &mut Plan, rng: &mut Stream, isolated: u32, from_all: bool) {
+    // A long workload shares the rounds. With more, background activity alone would exceed the limit of events.
+    const ROUNDS_MAX: usize = 50;
+    let per_round = 12 * plan.ops.iter().filter(|op| is_chained(op)).count().div_ceil(12 * ROUNDS_MAX);
     let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
     let others: Vec<NodeId> = (0..nodes).filter(|node| *node != isolated).map(|node| NodeId(node + 1)).collect();
     if others.is_empty() {
@@ -312,7 +315,7 @@ fn isolate_reader(plan: &mut Plan, rng: &mut Stream, isolated: u32, from_all: bo
     }
     let (isolated, mut at) = (NodeId(isolated + 1), plan.ops.iter().map(|op| op.at).min().unwrap_or(0) + 10 * election);
     for (number, op) in plan.ops.iter_mut().filter(|op| is_chained(op)).enumerate() {
-        if number % 12 == 0 {
+        if number % per_round == 0 {
             at += 10 * election;
             let b = if from_all { others.clone() } else { vec![others[rng.below(others.len() as u64) as usize]] };
             let fault = Fault::Partition { a: vec![isolated], b, until: at + 4 * election };
