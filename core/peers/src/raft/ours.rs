@@ -106,7 +106,14 @@ impl QuorateVoter {
                     // That member does not exist, so drop the message.
                     Effect::Send { to, .. } if to == ABSENT_MEMBER => {}
                     Effect::Send { to, message } => self.outbox.push((to.0, message)),
-                    Effect::Store { token, op: op @ (StoreOp::Read { .. } | StoreOp::Scan { .. } | StoreOp::ReadMetadata { .. } | StoreOp::ScanMetadata { .. }) } => {
+                    Effect::Store {
+                        token,
+                        op:
+                            op @ (StoreOp::Read { .. }
+                            | StoreOp::Scan { .. }
+                            | StoreOp::ReadMetadata { .. }
+                            | StoreOp::ScanMetadata { .. }),
+                    } => {
                         let outcome = self.disk.execute(op);
                         let synced = LogPosition(self.disk.applied().0);
                         inputs.push_back(Input::Stored { token, outcome, synced });
