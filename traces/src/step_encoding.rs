@@ -63,6 +63,10 @@ pub struct PlanSteps {
     pub send_queue_bytes: Option<u64>,
     /// See [`WorkloadStep::ChainMembersMin`].
     pub chain_members_min: Option<u8>,
+    /// See [`WorkloadStep::ChainClientsMax`].
+    pub chain_clients_max: Option<u16>,
+    /// See [`WorkloadStep::ValueLimit`].
+    pub value_limits: Vec<(NodeId, u32)>,
     /// See [`WorkloadStep::Outage`].
     pub outages: Vec<OutagePlan>,
     /// See [`WorkloadStep::DisksHangFrom`].
@@ -99,6 +103,11 @@ impl PlanSteps {
         self.down_after.or(self.realistic.map(|settings| settings.down_after)).unwrap_or(0)
     }
 
+    /// Returns a node's own `storage.max_value`, if it has one.
+    pub fn value_limit(&self, node: NodeId) -> Option<usize> {
+        self.value_limits.iter().find(|(n, _)| *n == node).map(|(_, bytes)| *bytes as usize)
+    }
+
     /// Returns whether there are neither operator steps nor directives for messages.
     pub fn is_workload_only(&self) -> bool {
         self.operator.is_empty() && self.message_directives.is_empty()
@@ -107,6 +116,8 @@ impl PlanSteps {
     fn add_workload_step(&mut self, step: WorkloadStep) {
         match step {
             WorkloadStep::ChainMembersMin(members) => self.chain_members_min = self.chain_members_min.or(Some(members)),
+            WorkloadStep::ChainClientsMax(clients) => self.chain_clients_max = self.chain_clients_max.or(Some(clients)),
+            WorkloadStep::ValueLimit { n, bytes } => self.value_limits.push((n, bytes)),
             WorkloadStep::DownAfter(micros) => self.down_after = self.down_after.or(Some(micros)),
             WorkloadStep::DisksHangFrom(micros) => self.disks_hang_from = self.disks_hang_from.or(Some(micros)),
             WorkloadStep::Frontend(plan) => drop(self.frontend.get_or_insert(plan)),

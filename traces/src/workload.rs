@@ -103,6 +103,18 @@ pub enum WorkloadStep {
         /// The share of a node's syncs after which one of its values is damaged.
         per_million: u32,
     },
+    /// A chain partition tracks only this many clients, and each operation has a client id of its own.
+    #[doc(hidden)]
+    ChainClientsMax(u16),
+    /// One node of a run with a front end has another `storage.max_value`, as during a rolling change.
+    #[doc(hidden)]
+    ValueLimit {
+        /// The node.
+        #[serde(with = "names::node")]
+        n: NodeId,
+        /// Its limit.
+        bytes: u32,
+    },
 }
 
 /// A failure that never heals.
@@ -263,7 +275,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 24] = [
+    pub(crate) const FIELDS: [&str; 26] = [
         "finalize",
         "scan",
         "transaction",
@@ -288,6 +300,8 @@ impl WorkloadStep {
         "frontend-input",
         "connection-fault",
         "value-damage",
+        "chain-clients-max",
+        "value-limit",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -309,6 +323,8 @@ impl WorkloadStep {
             | Self::ClosingSockets {}
             | Self::SendQueue { .. }
             | Self::ChainMembersMin(_)
+            | Self::ChainClientsMax(_)
+            | Self::ValueLimit { .. }
             | Self::DownAfter(_)
             | Self::Frontend(_)
             | Self::DisksHangFrom(_)
@@ -354,6 +370,8 @@ impl std::fmt::Display for WorkloadStep {
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
             Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
+            Self::ChainClientsMax(clients) => write!(f, "a chain tracks {clients} client ids"),
+            Self::ValueLimit { n, bytes } => write!(f, "{n} limits values to {bytes} bytes"),
             Self::DownAfter(micros) => write!(f, "replicas move off a member that is down for {micros} µs"),
             Self::DisksHangFrom(micros) => write!(f, "a disk that is slower by {micros} µs hangs"),
             Self::Outage(outage) => write!(f, "at the end, {outage}"),

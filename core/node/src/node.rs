@@ -56,6 +56,7 @@ use crate::state::window::StreamWindows;
 use crate::state::write_times::WriteTimes;
 use crate::types::chain_position::ChainPosition;
 use crate::types::config::{BootstrapConfig, Config};
+use crate::types::dedup::ClientsMax;
 use crate::types::id::{
     Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
 };
@@ -207,6 +208,7 @@ impl Node {
             link_queues: LinkQueues::default(),
             unstored_chains: BTreeMap::new(),
             chain_members_min: 1,
+            chain_clients_max: ClientsMax::default(),
             straggler_deadlines: BTreeMap::new(),
             damaged_values: Default::default(),
             last_request_at: None,
@@ -505,6 +507,19 @@ impl Node {
         if let Role::Initialized(node) = &mut self.role {
             node.shared.chain_members_min = members;
         }
+    }
+
+    /// Makes chains track fewer clients, so that a short simulated run evicts some. All nodes need the same number.
+    pub fn set_chain_clients_max(&mut self, clients_max: ClientsMax) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.chain_clients_max = clients_max;
+        }
+    }
+
+    /// Returns the number of clients that each chain tracks.
+    pub fn chain_clients_max(&self) -> ClientsMax {
+        let Role::Initialized(node) = &self.role else { return ClientsMax::default() };
+        node.shared.chain_clients_max
     }
 
     /// Lets most reads ask only as many replicas as they need. By default every read asks all, so that a recording of an

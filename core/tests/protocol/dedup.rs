@@ -4,13 +4,13 @@
 use super::harness::{TestCluster, delete, get, put, value, with_request_id, with_ttl};
 use super::online_changes::{finalized, restart_all};
 use bytes::Bytes;
-use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
+use quorate_node::io::effect::{Outcome, RequestRefusal};
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::io::message::{Body, ChainMessage};
 use quorate_node::io::storage_op::{Step, StoreOp};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::config::Config;
-use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
+use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, ClientsMax, RESULTS_MAX, Results};
 use quorate_node::types::id::{Boot, ClientId, ClusterId, Incarnation, OperationId};
 use quorate_node::types::keyspace::{Consistency, Mode};
 use quorate_node::types::row::{RowKind, RowValue};
@@ -21,6 +21,7 @@ const KEY: &str = "cas/k";
 /// Two keys of one partition.
 const A: &str = "cas/{p64}a";
 const B: &str = "cas/{p64}b";
+const EVICTED: Outcome = Outcome::Refused(RequestRefusal::ClientEvicted);
 const REUSED: Outcome = Outcome::Refused(RequestRefusal::IdReused);
 
 /// Returns an increment by client `number` with the given sequence number.
@@ -128,10 +129,33 @@ fn retry_of_evicted_request_is_not_executed() {
         assert_eq!(cluster.execute(1, add(number, 1)).unwrap().outcome, Outcome::Stored);
     }
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(ask(&mut cluster, 2, add(1, 17)), Outcome::Unknown, "the client was evicted by newer clients");
+    assert_eq!(ask(&mut cluster, 2, add(1, 17)), EVICTED);
     assert_eq!(ask(&mut cluster, 3, add(2, 1)), Outcome::Stored);
     let written = RESULTS_MAX + 1 + CLIENTS_MAX;
     assert_eq!(value(&cluster.get(3, KEY)), written.to_string());
+}
+
+#[test]
+fn head_whose_table_lags_does_not_apply_what_an_earlier_head_has_refused() {
+    let mut cluster = started();
+    cluster.hosts.values_mut().for_each(|host| host.node.set_chain_clients_max(ClientsMax(1)));
+    let [head, next, tail] = cluster.replicas(KEY)[..] else { panic!("there are three replicas") };
+    assert_eq!(ask(&mut cluster, tail, add(1, 1)), Outcome::Stored);
+
+    // The next head stores the update that evicts the client, but does not learn that it has committed.
+    cluster.hold(move |to, body| to == next && matches!(body, Body::Chain(ChainMessage::Committed { .. })));
+    assert_eq!(ask(&mut cluster, tail, add(2, 1)), Outcome::Stored);
+    assert_eq!(ask(&mut cluster, tail, add(1, 2)), EVICTED);
+
+    cluster.crash(head);
+    [next, tail].into_iter().for_each(|id| cluster.lose_connection(id, head));
+    cluster.run_for(Duration::from_millis(1_500));
+    let duplicate = cluster.submit(tail, add(1, 2));
+    cluster.deliver();
+    cluster.hold(|_, _| false);
+    cluster.run_for(Duration::from_millis(900));
+    assert_eq!(cluster.responses[&duplicate].outcome, EVICTED);
+    assert_eq!(value(&cluster.get(tail, KEY)), "2");
 }
 
 #[test]
@@ -276,14 +300,18 @@ fn client_id_from_a_future_boot_is_rejected() {
 }
 
 #[test]
-fn put_that_the_head_does_not_apply_is_an_error() {
+fn put_is_limited_by_its_coordinator_and_growth_by_the_head() {
     let mut cluster = TestCluster::new(3);
     let [head, other, _] = cluster.replicas(A)[..] else { panic!("there are three replicas") };
     cluster.crash(head);
     cluster.restart_with(head, Config { value_bytes_max: 4, ..super::harness::scripted_config() });
     cluster.run_for(Duration::from_secs(1));
-    let refused = Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 });
-    assert_eq!(ask(&mut cluster, other, put(A, "too long")), refused);
+    let too_large = Outcome::Refused(RequestRefusal::ValueTooLarge { bytes: 8, bytes_max: 4 });
+    assert_eq!(ask(&mut cluster, head, put(A, "too long")), too_large);
+    assert_eq!(ask(&mut cluster, other, put(A, "too long")), Outcome::Stored);
+    let append = Command::Attempt(Attempt::unconditional(Edit::Append("!".into())));
+    assert_eq!(ask(&mut cluster, other, KeyRequest { command: append, ..put(A, "") }), Outcome::Unmet { held: None });
+    assert_eq!(value(&cluster.get(other, A)), "too long");
 }
 
 #[test]

@@ -140,3 +140,14 @@ fn restarted_replica_removes_values_that_expired_while_down() {
     cluster.run_for(TEN_SECONDS);
     assert!(cluster.stored_record(replica, "k").unwrap().is_deleted());
 }
+
+#[test]
+fn read_of_siblings_reports_their_longest_ttl_only_if_all_have_one() {
+    let mut cluster = TestCluster::new(3);
+    let mut add = |seconds: Option<u64>| {
+        let lifetime = seconds.map_or(Lifetime::Forever, |seconds| Lifetime::For(Duration::from_secs(seconds)));
+        cluster.execute(1, with_ttl(put("sib/k", "v"), lifetime));
+        cluster.get(1, "sib/k").ttl_max.map(|ttl| ttl.as_micros().div_ceil(10_000_000) * 10)
+    };
+    assert_eq!([Some(600), Some(60), None, Some(60)].map(&mut add), [None, Some(600), None, None]);
+}

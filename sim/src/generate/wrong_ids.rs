@@ -1,4 +1,4 @@
-//! Gives most writes a request ID, and makes some of them send a wrong one.
+//! Gives most writes a request ID, and makes some of them send a wrong one, or one that is soon evicted.
 
 use super::chains::is_chained;
 use crate::rng::Stream;
@@ -15,6 +15,9 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
     // Outside chains, an ID does not make a retry through another node safe.
     for op in plan.ops.iter_mut().filter(|op| op.what != OpKind::Get && op.retry.is_none()) {
         op.id |= !rng.one_in(4);
+    }
+    if rng.one_in(3) {
+        return plan.directives.push(WorkloadStep::ChainClientsMax(rng.pick(&[1, 2, 3])).into());
     }
     let every = rng.pick(&[2, 3, 5]);
     plan.directives.push(WorkloadStep::WrongIds { every }.into());

@@ -27,6 +27,7 @@ use crate::state::window::{Link, StreamWindows};
 use crate::state::write_times::WriteTimes;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
+use crate::types::dedup::ClientsMax;
 use crate::types::id::{
     Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, RequestId, StoreToken,
 };
@@ -105,6 +106,8 @@ pub(crate) struct NodeState {
     pub(crate) damaged_values: BTreeSet<(PartitionRef, Key)>,
     /// When this node last coordinated or served a client's request.
     pub(crate) last_request_at: Option<Instant>,
+    /// See [`crate::Node::set_chain_clients_max`].
+    pub(crate) chain_clients_max: ClientsMax,
 }
 
 impl NodeState {

@@ -3,7 +3,8 @@
 //!
 //! A client obtains a [`ClientId`] and numbers its writes. Each partition stores the results of the latest writes of
 //! its most recent clients, in rows that change atomically with the data, so the next chain head has them too. A write
-//! whose result has been evicted may have been applied, and is never applied again.
+//! whose result has been evicted may have been applied, and is never applied again. An evicted client is refused for
+//! good, because its new writes look like its retries. It must obtain a new id.
 //!
 //! The results depend only on the sequence of updates, so they are identical on all chain members. Each has the
 //! fingerprint of its update, unless it was stored or sent by release 0.2.0 or earlier. Fingerprints follow the results
@@ -26,6 +27,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub const CLIENTS_MAX: usize = 512;
 /// Maximum number of results kept per client, and so of the writes that a client may have outstanding in one partition.
 pub const RESULTS_MAX: usize = 16;
+
+/// The number of clients that a partition tracks. All members of a chain must agree on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientsMax(pub usize);
+
+impl Default for ClientsMax {
+    fn default() -> Self {
+        Self(CLIENTS_MAX)
+    }
+}
 
 /// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,11 +228,18 @@ impl Clients {
         self.0.get_mut(client)
     }
 
+    /// Returns whether the table, with `changes` applied, has evicted a client or one that was registered after it.
+    pub(crate) fn has_evicted(&self, client: &ClientId, changes: &ClientChanges, forgotten: &Forgotten) -> bool {
+        let is_tracked = changes.get(client).map_or_else(|| self.0.contains_key(client), Option::is_some);
+        !is_tracked && is_evicted(forgotten, client)
+    }
+
     /// Returns the changes that result from applying `updates` in order. The new results have no fingerprints yet.
     pub(crate) fn plan_changes<'a>(
         &self,
         updates: impl Iterator<Item = &'a Update>,
         forgotten: &mut Forgotten,
+        ClientsMax(clients_max): ClientsMax,
     ) -> ClientChanges {
         let mut changes = ClientChanges::new();
         for update in updates {
@@ -233,20 +251,20 @@ impl Clients {
             let mut results = current.unwrap_or_default();
             results.add(sequence, Verdict::of_update(update));
             changes.insert(client, Some(results));
-            if self.0.len() + changes.len() > CLIENTS_MAX {
-                self.evict_one(&mut changes, forgotten);
+            if self.0.len() + changes.len() > clients_max {
+                self.evict_one(&mut changes, forgotten, clients_max);
             }
         }
         changes
     }
 
     /// Evicts the least recently active client if there are too many.
-    fn evict_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten) {
+    fn evict_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten, clients_max: usize) {
         let unchanged = self.0.iter().filter(|(client, _)| !changes.contains_key(client));
         let changed = changes.iter().filter_map(|(client, results)| Some((client, results.as_ref()?)));
         let all: Vec<(u64, ClientId)> =
             unchanged.chain(changed).map(|(client, results)| (results.last_used, *client)).collect();
-        if all.len() <= CLIENTS_MAX {
+        if all.len() <= clients_max {
             return;
         }
         let (_, client) = all.into_iter().min().expect("the list is over its limit, so it is not empty");
@@ -329,7 +347,7 @@ mod tests {
         let run = |batch_size: usize| {
             let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
             for updates in all.chunks(batch_size) {
-                let changes = clients.plan_changes(updates.iter(), &mut forgotten);
+                let changes = clients.plan_changes(updates.iter(), &mut forgotten, ClientsMax::default());
                 clients.apply(changes);
             }
             (clients.all(), forgotten)
@@ -343,7 +361,11 @@ mod tests {
     fn evicted_request_is_not_treated_as_new() {
         let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
         let mut add = |clients: &mut Clients, sequence_number, named: NamedRequest| {
-            let changes = clients.plan_changes([update(sequence_number, Some(named))].iter(), &mut forgotten);
+            let changes = clients.plan_changes(
+                [update(sequence_number, Some(named))].iter(),
+                &mut forgotten,
+                ClientsMax::default(),
+            );
             clients.apply(changes);
             forgotten.clone()
         };
@@ -389,7 +411,8 @@ mod tests {
     fn fingerprints_survive_a_row_and_a_snapshot_and_follow_the_released_encoding() {
         let named = NamedRequest { client: client(9), sequence: 1 };
         let update = update(3, Some(named)).writing(Content::Value(Bytes::from_static(b"v")), None);
-        let changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new());
+        let changes =
+            Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), ClientsMax::default());
         let mut results = changes[&client(9)].clone().unwrap();
         let released = codec::encode(&(BTreeMap::from([(1u64, Verdict::of_update(&update))]), 0u64, 3u64));
         assert_eq!(results.encode(), released);

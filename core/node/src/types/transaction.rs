@@ -181,6 +181,15 @@ impl Transaction {
         is_overwrite && self.watched.is_none()
     }
 
+    /// Returns the length of the longest value that an operation puts.
+    pub(crate) fn longest_put(&self) -> usize {
+        let length = |operation: &Operation| match operation {
+            Operation::Write { then: Edit::Put(value), .. } => value.len(),
+            _ => 0,
+        };
+        self.operations.iter().map(length).max().unwrap_or(0)
+    }
+
     /// Returns whether an operation may write a value, which needs disk space.
     pub(crate) fn may_store_value(&self) -> bool {
         !self.operations.iter().all(|it| matches!(it, Operation::Read | Operation::Write { then: Edit::Delete, .. }))

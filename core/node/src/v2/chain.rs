@@ -250,8 +250,8 @@ mirror! {
     }
     to_released {
         New::Found { version, value } => Old::Found { version, value },
-        // The answer of earlier versions in this case. Its frame has a field that tells the two apart.
-        New::IdReused => Old::Unknown,
+        // The answer of earlier releases in these cases. Its frame has fields that tell them apart.
+        New::IdReused | New::ClientEvicted => Old::Unknown,
         New::Expiring(observation) => answer(Envelope::Transaction.marker(), &observation),
     }
 }

@@ -140,7 +140,19 @@ pub struct ClientResponse {
     pub lasts: Option<Duration>,
 }
 
-mirror!(struct ClientResponse { outcome, version, context, acks, via, hints, superseded, lasts } = effect::ClientResponse { outcome, version, context, acks, via, hints, superseded, ttl: lasts });
+impl From<ClientResponse> for effect::ClientResponse {
+    fn from(response: ClientResponse) -> Self {
+        let ClientResponse { outcome, version, context, acks, via, hints, superseded, lasts: ttl } = response;
+        Self { outcome: outcome.into(), version, context, acks, via, hints, superseded, ttl, ttl_max: None }
+    }
+}
+
+impl From<effect::ClientResponse> for ClientResponse {
+    fn from(response: effect::ClientResponse) -> Self {
+        let effect::ClientResponse { outcome, version, context, acks, via, hints, superseded, ttl, .. } = response;
+        Self { outcome: outcome.into(), version, context, acks, via, hints, superseded, lasts: ttl }
+    }
+}
 
 impl ClientResponse {
     /// Creates a response with only an outcome and a version.
@@ -196,6 +208,7 @@ mirror! {
         Unknown,
     }
     to_released {
+        New::Refused(effect::RequestRefusal::ClientEvicted) => Old::Unknown,
         New::Page(page) => Old::Values(NonEmpty::one(codec::encode(&page))),
         New::Evaluated { is_applied: true, observation } => Old::Changed { before: Some(observation.encode()) },
         New::Evaluated { is_applied: false, observation } => Old::Unmet { held: Some(observation.encode()) },
@@ -271,6 +284,7 @@ mirror! {
     to_released {
         New::ScanNeedsUpgrade => Old::NotAChain,
         New::InvalidCursor => Old::NoKeyspace,
+        New::ClientEvicted => Old::IdTooOld,
     }
 }
 

@@ -27,11 +27,13 @@ const _: () = assert!(
 
 pub(super) fn encode_chain(outgoing: &Outgoing, message: &message::ChainMessage) -> Encoded {
     let is_id_reused = matches!(message, message::ChainMessage::Answer { answer: message::ChainAnswer::IdReused, .. });
+    let is_client_evicted =
+        matches!(message, message::ChainMessage::Answer { answer: message::ChainAnswer::ClientEvicted, .. });
     let is_for_metadata = matches!(message, message::ChainMessage::Read { is_for_metadata: true, .. });
     let mut message = ChainMessage::from(message.clone());
     let fingerprints = take_fingerprints(&mut message);
     outgoing.to_frames(
-        &meta::Chain { head: outgoing.head, fingerprints, is_id_reused, is_for_metadata },
+        &meta::Chain { head: outgoing.head, fingerprints, is_id_reused, is_for_metadata, is_client_evicted },
         encode_tail(&message),
     )
 }
@@ -49,7 +51,8 @@ fn take_fingerprints(message: &mut ChainMessage) -> Bytes {
 }
 
 pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
-    let (meta::Chain { head, fingerprints, is_id_reused, is_for_metadata }, tail) = payload.read()?;
+    let (meta::Chain { head, fingerprints, is_id_reused, is_for_metadata, is_client_evicted }, tail) =
+        payload.read()?;
     let mut message: ChainMessage = decode_tail(&tail, "chain")?;
     if message.kind().number() != kind.number() {
         return Err(malformed("chain", Fault::Unexpected));
@@ -61,6 +64,9 @@ pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, Frame
     let mut body = message.into_body();
     if is_id_reused && let Body::Chain(message::ChainMessage::Answer { answer, .. }) = &mut body {
         *answer = message::ChainAnswer::IdReused;
+    }
+    if is_client_evicted && let Body::Chain(message::ChainMessage::Answer { answer, .. }) = &mut body {
+        *answer = message::ChainAnswer::ClientEvicted;
     }
     if let Body::Chain(message::ChainMessage::Read { is_for_metadata: flag, .. }) = &mut body {
         *flag = is_for_metadata;
@@ -100,5 +106,8 @@ mod meta {
         /// The field of a `Read`.
         #[prost(bool, tag = "4")]
         pub(super) is_for_metadata: bool,
+        /// Set on an answer of `ChainAnswer::ClientEvicted`.
+        #[prost(bool, tag = "5")]
+        pub(super) is_client_evicted: bool,
     }
 }

@@ -88,9 +88,10 @@ struct MetaReply {
 impl MetaReply {
     fn write(self, is_read: bool, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {
         let Self { response, at, context, level } = self;
-        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, ttl } = response;
+        let ClientResponse { outcome, version, context: _, acks, via, hints, superseded, ttl, ttl_max } = response;
         let age = if is_read { age_millis(version, at) } else { None };
-        let optional_fields = [is_read, is_read, age.is_some(), hints > 0, superseded.is_some(), ttl.is_some()];
+        let optional_fields =
+            [is_read, is_read, age.is_some(), hints > 0, superseded.is_some(), ttl.is_some(), ttl_max.is_some()];
         let mut writer = Writer::new(output.tail(), protocol);
         writer.map(4 + optional_fields.into_iter().filter(|is_present| *is_present).count());
         if is_read {
@@ -114,6 +115,7 @@ impl MetaReply {
         let numbers = [
             ("age_ms", age),
             ("ttl", ttl.map(ttl_millis)),
+            ("ttl_max", ttl_max.map(ttl_millis)),
             ("hints", (hints > 0).then_some(i64::from(hints))),
             ("superseded", ahead),
         ];

@@ -339,7 +339,14 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
             Indeterminate,
             "ERR",
             "request ID is older than this node's deduplication history, so it may have been applied \
-             (indeterminate); read the key before retrying",
+             (indeterminate); repeat the write under a new ID only if applying it twice is harmless",
+        ),
+        // The Rust client recognizes the beginning.
+        RequestRefusal::ClientEvicted => error(
+            Indeterminate,
+            "ERR",
+            "client id was evicted by newer clients; this attempt wrote nothing, but an earlier one may have \
+             (indeterminate); get a new id with Q.REGISTER, and repeat only a first attempt under it",
         ),
     }
 }
@@ -362,6 +369,7 @@ mod tests {
             hints: 0,
             superseded: None,
             ttl: None,
+            ttl_max: None,
         };
         let context = RequestContext::new(Some((0, &keyspace)), Consistency::Keyspace, is_read);
         let Some(error) = error(&response, &context, &Metrics::new("", "", "")) else { return String::new() };

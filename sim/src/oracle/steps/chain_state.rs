@@ -8,11 +8,11 @@ use quorate_node::Effect;
 use quorate_node::io::effect::{ChainNotice, Notice};
 use quorate_node::io::message::{Body, ChainId, ChainMessage, JoinBase, ScanMessage};
 use quorate_node::io::storage_op::Step;
-use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, row_of};
+use quorate_node::types::dedup::{CLIENT_KEY_BYTES, row_of};
 use quorate_node::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
 use quorate_node::types::row::{Row, RowKind, RowRange};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A node surely accepts a scan request if fewer than this many others may be open.
 const SCANS_MAX: usize = 3;
@@ -126,9 +126,14 @@ impl ChainStateOracle {
 
     /// Checks that a full table evicts the client that has been idle for longest.
     fn check_eviction(&self, check: &Check<'_>, evicted: &Row) {
-        let added = check.storage_steps().filter(|step| matches!(step, Step::Put { row, .. } if is_client_row(row)));
-        let count = client_rows(check, evicted.range).count() + added.count();
-        check.require(ChainBookkeeping, None, count > CLIENTS_MAX, || format!("evicts one of only {count} clients"));
+        // One checkpoint may add a client and evict it again.
+        let changed = check.storage_steps().filter_map(|step| match step {
+            Step::Put { row, .. } | Step::Delete { row } if is_client_row(row) => Some(row.clone()),
+            _ => None,
+        });
+        let count = client_rows(check, evicted.range).chain(changed).collect::<BTreeSet<Row>>().len();
+        let is_full = count > check.view.node.chain_clients_max().0;
+        check.require(ChainBookkeeping, None, is_full, || format!("evicts one of only {count} clients"));
         let Some((first, _)) = self.client_updates.get(evicted) else { return };
         let is_evicted =
             |row: &Row| check.storage_steps().any(|step| matches!(step, Step::Delete { row: it } if it == row));

@@ -59,6 +59,7 @@ pub(crate) struct Clients {
     transactions: Arc<BTreeMap<u32, TransactionPlan>>,
     /// See [`quorate_traces::WorkloadStep::WrongIds`].
     wrong_ids_every: Option<u32>,
+    has_small_client_table: bool,
     /// See [`quorate_traces::WorkloadStep::NewestReads`].
     newest_reads_every: Option<u32>,
     /// The think times of an experiment. `None` in other runs.
@@ -159,6 +160,7 @@ impl Clients {
         Self {
             clients,
             wrong_ids_every: steps.wrong_ids_every,
+            has_small_client_table: steps.chain_clients_max.is_some(),
             newest_reads_every: steps.newest_reads_every,
             think_times: steps.experiment.as_ref().map(|it| it.think_times.clone()),
             failover: steps.experiment.as_ref().and_then(|it| it.failover_time).map(Failover::new),
@@ -392,8 +394,7 @@ impl Clients {
             CallResult::Reset => progress.may_have_effect = true,
             CallResult::NoConnection => {}
             CallResult::Response(response) => {
-                let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, ttl: _ } =
-                    *response;
+                let ClientResponse { outcome, version, context, acks, via: _, hints, .. } = *response;
                 let refused = matches!(outcome, Outcome::Refused(_));
                 if self.ops[op as usize].forged.is_some_and(|ahead| refused || version > forged_version(cx.now, ahead))
                 {

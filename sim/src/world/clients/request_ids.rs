@@ -30,9 +30,9 @@ impl Clients {
         let sent = self.progress[op as usize].sent_id;
         let owner = if let SentId::Reused { of } = sent { of } else { op };
         let (planned_op, key) = self.op(owner);
-        // A chain refuses the numbers below that of a client which it has evicted. An experiment has thousands of clients,
-        // so their numbers must grow with time.
-        let number = if self.failover.is_some() { owner } else { planned_op.client };
+        // A chain refuses the numbers below that of a client which it has evicted. If a run has many more clients
+        // than a chain tracks, their numbers must therefore grow with time.
+        let number = if self.failover.is_some() || self.has_small_client_table { owner } else { planned_op.client };
         planned_op.id.then(|| {
             let client = match (sent, cx.keys[key as usize].is_chained()) {
                 (SentId::Unissued(client), _) => client.to_string(),

@@ -18,6 +18,7 @@ use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{MapTree, OpenError, Store};
 use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_node::types::config::{BootstrapConfig, Config};
+use quorate_node::types::dedup::ClientsMax;
 use quorate_node::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
 use quorate_node::types::row::Row;
 use quorate_node::types::time::Duration;
@@ -86,6 +87,10 @@ pub(crate) struct Host {
     pub(crate) down_after: Duration,
     /// See [`Node::set_chain_members_min`].
     pub(crate) chain_members_min: u8,
+    /// See [`Node::set_chain_clients_max`].
+    pub(crate) chain_clients_max: ClientsMax,
+    /// The node's own limit on the size of a value.
+    pub(crate) value_bytes_max: Option<usize>,
     /// See [`Node::enable_partial_reads`].
     pub(crate) has_partial_reads: bool,
 }
@@ -225,6 +230,8 @@ impl Host {
             disk_hung_until: 0,
             has_met_slow_disk: false,
             chain_members_min: 1,
+            chain_clients_max: ClientsMax::default(),
+            value_bytes_max: None,
             has_partial_reads: true,
             slow_inputs: (0, 0),
             deferred_inputs: 0,
@@ -336,6 +343,7 @@ impl Host {
         node.set_gc_delay(self.gc_delay);
         node.set_down_after(self.down_after);
         node.set_chain_members_min(self.chain_members_min);
+        node.set_chain_clients_max(self.chain_clients_max);
         if self.has_partial_reads {
             node.enable_partial_reads();
         }

@@ -13,6 +13,7 @@ use crate::world::load::Load;
 use crate::world::network::Network;
 use crate::world::rollback_detection::RollbackDetection;
 use quorate_node::types::config::{BootstrapConfig, Config};
+use quorate_node::types::dedup::ClientsMax;
 use quorate_node::types::id::{Epoch, NodeId, Term};
 use quorate_node::types::row::{Row, RowKind, RowRange};
 use quorate_node::types::time::Duration;
@@ -108,12 +109,15 @@ impl Hosts {
         let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
         let down_after = Duration::from_micros(steps.down_after());
         let chain_members_min = steps.chain_members_min.unwrap_or(1);
+        let chain_clients_max = steps.chain_clients_max.map_or_else(ClientsMax::default, |it| ClientsMax(it.into()));
 
         Self {
             all: (0..nodes)
                 .map(|node| Host {
                     down_after,
                     chain_members_min,
+                    chain_clients_max,
+                    value_bytes_max: steps.value_limit(NodeId(node + 1)),
                     has_partial_reads,
                     ..Host::new(shape, node, gc_delay)
                 })

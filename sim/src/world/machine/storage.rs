@@ -353,6 +353,7 @@ impl Hosts {
         let is_binding = |last: &Config| cx.now < host.stopped_at + last.lease_horizon().as_micros();
         let last = host.config.take().filter(is_binding);
         let config = last.unwrap_or_else(|| node_settings::generate(shape, &self.config, node, host.generation));
+        let config = Config { value_bytes_max: host.value_bytes_max.unwrap_or(config.value_bytes_max), ..config };
         host.config = Some(config.clone());
         // A former member with an empty disk may be started as a new node by mistake, and its peers must detect that.
         let mistaken = host.was_member && host.rng.one_in(2);

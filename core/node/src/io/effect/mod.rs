@@ -92,13 +92,16 @@ pub struct ClientResponse {
     pub superseded: Option<ClockAhead>,
     /// For a read, the remaining TTL of the newest value, if it has one.
     pub ttl: Option<Duration>,
+    /// For a read of several siblings that all have a TTL, the longest that remains.
+    pub ttl_max: Option<Duration>,
 }
 
 impl ClientResponse {
     /// Creates a response with only an outcome and a version.
     pub fn of(outcome: Outcome, version: Version) -> Self {
         let context = CausalContext::EMPTY;
-        Self { outcome, version, context, acks: 0, via: Vec::new(), hints: 0, superseded: None, ttl: None }
+        let via = Vec::new();
+        Self { outcome, version, context, acks: 0, via, hints: 0, superseded: None, ttl: None, ttl_max: None }
     }
 }
 
@@ -262,6 +265,8 @@ pub enum RequestRefusal {
     ScanNeedsUpgrade,
     /// The cursor names a partition that this cluster does not have, or that the query excludes.
     InvalidCursor,
+    /// The chain has evicted the client id. This attempt has no effect, but an earlier one may have been executed.
+    ClientEvicted,
 }
 
 impl From<NoSuchLevel> for RequestRefusal {

@@ -272,6 +272,8 @@ pub enum ChainAnswer {
     Expiring(Observation),
     /// The request's id belongs to another write that has committed, so nothing was changed.
     IdReused,
+    /// The request's client has been evicted, so nothing was changed. Earlier releases read this as `Unknown`.
+    ClientEvicted,
 }
 
 /// The contents of a key when the head read it.

@@ -135,6 +135,7 @@ saved_node! {
         link_queues: state::link_queues::LinkQueues,
         damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)>,
         last_request_at: Option<crate::types::time::Instant>,
+        chain_clients_max: crate::types::dedup::ClientsMax,
     }
 }
 

@@ -7,7 +7,7 @@ use crate::io::message::ChainId;
 use crate::io::storage_op::{Step, StoreError, StoreOp};
 use crate::state::context::Context;
 use crate::types::chain_update::{row_at, update_range};
-use crate::types::dedup::row_of;
+use crate::types::dedup::{ClientsMax, row_of};
 use crate::types::id::{Owner, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
@@ -32,7 +32,7 @@ impl Chain {
     /// Applies one partition's committed updates to the data rows.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let Some(steps) = apply_steps(link).and_then(NonEmpty::of) else { return };
+        let Some(steps) = apply_steps(link, cx.shared.chain_clients_max).and_then(NonEmpty::of) else { return };
         self.write_checkpoint(cx, partition, steps);
     }
 
@@ -71,7 +71,7 @@ impl Chain {
 
 /// Returns the steps that apply all committed updates and advance the checkpoint. Returns `None` if there are none or a
 /// checkpoint is already being written.
-pub(super) fn apply_steps(link: &mut Link) -> Option<Vec<Step>> {
+pub(super) fn apply_steps(link: &mut Link, clients_max: ClientsMax) -> Option<Vec<Step>> {
     let (from, up_to) = (link.checkpoint.settled, link.committed);
     if up_to == from
         || link.pending_checkpoint.is_some()
@@ -79,7 +79,7 @@ pub(super) fn apply_steps(link: &mut Link) -> Option<Vec<Step>> {
     {
         return None;
     }
-    let next = link.checkpoint_at(up_to);
+    let next = link.checkpoint_at(up_to, clients_max);
     let range = update_range(link.chain.group, link.chain.partition);
     let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
     steps.extend(checkpoint_steps(link.chain, &next));

@@ -52,7 +52,7 @@ impl Chain {
             // A refusal would not be final, and the result of an earlier attempt may be on too few disks.
             return Self::send_keepalive(cx, partition, order.from);
         }
-        let status = link.request_status(&order, &key, cx.now.wall);
+        let status = link.request_status(cx, &order, &key);
         if Self::answer_if_known(cx, link, &order, status) {
             return;
         }
@@ -84,11 +84,17 @@ impl Chain {
     fn answer_if_known(cx: &mut Context<'_>, link: &mut Link, order: &WriteRequest, status: RequestStatus) -> bool {
         match status {
             RequestStatus::New | RequestStatus::Unverified(_) => return false,
-            // The other write may still be lost with this head, and the id is then free.
-            RequestStatus::Queued | RequestStatus::Reused { is_committed: false } => {
+            // The other write, or the one that evicts the client, may still be lost with this head.
+            RequestStatus::Queued
+            | RequestStatus::Reused { is_committed: false }
+            | RequestStatus::ClientEvicted { is_applied: false } => {
                 Self::send_keepalive(cx, PartitionRef::new(link.chain.group, link.chain.partition), order.from);
             }
             RequestStatus::Sequenced(verdict) => Self::on_retry(cx, link, order, verdict),
+            RequestStatus::ClientEvicted { is_applied: true } => {
+                sometimes!(cx, "chain: the request of an evicted client is refused");
+                Self::answer(cx, order.from, order.request_id, ChainAnswer::ClientEvicted);
+            }
             RequestStatus::Reused { is_committed: true } if has_version_3(cx) => {
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::IdReused);
             }
@@ -185,7 +191,7 @@ impl Chain {
             }
             let transaction = order.write.to_transaction();
             // A request for another key may have taken the id while this one waited.
-            let mut status = link.client_id_status(order, &key, cx.now.wall);
+            let mut status = link.client_id_status(cx, order, &key);
             let current = link.newest(&key).map(Update::written).or(found.take());
             if (transaction.needs_read() || matches!(status, RequestStatus::Unverified(_))) && current.is_none() {
                 let row = Row::data(partition.group, partition.id, key.clone());
@@ -242,6 +248,8 @@ impl Chain {
         let version = Update::version_at(link.last_sequence() + 1, cx.actor(), link.chain.epoch);
         let WriteRequest { from, request_id, named, write } = order;
         let mut observation = observe(cx, current);
+        // The coordinator has admitted the values by its own limit. A refusal here would read as an unmet condition.
+        observation.env.value_bytes_max = observation.env.value_bytes_max.max(transaction.longest_put());
         if current.is_none() {
             observation.env.version = version_without_record(&cx.shared.cluster, partition, &transaction);
         }

@@ -7,7 +7,7 @@ use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
 use crate::types::chain_update::{ChainCheckpoint, STUBS, Update, forget};
 use crate::types::codec;
-use crate::types::dedup::{ClientChanges, Clients, Verdict};
+use crate::types::dedup::{ClientChanges, Clients, ClientsMax, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
 use crate::types::time::{Duration, Instant};
 use crate::types::transaction::ChainWrite;
@@ -334,12 +334,12 @@ impl Link {
     }
 
     /// Returns the checkpoint that results from applying all updates up to `settled`.
-    pub(super) fn checkpoint_at(&self, settled: u64) -> PendingCheckpoint {
+    pub(super) fn checkpoint_at(&self, settled: u64, clients_max: ClientsMax) -> PendingCheckpoint {
         let mut checkpoint = ChainCheckpoint { settled, ..self.checkpoint.clone() };
         let evicted = self.requests_by_sequence.range(..=settled.saturating_sub(STUBS));
         evicted.for_each(|(_, request_id)| forget(&mut checkpoint.forgotten, request_id));
         let applied = self.updates.range(..=settled).map(|(_, entry)| &entry.update);
-        let mut clients = self.clients.plan_changes(applied.clone(), &mut checkpoint.strangers);
+        let mut clients = self.clients.plan_changes(applied.clone(), &mut checkpoint.strangers, clients_max);
         for update in applied {
             if let Some(Some(results)) = update.named.and_then(|named| clients.get_mut(&named.client)) {
                 results.add_fingerprint(update);

@@ -109,7 +109,7 @@ impl Chain {
         let value = entry.update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
         if link.should_apply() {
-            steps.more = apply_steps(link).unwrap_or_default();
+            steps.more = apply_steps(link, cx.shared.chain_clients_max).unwrap_or_default();
         }
         let has_checkpoint = !steps.more.is_empty();
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });

@@ -114,7 +114,7 @@ impl Chain {
         let link = self.links.get(&request.partition).filter(|link| link.stage == LinkState::Open)?;
         let (from, request_id) = (cx.shared.me, self.request_id(cx, counter));
         let order = WriteRequest { from, request_id, named: request.named, write: request.write.clone()? };
-        Some(link.request_status(&order, &request.key, cx.now.wall))
+        Some(link.request_status(cx, &order, &request.key))
     }
 
     fn refuse_reused_id(&mut self, cx: &mut Context<'_>, counter: u64) {
@@ -438,8 +438,8 @@ impl Chain {
             ChainAnswer::Found { version, value: Some(value) } => (Outcome::Values(NonEmpty::one(value)), version),
             ChainAnswer::Found { version, value: None } => (Outcome::Missing, version),
             ChainAnswer::Done { version, .. } if !returns_previous => (Outcome::Stored, version),
-            // The head has a lower size limit, or is of release 0.2.0 and returns the result of another write. A host
-            // expects no `Unmet` for a put or delete, and would acknowledge it.
+            // A head of release 0.4.0 or earlier applies its own size limit, and one of 0.2.0 can return the result of
+            // another write. A host expects no `Unmet` for a put or delete, and would acknowledge it.
             ChainAnswer::Unmet { .. } if !returns_previous && request.is_unconditional() => {
                 (Outcome::Unavailable(Unavailable::TooManyRefusals { have: 0, need: 1 }), Version::ABSENT)
             }
@@ -459,6 +459,7 @@ impl Chain {
                 (Outcome::Unavailable(Unavailable::TimedOut { have: 0, need: 1 }), Version::ABSENT)
             }
             ChainAnswer::Unknown => (Outcome::Unknown, Version::ABSENT),
+            ChainAnswer::ClientEvicted => (Outcome::Refused(RequestRefusal::ClientEvicted), Version::ABSENT),
             ChainAnswer::Elsewhere => {
                 // Retry soon: the next member may be able to serve, or the configuration may have caught up by then.
                 request.resend_at = request.resend_at.min(cx.instant() + check_interval(cx));

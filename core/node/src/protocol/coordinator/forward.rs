@@ -276,7 +276,8 @@ impl Coordinator {
             Caller::Client(call) => return cx.reply(call, response),
             Caller::Node { node, origin } => (node, origin),
         };
-        let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, ttl: _ } = response;
+        let ClientResponse { outcome, version, context, acks, via: _, hints, superseded: _, ttl: _, ttl_max: _ } =
+            response;
         let end = match outcome {
             Outcome::Stored => ForwardOutcome::Stored { held: context.summary().clone(), acks, hints },
             Outcome::Unknown => ForwardOutcome::Unknown { version },

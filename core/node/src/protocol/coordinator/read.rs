@@ -388,10 +388,13 @@ pub(super) fn read_response(
     let newest_context = record.filter(|_| newest_only).and_then(|record| record.context_of_newest_value(now));
     let context = CausalContext::of(newest_context.unwrap_or(seen));
     let ttl = record.and_then(|record| record.newest_value_expiry(now)).map(|expires_at| expires_at.ttl_at(now));
+    let has_siblings = values.as_ref().is_some_and(|values| values.count() > 1);
+    let ttl_max =
+        record.filter(|_| has_siblings).and_then(Record::last_expiry).map(|expires_at| expires_at.ttl_at(now));
     let outcome = values.map_or(Outcome::Missing, Outcome::Values);
     let mut via = Vec::with_capacity(tally.targets().len());
     via.extend(tally.acked());
-    ClientResponse { outcome, version, context, acks: via.len() as u8, via, hints, superseded: None, ttl }
+    ClientResponse { outcome, version, context, acks: via.len() as u8, via, hints, superseded: None, ttl, ttl_max }
 }
 
 impl Query {

@@ -177,6 +177,16 @@ impl Record {
         }
     }
 
+    /// Returns the time by which all values have expired, unless one never does.
+    pub(crate) fn last_expiry(&self) -> Option<Hlc> {
+        match self {
+            Self::Siblings(siblings) => {
+                siblings.values().iter().try_fold(Hlc::ZERO, |last, sibling| Some(last.max(sibling.ends?)))
+            }
+            Self::Stamped(_) => self.earliest_expiry(),
+        }
+    }
+
     /// Returns the earliest expiry time of any value.
     pub fn earliest_expiry(&self) -> Option<Hlc> {
         match self {

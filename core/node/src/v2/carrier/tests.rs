@@ -80,7 +80,7 @@ fn fingerprints_and_a_reused_id_have_golden_bytes() {
     let (named, content) = (Some(NamedRequest { client, sequence: 4 }), Some(Content::Value(VALUE)));
     let update =
         Update { version: version(), request_id: REQUEST, named, key: key(), content, expiry: None, is_met: true };
-    let mut changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new());
+    let mut changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), Default::default());
     let mut results = changes.remove(&client).flatten().unwrap();
     results.add_fingerprint(&update);
     let row = results.encode();
@@ -96,6 +96,8 @@ fn fingerprints_and_a_reused_id_have_golden_bytes() {
         frame
     };
     assert_golden("dedup3", [("row", row), ("rows", encode(rows)), ("id_reused", encode(reused))]);
+    let evicted = ChainMessage::Answer { request: REQUEST, answer: ChainAnswer::ClientEvicted };
+    assert_golden("client_evicted", [("answer", encode(evicted))]);
 }
 
 #[test]
