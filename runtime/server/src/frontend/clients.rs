@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use quorate_node::Node;
 use quorate_node::cluster::Change;
 use quorate_node::io::effect::ClientResponse;
@@ -25,7 +25,9 @@ use slab::Slab;
 
 use super::callers::ConnectionId;
 use super::transport::Transport;
-use crate::resp::{self, Arrival, Close, Endpoint, HostCall, ListingResult, Session, SessionLimits, SharedState};
+use crate::resp::{
+    self, Arrival, Close, Endpoint, HostCall, ListingResult, ScriptReply, Session, SessionLimits, SharedState,
+};
 use crate::security::{Remote, Security, User};
 use crate::service::memory;
 
@@ -189,7 +191,7 @@ impl<T: Transport> Clients<T> {
     }
 
     /// Passes the reply of a script to its session.
-    pub(super) fn complete_script(&mut self, now: Now, id: ConnectionId, sequence: u64, reply: Bytes) {
+    pub(super) fn complete_script(&mut self, now: Now, id: ConnectionId, sequence: u64, reply: ScriptReply) {
         let Some(slot) = self.slot(id) else { return };
         self.table[slot].session.finish_script(sequence, reply);
         self.table[slot].session.record_finished(now);

@@ -88,6 +88,7 @@ pub use output::Output;
 pub(crate) use registry::Arrival;
 pub use released::{CallRequest, SessionCall};
 pub use reply::{Protocol, Writer};
+pub(crate) use script_request::ScriptReply;
 pub(crate) use scripting::{
     Batch, FinishedBatch, InlineRunner, Interpreter, ScriptEffect, ScriptRunner, Scripts, Ticket,
 };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_node::types::id::Key;
 
 use super::reply::Protocol;
@@ -32,6 +33,20 @@ pub(crate) struct ScriptTransaction {
 pub(super) enum Part {
     Step(Step),
     Script(Arc<ScriptCall>),
+}
+
+/// The reply to a request.
+#[derive(Debug)]
+pub(crate) struct ScriptReply {
+    pub(super) encoded: Bytes,
+    /// Whether a transaction was discarded for the time or the reply of its commands together.
+    pub(super) is_overrun: bool,
+}
+
+impl From<Bytes> for ScriptReply {
+    fn from(encoded: Bytes) -> Self {
+        Self { encoded, is_overrun: false }
+    }
 }
 
 impl From<ScriptCall> for ScriptRequest {

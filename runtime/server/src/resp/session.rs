@@ -21,13 +21,14 @@ use super::listing::{Answer, Listing};
 use super::login::Authentication;
 use super::output::Output;
 use super::registry::Arrival;
+use super::script_request::ScriptReply;
 use super::shared::SharedState;
 use super::tracker::Tracker;
 use super::unsupported::Unsupported;
 use crate::security::{Remote, Right, Security, User};
 use crate::service::ServiceError;
 use crate::service::memory::{SLOWEST_BYTES_PER_SECOND, SMALL_BYTES, STALL_TIME_MAX};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::types::time::{Duration, Instant, Now};
 use quorate_node::v2::client::RequestKind;
@@ -205,8 +206,15 @@ impl Session {
             self.close_if_refused();
         }
         while self.exchange.close == Close::No && !self.close_if_killed() {
-            // The result of a login determines the limits of the next request, so do not even parse it yet.
+            if let Some(mut requests) = self.exchange.client.transaction.replay.take() {
+                requests.extend_from_slice(&input[consumed..]);
+                self.set_input_allocated(requests.capacity());
+                (input, consumed) = (requests, 0);
+            }
+            // The result of a login determines the limits of the next request, and that of a batch which request is
+            // the next, so do not even parse it yet.
             if self.exchange.auth.is_pending()
+                || self.exchange.client.transaction.fallback.is_some()
                 || !self.advance_listing(&mut turn)
                 || !self.exchange.advance_multi_key(turn.calls)
             {
@@ -272,11 +280,6 @@ impl Session {
             decoder.take();
             if turn.calls.len() == call + 1 {
                 combined.open(call, slot);
-            }
-            if let Some(mut requests) = self.exchange.client.transaction.replay.take() {
-                requests.extend_from_slice(&input[consumed..]);
-                self.set_input_allocated(requests.capacity());
-                (input, consumed) = (requests, 0);
             }
         }
         combined.close(&mut self.exchange, &mut turn);
@@ -412,9 +415,10 @@ impl Session {
         }
     }
 
-    /// Completes a script with its encoded reply.
-    pub(crate) fn finish_script(&mut self, sequence: u64, reply: Bytes) {
-        self.exchange.complete_encoded(sequence, reply);
+    /// Completes a script, or a transaction with scripts.
+    pub(crate) fn finish_script(&mut self, sequence: u64, reply: ScriptReply) {
+        let encoded = self.exchange.client.transaction.on_script_reply(reply);
+        self.exchange.complete_encoded(sequence, encoded);
     }
 
     /// Tells a client that has sent `Q.GOAWAY` that no further request will be executed, once all others are answered.

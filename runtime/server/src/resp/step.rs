@@ -243,7 +243,7 @@ const REPLY_TOO_LARGE: &str = "ERR the command was executed, but the transaction
 /// The error for an argument or a value that is not an integer in canonical form.
 pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-fn error_text(error: OperationError) -> &'static str {
+pub(super) fn error_text(error: OperationError) -> &'static str {
     match error {
         OperationError::NotAnInteger => NOT_AN_INTEGER,
         OperationError::NotADecimal => "ERR value is not a valid float",

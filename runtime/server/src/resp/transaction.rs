@@ -4,7 +4,9 @@
 //! execution one by one. In that case `EXEC` hands the requests back to the session, which reads them as if the client
 //! had sent them next. The handlers are in `commands/transaction.rs`.
 
+use super::reply::{Protocol, Writer};
 use super::script::Eval;
+use super::script_request::ScriptReply;
 use super::step::{Step, Watched};
 use bytes::{Bytes, BytesMut};
 use quorate_node::Node;
@@ -24,6 +26,15 @@ pub(super) struct TransactionState {
     pub(super) replay: Option<BytesMut>,
     /// Number of those requests that have not been executed yet.
     pub(super) replays_left: usize,
+    /// Present while a transaction with scripts runs whose commands may also run one by one.
+    pub(super) fallback: Option<Batch>,
+}
+
+/// The commands of a transaction, for execution one by one.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) requests: BytesMut,
+    pub(super) count: usize,
 }
 
 /// The commands since `MULTI`.
@@ -84,9 +95,23 @@ impl TransactionState {
         }
     }
 
-    /// Returns the approximate memory that the queue uses.
+    /// Makes the commands of a batch the next requests.
+    pub(super) fn replay(&mut self, Batch { requests, count }: Batch) {
+        (self.replay, self.replays_left) = (Some(requests), count);
+    }
+
+    /// Returns the reply to send. If the commands now run one by one, that is the beginning of their array.
+    pub(super) fn on_script_reply(&mut self, reply: ScriptReply) -> Bytes {
+        let Some(batch) = self.fallback.take().filter(|_| reply.is_overrun) else { return reply.encoded };
+        let mut header = BytesMut::new();
+        Writer::new(&mut header, Protocol::Resp2).array(batch.count);
+        self.replay(batch);
+        header.freeze()
+    }
+
+    /// Returns the approximate memory that the commands use.
     pub(super) fn bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, Queue::bytes)
+        self.queue.as_ref().map_or(0, Queue::bytes) + self.fallback.as_ref().map_or(0, |batch| batch.requests.len())
     }
 }
 

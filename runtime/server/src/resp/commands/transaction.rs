@@ -3,6 +3,7 @@
 //! String commands and scripts on one chain key are one atomic transaction. The chain's head evaluates it, unless it
 //! has a script; then it runs on this node, as a script does. Nothing can make commands on several keys atomic, so
 //! `EXEC` refuses them unless `redis.non_atomic_multi` is set. Each then starts when the one before it has finished.
+//! With that setting, so do scripts on one key that together exceed the limits of a transaction.
 
 use super::single_key::read;
 use super::strings::send_plan;
@@ -15,7 +16,7 @@ use crate::resp::pipeline::ReplyShape;
 use crate::resp::reply::{Protocol, Writer};
 use crate::resp::script_request::{Part, ScriptRequest, ScriptTransaction};
 use crate::resp::step::{Plan, Step, StepReply, Watched};
-use crate::resp::transaction::{Queue, Queued, Watch};
+use crate::resp::transaction::{Batch, Queue, Queued, Watch};
 use crate::security::Right;
 use crate::service::checks::key;
 use crate::service::memory::SMALL_BYTES;
@@ -157,8 +158,8 @@ fn execute(
 
     let count = commands.len();
     let allows_non_atomic = exchange.endpoint.cluster.allows_non_atomic_multi.get();
-    let is_batch_of_scripts =
-        allows_non_atomic && count > steps_max(exchange) && commands.iter().flatten().any(Queued::is_script);
+    let may_be_split = allows_non_atomic && commands.iter().flatten().any(Queued::is_script);
+    let must_be_split = may_be_split && count > steps_max(exchange);
     let commands: Option<Vec<Queued>> = commands.into_iter().collect();
     match (watch, key, commands.filter(|_| !has_several_keys)) {
         (Watch::Key(_, None), ..) => Err("EXECABORT Transaction discarded because WATCH failed; try again".to_owned()),
@@ -166,8 +167,10 @@ fn execute(
             send_atomic(exchange, turn, request, watched, (commands, state), queued_bytes)
         }
         (Watch::Key(..) | Watch::Refused, ..) => Err(exchange.refuse(NOT_WATCHABLE)),
-        (Watch::None, Some(key), Some(commands)) if count > 1 && exchange.is_chain(&key) && !is_batch_of_scripts => {
-            send_atomic(exchange, turn, request, key, (commands, None), queued_bytes)
+        (Watch::None, Some(key), Some(commands)) if count > 1 && exchange.is_chain(&key) && !must_be_split => {
+            send_atomic(exchange, turn, request, key, (commands, None), queued_bytes)?;
+            exchange.client.transaction.fallback = may_be_split.then_some(Batch { requests, count });
+            Ok(())
         }
         (Watch::None, _, commands) => {
             // One command on one key, or commands that touch no data, need no atomicity.
@@ -177,8 +180,7 @@ fn execute(
                 return Err(exchange.refuse(NOT_ATOMIC));
             }
             exchange.reply(|writer| writer.array(count));
-            let state = &mut exchange.client.transaction;
-            (state.replay, state.replays_left) = (Some(requests), count);
+            exchange.client.transaction.replay(Batch { requests, count });
             Ok(())
         }
     }

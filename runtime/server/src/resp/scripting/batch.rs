@@ -69,7 +69,7 @@ impl Batch {
                     transaction::execute(interpreter, &commands, &mut view, clock, || stopwatch() > deadline + TIME_MAX)
                 }
             };
-            bytes += execution.reply.len();
+            bytes += execution.reply.encoded.len();
             executions.push(execution);
             if bytes > BATCH_REPLY_BYTES_MAX || stopwatch() > deadline {
                 break;

@@ -22,6 +22,7 @@ use super::{compile_cost, error_reply, json, patterns, values};
 use crate::resp::endpoint::SessionLimits;
 use crate::resp::reply::Writer;
 use crate::resp::script::{Script, ScriptCall, ScriptMode, sha1_hex};
+use crate::resp::script_request::ScriptReply;
 use crate::resp::shebang;
 
 const MEMORY_BYTES_MAX: usize = 32 << 20;
@@ -31,8 +32,11 @@ const MEMORY_BYTES_KEPT: usize = 4 << 20;
 const STEPS_MAX: u64 = 20_000_000;
 /// One instruction can copy megabytes, so the time is limited too.
 pub(super) const TIME_MAX: Duration = Duration::from_secs(1);
-/// A script can exceed its time by that of so many instructions.
-const STEPS_PER_CHECK: u32 = 200;
+/// A script can exceed its time by that of so many instructions. The slowest, a comparison of two strings of 16 MiB,
+/// takes about 70 ms.
+const STEPS_PER_CHECK: u32 = 20;
+/// The steps that a `redis.call` counts as.
+const STEPS_PER_COMMAND: u64 = 200;
 
 const OUT_OF_MEMORY: &str = "ERR the script exceeded its limit of 32 MiB of memory";
 const TOO_SLOW: &str = "ERR the script exceeded its limit of 20 million steps or 1 second";
@@ -41,7 +45,7 @@ const TOO_COMPLEX: &str = "it has too many and, or, elseif or break in a row; th
 /// The result of one call or transaction.
 #[derive(Debug)]
 pub(super) struct Execution {
-    pub(super) reply: Bytes,
+    pub(super) reply: ScriptReply,
     /// The scripts that did not compile.
     pub(super) invalid_scripts: Vec<Script>,
     /// The unsupported command that aborted the script, and the reason.
@@ -76,8 +80,11 @@ struct Running {
 
 impl Execution {
     pub(super) fn aborted(Refusal { error, command }: Refusal) -> Self {
-        let reply = error_reply(&format!("{error}; nothing was written"));
-        Self { reply, invalid_scripts: Vec::new(), refused: command }
+        Self { refused: command, ..Self::replying(error_reply(&format!("{error}; nothing was written"))) }
+    }
+
+    pub(super) fn replying(reply: Bytes) -> Self {
+        Self { reply: reply.into(), invalid_scripts: Vec::new(), refused: None }
     }
 }
 
@@ -130,10 +137,10 @@ impl Interpreter {
         let result = self.compile(&call.script).and_then(|function| self.run(&function, &call, view, clock));
         let execution = match (self.running.abort.take(), result) {
             (Some(refusal), _) => Err(refusal),
-            (None, Ok(reply)) => Ok(Execution { reply, invalid_scripts: Vec::new(), refused: None }),
+            (None, Ok(reply)) => Ok(Execution::replying(reply)),
             (None, Err(mlua::Error::SyntaxError { message, .. })) => {
                 let reply = error_reply(&format!("ERR Error compiling script (new function): {message}"));
-                Ok(Execution { reply, invalid_scripts: vec![call.script.clone()], refused: None })
+                Ok(Execution { invalid_scripts: vec![call.script.clone()], ..Execution::replying(reply) })
             }
             (None, Err(mlua::Error::MemoryError(_))) => Err(Refusal::new(OUT_OF_MEMORY)),
             (None, Err(error)) => Err(Refusal::new(format!("ERR {error}"))),
@@ -251,7 +258,7 @@ fn host_functions(lua: &Lua, running: &Rc<Running>) -> mlua::Result<Table> {
     let host = lua.create_table()?;
     let state = Rc::clone(running);
     let call = move |lua: &Lua, arguments: Variadic<LuaString>| {
-        state.charge(STEPS_PER_CHECK.into())?;
+        state.charge(STEPS_PER_COMMAND)?;
         let mut current = state.call.borrow_mut();
         let current = current.as_mut().expect("a script is running");
         let reply = redis_call::execute(current, &arguments).map_err(|refusal| state.abort(refusal))?;

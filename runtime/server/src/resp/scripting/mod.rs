@@ -54,8 +54,9 @@ use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::Version;
 
 use super::reply::{Protocol, Writer};
-use super::script_request::ScriptRequest;
+use super::script_request::{ScriptReply, ScriptRequest};
 use super::shared::SharedState;
+use super::step::error_text;
 use crate::observe::metrics::{Api, Op};
 use crate::service::memory::SMALL_BYTES;
 use crate::service::outcome::{self, RequestContext};
@@ -80,8 +81,8 @@ const NO_MEMORY: &str = "TRYAGAIN this node's buffers for clients have no room f
 pub(crate) enum ScriptEffect {
     /// Submit a request, and pass its response to [`Scripts::on_response`] with this number.
     Request(u64, KeyRequest),
-    /// Complete a session's call with an encoded reply.
-    Reply(CallId, Bytes),
+    /// Complete a session's call.
+    Reply(CallId, ScriptReply),
 }
 
 /// The scripts that wait or run on this node. See the module documentation.
@@ -155,7 +156,7 @@ impl Scripts {
     pub(crate) fn submit(&mut self, now: Now, caller: CallId, call: ScriptRequest) {
         let reserve = if call.bytes() <= SMALL_BYTES { SMALL_CALLS_BYTES } else { 0 };
         if self.waiting_bytes > WAITING_BYTES_MAX + reserve {
-            return self.effects.push_back(ScriptEffect::Reply(caller, error_reply(OVERLOADED)));
+            return self.effects.push_back(ScriptEffect::Reply(caller, error_reply(OVERLOADED).into()));
         }
         self.waiting_bytes += call.bytes();
         let (key, deadline) = (call.key().cloned(), now.monotonic + self.shared.facts.get().request_timeout);
@@ -234,10 +235,8 @@ impl Scripts {
         }
         if let Some(commit) = cycle.watched_commit.take() {
             let mut executions = executions.expect("a commit has its replies");
-            if response.outcome.results(&commit).is_none() {
-                let mut reply = BytesMut::new();
-                Writer::new(&mut reply, cycle.jobs[0].call.protocol()).null_array();
-                executions[0].reply = reply.freeze();
+            if let Some(reply) = reply_if_unapplied(&commit, &response.outcome, cycle.jobs[0].call.protocol()) {
+                executions[0].reply = reply.into();
             }
             self.reply(number, executions);
             return self.begin(now, number);
@@ -326,7 +325,7 @@ impl Scripts {
     fn on_batch(&mut self, now: Now, FinishedBatch { number, view, mut executions, .. }: FinishedBatch) {
         self.take_ticket(number);
         // A session reserves at most the size of a value for a reply, and its client may have stopped reading.
-        let is_large = |execution: &Execution| execution.reply.len() > Config::VALUE_BYTES_LIMIT + SMALL_BYTES;
+        let is_large = |execution: &Execution| execution.reply.encoded.len() > Config::VALUE_BYTES_LIMIT + SMALL_BYTES;
         if let Some(at) = executions.iter().position(is_large)
             && self.shared.memory.as_ref().is_some_and(|memory| memory.usage().is_exhausted())
         {
@@ -377,15 +376,26 @@ impl Scripts {
 
     fn fail(&mut self, number: u64, count: usize, error: &str) {
         for _ in 0..count {
-            self.answer_first(number, error_reply(error));
+            self.answer_first(number, error_reply(error).into());
         }
     }
 
-    fn answer_first(&mut self, number: u64, reply: Bytes) {
+    fn answer_first(&mut self, number: u64, reply: ScriptReply) {
         let job = self.cycles.get_mut(&number).and_then(|cycle| cycle.jobs.pop_front()).expect("a reply has its job");
         self.waiting_bytes -= job.call.bytes();
         self.effects.push_back(ScriptEffect::Reply(job.caller, reply));
     }
+}
+
+/// Returns the reply that takes the place of a watched transaction's own, unless its commit has taken effect.
+fn reply_if_unapplied(commit: &Transaction, outcome: &Outcome, protocol: Protocol) -> Option<Bytes> {
+    let Some(mut results) = outcome.results(commit) else {
+        let mut reply = BytesMut::new();
+        Writer::new(&mut reply, protocol).null_array();
+        return Some(reply.freeze());
+    };
+    // A head of release 0.4.0 or earlier refuses a value above its own limit.
+    results.find_map(|result| result.is_applied.err()).map(|error| error_reply(error_text(error)))
 }
 
 fn error_reply(text: &str) -> Bytes {

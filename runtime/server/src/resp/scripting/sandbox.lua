@@ -18,11 +18,14 @@ end
 
 local function read_only() error("Attempt to modify a readonly table", 2) end
 
+local libraries = {}
+
 local function frozen(library, prefix)
   setmetatable(library, { __index = function(_, name) missing.on_lookup(prefix, name) end })
   local proxy = newproxy(true)
   local meta = getmetatable(proxy)
   meta.__index, meta.__newindex, meta.__metatable = library, read_only, false
+  libraries[proxy] = true
   return proxy
 end
 
@@ -47,9 +50,11 @@ end
 
 -- Errors
 
--- The host raises a userdata, and only to abort the script.
+-- The host raises a userdata, and only to abort the script. A script can raise those that it can reach.
+local function is_host_error(value) return type(value) == "userdata" and value ~= host.null and not libraries[value] end
+
 local function unless_aborted(is_ok, ...)
-  if not is_ok and (type((...)) == "userdata" or ... == "not enough memory") then host.abort() end
+  if not is_ok and (is_host_error((...)) or ... == "not enough memory") then host.abort() end
   return is_ok, ...
 end
 

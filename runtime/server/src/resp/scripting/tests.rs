@@ -34,7 +34,7 @@ fn call(source: &str, arguments: &[&str]) -> ScriptCall {
 /// Returns the reply of a script on a missing key, and whether it has written.
 fn run(interpreter: &mut Interpreter, source: &str, arguments: &[&str]) -> (String, bool) {
     let mut view = KeyView::new((None, None), Version::ABSENT, WallTime::from_micros(1), 1 << 20);
-    let reply = interpreter.execute(Arc::new(call(source, arguments)), &mut view, ClockStatus::Trusted).reply;
+    let reply = interpreter.execute(Arc::new(call(source, arguments)), &mut view, ClockStatus::Trusted).reply.encoded;
     (String::from_utf8_lossy(&reply).into_owned(), view.into_commit().is_some())
 }
 
@@ -51,7 +51,7 @@ fn abort_cannot_be_caught_and_discards_the_writes() {
         ("redis.pcall('hset', KEYS[1], 'f', 'v')", "only string values"),
         ("redis.pcall('flushdb')", "only string and TTL commands"),
         ("redis.pcall('set', KEYS[1], ('x'):rep(2^21))", "too large"),
-        ("local t = {} for i = 1, 7990 do t[i] = KEYS[1] end redis.pcall('mget', unpack(t))", "too large"),
+        ("local t = {} for i = 1, 7900 do t[i] = KEYS[1] end redis.pcall('mget', unpack(t))", "too large"),
     ] {
         let source = format!("redis.call('set', KEYS[1], 'v') pcall(function() {body} end) return 1");
         let (reply, has_written) = run(&mut interpreter, &source, &[]);
@@ -59,6 +59,39 @@ fn abort_cannot_be_caught_and_discards_the_writes() {
         assert!(!has_written, "{body}");
         assert_eq!(run(&mut interpreter, INCREMENT, &[]), (":1\r\n".to_owned(), true));
     }
+}
+
+#[test]
+fn value_that_only_resembles_an_abort_or_a_resp3_type_is_ordinary() {
+    let mut interpreter = interpreter_with_clock();
+    for (source, expected) in [
+        ("return {1, set = 'x', map = 2, double = 'y', big_number = 3}", "*1\r\n:1\r\n"),
+        ("return {double = 3}", "-ERR a script cannot return the RESP3 type 'double'"),
+        ("return {set = {}}", "-ERR a script cannot return the RESP3 type 'set'"),
+        ("return select(2, pcall(error, cjson.null)) == cjson.null", ":1\r\n"),
+        ("return select(2, pcall(error, string)) == string", ":1\r\n"),
+    ] {
+        let (reply, _) = run(&mut interpreter, source, &[]);
+        assert!(reply.starts_with(expected), "{source}: {reply}");
+    }
+    let (reply, has_written) = run(&mut interpreter, "redis.call('set', KEYS[1], 'v') error(cjson.null)", &[]);
+    assert!(reply.starts_with("-ERR") && has_written, "{reply}");
+}
+
+#[test]
+fn watched_commit_whose_write_is_refused_is_not_acknowledged() {
+    let mut view = KeyView::new((None, None), Version::ABSENT, WallTime::from_micros(1), 9);
+    interpreter_with_clock().execute(Arc::new(call(INCREMENT, &[])), &mut view, ClockStatus::Trusted);
+    let commit = view.into_commit().unwrap().with_results();
+    let reply = |version: Version, value_bytes_max: usize| {
+        let env = serde_json::json!({"version": version, "now": WallTime::from_micros(1), "value_bytes_max": value_bytes_max});
+        let observation = serde_json::from_value(serde_json::json!({"state": {}, "env": env})).unwrap();
+        let outcome = Outcome::Evaluated { is_applied: false, observation };
+        reply_if_unapplied(&commit, &outcome, Protocol::Resp2)
+    };
+    assert_eq!(reply(Version::ABSENT, 9), None);
+    assert!(reply(Version::ABSENT, 0).unwrap().starts_with(b"-ERR the resulting value would exceed"));
+    assert_eq!(reply("17.n2.i9.4".parse().unwrap(), 9).unwrap(), "*-1\r\n");
 }
 
 #[test]
@@ -231,7 +264,8 @@ fn transaction_that_exceeds_a_limit_or_needs_a_wrong_clock_writes_nothing() {
         let started = std::cell::Cell::new(0);
         let is_overdue = || started.replace(started.get() + 1) == commands_in_time;
         let reply = transaction::execute(&mut interpreter_with_clock(), &commands, &mut view, clock, is_overdue).reply;
-        assert!(String::from_utf8_lossy(&reply).contains(error) && view.into_commit().is_none(), "{error}");
+        assert!(String::from_utf8_lossy(&reply.encoded).contains(error) && view.into_commit().is_none(), "{error}");
+        assert_eq!(reply.is_overrun, error != "-TRYAGAIN");
     }
 }
 
@@ -342,7 +376,7 @@ impl Host {
 
     fn reply(&mut self) -> String {
         let ScriptEffect::Reply(_, reply) = self.next_effect() else { panic!("expected a reply") };
-        String::from_utf8_lossy(&reply).into_owned()
+        String::from_utf8_lossy(&reply.encoded).into_owned()
     }
 
     fn is_idle(&self) -> bool {

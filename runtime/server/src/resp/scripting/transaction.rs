@@ -14,7 +14,7 @@ use super::redis_call::{Refusal, check_clock};
 use super::values::REPLY_BYTES_MAX;
 use crate::resp::output::Output;
 use crate::resp::reply::Writer;
-use crate::resp::script_request::{Part, ScriptTransaction};
+use crate::resp::script_request::{Part, ScriptReply, ScriptTransaction};
 use crate::resp::step::write_result;
 
 const TOO_SLOW: &str = "ERR the transaction with scripts exceeded its limit of 1 second";
@@ -44,16 +44,18 @@ pub(super) fn execute(
             }
             Part::Script(call) => {
                 let execution = interpreter.try_execute(Arc::clone(call), &mut after, clock)?;
-                output.tail().extend_from_slice(&execution.reply);
+                output.tail().extend_from_slice(&execution.reply.encoded);
                 invalid_scripts.extend(execution.invalid_scripts);
             }
         }
         if output.len() > REPLY_BYTES_MAX { Err(Refusal::new(TOO_LARGE)) } else { Ok(()) }
     });
     if let Err(refusal) = result {
-        return Execution { invalid_scripts, ..Execution::aborted(refusal) };
+        let is_overrun = [TOO_SLOW, TOO_LARGE].contains(&refusal.error.as_str());
+        let aborted = Execution::aborted(refusal);
+        return Execution { reply: ScriptReply { is_overrun, ..aborted.reply }, invalid_scripts, ..aborted };
     }
 
     *view = after;
-    Execution { reply: output.copy_to_bytes(output.len()), invalid_scripts, refused: None }
+    Execution { invalid_scripts, ..Execution::replying(output.copy_to_bytes(output.len())) }
 }

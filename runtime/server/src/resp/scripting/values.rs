@@ -13,8 +13,9 @@ use crate::resp::reply::{Protocol, Writer};
 const REPLY_DEPTH_MAX: usize = 32;
 pub(super) const REPLY_BYTES_MAX: usize = 8 << 20;
 const REPLY_TOO_LARGE: &str = "the script's reply exceeds 8 MiB or 32 levels of arrays";
-/// The fields by which a table stands for a RESP3 type.
-const RESP3_FIELDS: [&str; 5] = ["double", "map", "set", "big_number", "verbatim_string"];
+/// The fields by which a table stands for a RESP3 type, each with the Lua type that it must have for that.
+const RESP3_FIELDS: [(&str, &str); 5] =
+    [("double", "number"), ("map", "table"), ("set", "table"), ("big_number", "string"), ("verbatim_string", "table")];
 
 /// Lets work that the instruction hook does not see obey the limit on time.
 pub(super) type Check<'a> = &'a dyn Fn() -> mlua::Result<()>;
@@ -75,8 +76,9 @@ fn write_table(
     } else if let Some(text) = text_field(table, "ok", room)? {
         writer.status(&text);
     } else {
-        for field in RESP3_FIELDS {
-            if !table.raw_get::<Value>(field)?.is_nil() {
+        for (field, lua_type) in RESP3_FIELDS {
+            let value: Value = table.raw_get(field)?;
+            if lua_type == if value.is_integer() { "number" } else { value.type_name() } {
                 return Err(mlua::Error::external(format!("a script cannot return the RESP3 type '{field}'")));
             }
         }

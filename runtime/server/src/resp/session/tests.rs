@@ -18,6 +18,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+mod batches;
 mod combine;
 mod conditional;
 mod limits;
