@@ -104,6 +104,10 @@ impl Cluster {
             let mut known = state.routes.iter().map(|route| &route.pool).chain(&self.seeds);
             let pool = known.find(|pool| *pool.address == *member.address).cloned();
             let pool = pool.unwrap_or_else(|| Pool::new(&member.address, &self.connector));
+            // The reporting node may be the one that is cut off, so the client must have met the silence too.
+            if member.is_down && pool.health().status == Status::Silent {
+                pool.close_all("the cluster has declared the node down");
+            }
             Route { pool, member: Some(member.clone()) }
         });
         let given = self.seeds.iter().filter(|seed| topology.members.iter().all(|it| *it.address != *seed.address));
@@ -113,6 +117,10 @@ impl Cluster {
 
     pub(crate) fn mode(&self, key: &[u8]) -> Option<Mode> {
         lock(&self.state).topology.mode(key)
+    }
+
+    pub(crate) fn partition(&self, key: &[u8]) -> u64 {
+        lock(&self.state).topology.partition(key)
     }
 
     /// Returns the range of a key, after an attempt to learn its replicas if they are unknown.

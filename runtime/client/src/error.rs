@@ -13,7 +13,10 @@ pub enum Error {
         /// The last error of a node or a connection.
         message: String,
     },
-    /// The write may have been applied, or may still be. Read the key before you repeat it.
+    /// The write may have been applied, or may still be, even after a later read has not seen it.
+    ///
+    /// Repeat it only if applying it twice is harmless, or make both attempts conditional on the same version with
+    /// [`compare_and_set`](crate::Client::compare_and_set), so that at most one succeeds.
     #[error("indeterminate: {message}")]
     #[non_exhaustive]
     Indeterminate {
@@ -46,6 +49,15 @@ pub enum Cause {
     ClusterReplaced,
 }
 
+/// The reason why a chain has refused a client id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IdRefusal {
+    /// Newer ids have taken its place.
+    Evicted,
+    /// It is of another cluster secret.
+    NotIssued,
+}
+
 impl Error {
     pub(crate) fn not_applied(cause: Cause, message: impl Into<String>) -> Self {
         Self::NotApplied { cause, message: message.into() }
@@ -68,6 +80,17 @@ impl Error {
             _ => Cause::Unavailable,
         };
         Self::NotApplied { cause, message }
+    }
+
+    /// Returns whether a node has refused this attempt for its client id.
+    pub(crate) fn id_refusal(&self) -> Option<IdRefusal> {
+        match self {
+            Self::Indeterminate { message } if message.starts_with("ERR client id was evicted") => {
+                Some(IdRefusal::Evicted)
+            }
+            Self::NotApplied { message, .. } if message.contains("Q.REGISTER issued") => Some(IdRefusal::NotIssued),
+            _ => None,
+        }
     }
 
     pub(crate) fn has_cause(&self, wanted: Cause) -> bool {

@@ -24,6 +24,7 @@ mod mutex;
 mod pool;
 mod reply;
 mod request;
+mod request_ids;
 mod retry;
 mod sender;
 mod timers;

@@ -9,6 +9,8 @@ use crate::error::{Cause, Error};
 use crate::topology::Mode;
 use crate::types::Level;
 
+/// Maximum number of requests in flight.
+pub(crate) const REQUESTS_MAX: usize = 256;
 /// The transfer of a larger request would delay the others.
 const SHARED_BYTES_MAX: usize = 64 << 10;
 

@@ -4,7 +4,8 @@
 //! form that the cluster recognizes as the same write: with its request ID on a chain, and otherwise with the retry token
 //! from the node's error. If the reply of such another write is lost, there is no token, and the outcome stays open.
 //!
-//! A slow attempt is hedged, not given up: the next node is asked too, and the first success counts.
+//! A slow attempt is hedged, not given up: the next node is asked too, and the first success counts. A write that cannot be
+//! repeated waits until the cluster declares its node down, and without the permit that other requests need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +14,23 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::Cluster;
-use crate::error::{Cause, Error};
+use crate::error::{Cause, Error, IdRefusal};
 use crate::internal::connection::Reply;
 use crate::pool::{Call, Pool, first_finished};
-use crate::request::{Kind, Request};
+use crate::request::{Kind, REQUESTS_MAX, Request};
 use crate::topology::{Mode, Range};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+pub(crate) const TOO_MANY_REQUESTS: &str = "too many requests are in flight";
+
+/// The limits on the requests in flight.
+pub(crate) struct Permits {
+    timely: Semaphore,
+    /// For the requests that wait for a silent node, which must not keep the others from the nodes that answer.
+    late: Semaphore,
+}
 
 /// The attempts of one request.
 pub(crate) struct Attempts<'a> {
@@ -39,6 +49,7 @@ pub(crate) struct Attempts<'a> {
     /// The error of the first attempt that may have been applied. The refusal of a later one says nothing about it.
     open: Option<Error>,
     last_error: Option<Error>,
+    pub(crate) id_refusal: Option<IdRefusal>,
 }
 
 /// The next thing to do, unless a call finishes first.
@@ -49,6 +60,12 @@ enum Step {
     Await,
     Pause(Duration),
     GiveUp,
+}
+
+impl Permits {
+    pub(crate) fn new() -> Self {
+        Self { timely: Semaphore::new(REQUESTS_MAX), late: Semaphore::new(REQUESTS_MAX) }
+    }
 }
 
 impl<'a> Attempts<'a> {
@@ -65,12 +82,13 @@ impl<'a> Attempts<'a> {
             backoff: BACKOFF_MIN,
             open: None,
             last_error: None,
+            id_refusal: None,
         }
     }
 
     /// Returns the reply, and the error of another attempt that may have been applied. Holds one of `permits` while it
     /// has a call.
-    pub(crate) async fn run(&mut self, permits: &Semaphore) -> Result<(Reply, Option<Error>), Error> {
+    pub(crate) async fn run(&mut self, permits: &Permits) -> Result<(Reply, Option<Error>), Error> {
         let mut permit = None;
         let mut range = None;
         let mut step = Step::Send;
@@ -78,10 +96,10 @@ impl<'a> Attempts<'a> {
             let wait = match step {
                 Step::Send => {
                     if permit.is_none() {
-                        let Ok(acquired) = timeout_at(self.deadline, permits.acquire()).await else {
-                            return Err(self.give_up("too many requests are in flight"));
+                        let Ok(acquired) = timeout_at(self.deadline, permits.timely.acquire()).await else {
+                            return Err(self.give_up(TOO_MANY_REQUESTS));
                         };
-                        permit = Some(acquired);
+                        permit = acquired.ok();
                     }
                     if let (None, Some(key)) = (range, self.request.key) {
                         range = self.cluster.locate(key, self.deadline).await;
@@ -101,7 +119,10 @@ impl<'a> Attempts<'a> {
                     return Ok((reply, self.open.take()));
                 }
                 Ok((_, Err(error))) => self.on_error(error),
-                Err(_) if matches!(step, Step::Await) => self.on_late(),
+                Err(_) if matches!(step, Step::Await) => {
+                    permit = permits.late.try_acquire().ok().or(permit);
+                    self.on_late()
+                }
                 Err(_) => Step::Send,
             };
         }
@@ -156,6 +177,12 @@ impl<'a> Attempts<'a> {
     }
 
     fn on_error(&mut self, error: Error) -> Step {
+        self.id_refusal = error.id_refusal();
+        if self.id_refusal == Some(IdRefusal::Evicted) {
+            // The node cannot know of earlier attempts, but this client does: they are in `open` and `calls`.
+            self.last_error = Some(Error::not_applied(Cause::Unavailable, "newer clients have evicted the client id"));
+            return Step::GiveUp;
+        }
         if let Error::Indeterminate { message } = error {
             if self.id.is_empty() && self.request.kind == Kind::Write && self.token.is_none() {
                 self.token = retry_token(&message);

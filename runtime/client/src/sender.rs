@@ -1,21 +1,17 @@
 //! Starts requests: gives each its deadline, a write on a chain its request ID, and limits how many are in flight.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::Cluster;
-use crate::error::Error;
+use crate::error::{Cause, Error, IdRefusal};
 use crate::internal::connection::Reply;
-use crate::mutex::lock;
 use crate::reply::{UNEXPECTED_REPLY, bytes, flag};
 use crate::request::{Kind, Request};
-use crate::retry::Attempts;
+use crate::request_ids::{RequestId, RequestIds};
+use crate::retry::{Attempts, Permits, TOO_MANY_REQUESTS};
 use crate::topology::Mode;
-
-/// Maximum number of requests in flight.
-pub(crate) const REQUESTS_MAX: usize = 256;
 
 /// The result of a conditional delete, which has no request ID.
 pub(crate) enum Deletion {
@@ -25,33 +21,23 @@ pub(crate) enum Deletion {
     UnmetOnRetry(Error),
 }
 
-/// A client id and a sequence number.
-type RequestId = (Vec<u8>, u64);
-
 pub(crate) struct Sender {
     pub(crate) cluster: Arc<Cluster>,
-    permits: Semaphore,
-    /// Client ids that no request is using, with their next sequence numbers. A chain remembers only the latest writes
-    /// of an id, so each has one in flight.
-    idle_ids: Mutex<Vec<RequestId>>,
+    permits: Permits,
+    ids: RequestIds,
 }
 
 impl Sender {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, permits: Semaphore::new(REQUESTS_MAX), idle_ids: Mutex::default() }
+        Self { cluster, permits: Permits::new(), ids: RequestIds::default() }
     }
 
     /// Sends a request, and reads its reply with `parse`.
     pub(crate) async fn send<T>(&self, request: Request<'_>, parse: impl Fn(&Reply) -> Option<T>) -> Result<T, Error> {
-        let deadline = self.deadline();
         let Request { kind, key, words, .. } = request;
-        let reply = if kind == Kind::Write && self.is_chain(key) {
-            let id = self.take_id(deadline).await?;
-            let result = self.repeat_with_id(key, words, &id, deadline).await;
-            self.return_id(id, &result);
-            result?
-        } else {
-            self.repeat(request, &[], deadline).await?.0
+        let reply = match key.filter(|_| kind == Kind::Write && self.is_chain(key)) {
+            Some(key) => self.write_on_chain(key, words).await?.0,
+            None => self.repeat(request, self.deadline()).await?.0,
         };
         parse(&reply).ok_or_else(|| kind.open_outcome(UNEXPECTED_REPLY))
     }
@@ -60,30 +46,20 @@ impl Sender {
     ///
     /// Both have one request ID, so the chain takes `put` for a retry, and answers it from the recorded result.
     pub(crate) async fn swap(&self, key: &[u8], swap: &[&[u8]], put: &[&[u8]]) -> Result<Option<Reply>, Error> {
-        let deadline = self.deadline();
-        let id = self.take_id(deadline).await?;
-        let result = async {
-            match flag(&self.repeat_with_id(Some(key), swap, &id, deadline).await?) {
-                None => Err(Kind::Write.open_outcome(UNEXPECTED_REPLY)),
-                Some(false) => Ok(None),
-                Some(true) => {
-                    let deadline = self.deadline();
-                    self.repeat_with_id(Some(key), put, &id, deadline).await.map(Some).map_err(|error| {
-                        let message = format!("the write was applied, but its version could not be read: {error}");
-                        Error::Indeterminate { message }
-                    })
-                }
-            }
+        let (reply, id) = self.write_on_chain(key, swap).await?;
+        if !flag(&reply).ok_or_else(|| Kind::Write.open_outcome(UNEXPECTED_REPLY))? {
+            return Ok(None);
         }
-        .await;
-        self.return_id(id, &result);
-        result
+        self.repeat_with_id(key, put, &id, self.deadline()).await.0.map(Some).map_err(|error| {
+            let message = format!("the write was applied, but its version could not be read: {error}");
+            Error::Indeterminate { message }
+        })
     }
 
     /// Sends a `DELEX` with a condition that cannot hold again once the key is deleted.
     pub(crate) async fn delete_if(&self, key: &[u8], [name, operand]: [&[u8]; 2]) -> Result<Deletion, Error> {
         let (request, deadline) = ([b"DELEX", key, name, operand], self.deadline());
-        let (reply, open) = self.repeat(Request::new(Kind::Idempotent, Some(key), &request), &[], deadline).await?;
+        let (reply, open) = self.repeat(Request::new(Kind::Idempotent, Some(key), &request), deadline).await?;
         match flag(&reply) {
             None => Err(Kind::Idempotent.open_outcome(UNEXPECTED_REPLY)),
             Some(true) => Ok(Deletion::Applied),
@@ -95,40 +71,48 @@ impl Sender {
         key.and_then(|key| self.cluster.mode(key)) == Some(Mode::Chain)
     }
 
-    async fn take_id(&self, deadline: Instant) -> Result<RequestId, Error> {
-        if let Some(idle) = lock(&self.idle_ids).pop() {
-            return Ok(idle);
+    /// Sends a write with a request ID. If the client id is refused before any attempt may have been applied, the write
+    /// starts again with another.
+    async fn write_on_chain(&self, key: &[u8], words: &[&[u8]]) -> Result<(Reply, RequestId<'_>), Error> {
+        let deadline = self.deadline();
+        loop {
+            let taken = timeout_at(deadline, self.ids.take(self.cluster.partition(key), self.register(deadline))).await;
+            let id = taken.map_err(|_| Error::not_applied(Cause::Unavailable, TOO_MANY_REQUESTS))??;
+            match self.repeat_with_id(key, words, &id, deadline).await {
+                // A node that refuses even a new id has another cluster secret, and would refuse the next too.
+                (Err(error), Some(IdRefusal::NotIssued)) if id.is_new => return Err(error),
+                (Err(Error::NotApplied { .. }), Some(_)) if Instant::now() < deadline => {}
+                (result, _) => return result.map(|reply| (reply, id)),
+            }
         }
-        let (reply, _) = self.repeat(Request::new(Kind::Read, None, &[b"Q.REGISTER"]), &[], deadline).await?;
-        Ok((bytes(&reply).unwrap_or_default().to_vec(), 1))
     }
 
-    fn return_id<T>(&self, (client, sequence): RequestId, result: &Result<T, Error>) {
-        // An id is refused after the cluster secret has changed.
-        if !result.as_ref().is_err_and(|error| error.to_string().contains("Q.REGISTER")) {
-            lock(&self.idle_ids).push((client, sequence + 1));
-        }
+    async fn register(&self, deadline: Instant) -> Result<Vec<u8>, Error> {
+        let (reply, _) = self.repeat(Request::new(Kind::Read, None, &[b"Q.REGISTER"]), deadline).await?;
+        bytes(&reply).map(<[u8]>::to_vec).ok_or_else(|| Kind::Read.open_outcome(UNEXPECTED_REPLY))
     }
 
+    /// Retires the client id if it is refused, and returns that refusal too.
     async fn repeat_with_id(
         &self,
-        key: Option<&[u8]>,
-        request: &[&[u8]],
-        (client, sequence): &RequestId,
+        key: &[u8],
+        words: &[&[u8]],
+        id: &RequestId<'_>,
         deadline: Instant,
-    ) -> Result<Reply, Error> {
-        let sequence = sequence.to_string();
-        let request = Request::new(Kind::Write, key, request);
-        Ok(self.repeat(request, &[b"ID", client, sequence.as_bytes()], deadline).await?.0)
+    ) -> (Result<Reply, Error>, Option<IdRefusal>) {
+        let sequence = id.sequence.to_string();
+        let option: [&[u8]; 3] = [b"ID", &id.client, sequence.as_bytes()];
+        let mut attempts = Attempts::new(&self.cluster, Request::new(Kind::Write, Some(key), words), &option, deadline);
+        let result = attempts.run(&self.permits).await.map(|(reply, _)| reply);
+        // A node of release 0.4.0 or earlier reports an evicted id only as an indeterminate write.
+        if attempts.id_refusal.is_some() || matches!(result, Err(Error::Indeterminate { .. })) {
+            id.retire();
+        }
+        (result, attempts.id_refusal)
     }
 
-    async fn repeat(
-        &self,
-        request: Request<'_>,
-        id: &[&[u8]],
-        deadline: Instant,
-    ) -> Result<(Reply, Option<Error>), Error> {
-        Attempts::new(&self.cluster, request, id, deadline).run(&self.permits).await
+    async fn repeat(&self, request: Request<'_>, deadline: Instant) -> Result<(Reply, Option<Error>), Error> {
+        Attempts::new(&self.cluster, request, &[], deadline).run(&self.permits).await
     }
 
     fn deadline(&self) -> Instant {

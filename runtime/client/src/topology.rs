@@ -29,6 +29,8 @@ pub(crate) struct Member {
     pub(crate) region: String,
     /// Whether the reporting node can reach it, and it is not leaving.
     pub(crate) is_available: bool,
+    /// Whether the reporting node has stopped hearing from it.
+    pub(crate) is_down: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +47,13 @@ pub(crate) type Range = (usize, u64);
 impl Topology {
     pub(crate) fn parse(reply: &Reply) -> Option<Self> {
         let member = |member: &Reply| {
+            let state = text_field(member, "state")?;
             Some(Member {
                 name: text_field(member, "name")?,
                 address: text_field(member, "address")?,
                 region: text_field(member, "region")?,
-                is_available: text_field(member, "state")? == "up" && number_field(member, "leaving")? == 0,
+                is_available: state == "up" && number_field(member, "leaving")? == 0,
+                is_down: state == "down" || state == "silent",
             })
         };
         let keyspace = |keyspace: &Reply| {
@@ -90,7 +94,11 @@ impl Topology {
     }
 
     pub(crate) fn range(&self, key: &[u8]) -> Option<Range> {
-        Some((self.keyspace(key)?, u64::from(redis_protocol::redis_keyslot(key)) * self.partitions / SLOTS))
+        Some((self.keyspace(key)?, self.partition(key)))
+    }
+
+    pub(crate) fn partition(&self, key: &[u8]) -> u64 {
+        u64::from(redis_protocol::redis_keyslot(key)) * self.partitions / SLOTS
     }
 
     fn keyspace(&self, key: &[u8]) -> Option<usize> {

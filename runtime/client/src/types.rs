@@ -35,6 +35,8 @@ pub struct Entry {
     pub version: String,
     /// The remaining TTL of the newest value.
     pub ttl: Option<Duration>,
+    /// The time until all values have expired, unless one never does.
+    pub(crate) ttl_max: Option<Duration>,
     pub(crate) context: Vec<u8>,
     /// Whether the read found a value. The caller may have taken the values out since.
     pub(crate) has_value: bool,

@@ -47,7 +47,8 @@ impl Lock {
 
         // The task goes on if the caller does not, because a release must not overtake the write that takes the lock.
         let joined = tokio::spawn(Self::take(claim, ttl)).await;
-        let mut lock = joined.map_err(|error| Error::Indeterminate { message: error.to_string() })??;
+        let lock = joined.map_err(|error| Error::Indeterminate { message: error.to_string() })??;
+        let mut lock = lock.filter(|lock| !lock.remaining().is_zero());
         if let Some(lock) = &mut lock {
             lock.claim.releases_on_drop = false;
         }
@@ -83,7 +84,7 @@ impl Lock {
         self.lease.1.saturating_sub(self.lease.0.elapsed())
     }
 
-    /// Sets a new TTL. Returns false if the lock was no longer held.
+    /// Sets a new TTL. Returns false if the lock was no longer held, or if `ttl` has passed before the reply.
     pub async fn renew(&mut self, ttl: Duration) -> Result<bool, Error> {
         let sent = Instant::now();
         // Even a failed request may have shortened the TTL.
@@ -91,8 +92,8 @@ impl Lock {
         let Claim { client, key, owner, .. } = &self.claim;
         let is_held = client.compare_and_set(key, Expected::Value(owner), owner, Some(ttl)).await?;
         self.lease.1 = if is_held { ttl } else { Duration::ZERO };
-        self.is_known_lost = !is_held;
-        Ok(is_held)
+        self.is_known_lost = self.remaining().is_zero();
+        Ok(!self.is_known_lost)
     }
 
     /// Releases the lock. Fails with [`Cause::Conflict`] if it was no longer held, so that another holder may have

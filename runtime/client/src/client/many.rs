@@ -7,7 +7,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Client, Write};
 use crate::error::Error;
-use crate::sender::REQUESTS_MAX;
+use crate::request::REQUESTS_MAX;
 use crate::types::{Entry, Written};
 
 /// Maximum number of keys in flight. It leaves room for the client's other requests.

@@ -71,6 +71,8 @@ impl Client {
             let values = strings(field(reply, "values")?)?;
             Some(Entry {
                 has_value: !values.is_empty(),
+                ttl_max: number_field(reply, if values.len() > 1 { "ttl_max" } else { "ttl" })
+                    .map(Duration::from_millis),
                 values,
                 version: text_field(reply, "version")?,
                 ttl: number_field(reply, "ttl").map(Duration::from_millis),
@@ -96,7 +98,8 @@ impl Client {
     /// Reads a key, and replaces its values with the one that `merge` makes of them. [`Write::replacing`] says what
     /// happens to a concurrent write. On a chain, call this again after [`Cause::Conflict`](crate::Cause::Conflict).
     ///
-    /// The new value keeps the remaining TTL of the newest one, which the time of the two requests can extend.
+    /// The new value expires when the last of the old ones would have, or never if one of them had no TTL. The time of
+    /// the two requests can extend that.
     pub async fn update(
         &self,
         key: impl AsRef<[u8]>,
@@ -105,7 +108,7 @@ impl Client {
         let entry = self.get(key.as_ref()).await?;
         let read_at = Instant::now();
         let write = self.put(key, merge(&entry.values)).replacing(&entry);
-        match entry.ttl {
+        match entry.ttl_max {
             Some(ttl) => write.ttl(ttl.saturating_sub(read_at.elapsed()).max(Duration::from_millis(1))).await,
             None => write.await,
         }
@@ -145,7 +148,8 @@ impl Client {
         self.send(Kind::Unrepeatable, key, &[b"PERSIST", key], flag).await
     }
 
-    /// Takes the lock on a key of a chain keyspace for `ttl`. Returns `None` if it is held.
+    /// Takes the lock on a key of a chain keyspace for `ttl`. Returns `None` if it is held, or if `ttl` has passed
+    /// before the reply.
     ///
     /// If the future is dropped or its result is indeterminate, a background task releases the lock. Should that fail
     /// too, the lock can stay taken until the TTL ends.

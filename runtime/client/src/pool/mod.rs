@@ -97,6 +97,17 @@ impl Pool {
         lock(&self.health).on_report(report);
     }
 
+    /// Fails the requests on all connections. One that is being opened is the probe of the address, and stays.
+    pub(crate) fn close_all(&self, reason: &str) {
+        lock(&self.links).retain(|link| {
+            let mut pipeline = lock(&link.pipeline);
+            if !pipeline.is_connecting() {
+                pipeline.on_closed(reason);
+            }
+            pipeline.is_connecting()
+        });
+    }
+
     /// Drops the connections that are of no more use, and probes an avoided address with a new one.
     pub(crate) fn maintain(&self) {
         let mut links = lock(&self.links);

@@ -54,3 +54,29 @@ async fn dropped_release_releases_the_lock() {
         expect_release(&mut mock, &owner).await;
     }
 }
+
+#[tokio::test]
+async fn lock_whose_ttl_passes_before_the_reply_is_not_returned_or_renewed() {
+    let short = std::time::Duration::from_millis(1);
+    for is_renewal in [false, true] {
+        let (mut mock, client) = Mock::start(ONE_NODE).await;
+        let (lock, owner) = join!(client.try_lock("cas:lock", if is_renewal { HOUR } else { short }), async {
+            let owner = grant(&mut mock).await;
+            tokio::time::sleep(2 * short).await;
+            mock.next_of("Q.GET").await.answer_with_value(&owner);
+            owner
+        });
+        assert_eq!(lock.as_ref().unwrap().is_some(), is_renewal);
+        let Some(mut lock) = lock.unwrap() else {
+            expect_release(&mut mock, &owner).await;
+            continue;
+        };
+
+        let (is_held, ()) = join!(lock.renew(short), async {
+            let write = mock.next_of("Q.CAS").await;
+            tokio::time::sleep(2 * short).await;
+            write.answer(":1\r\n");
+        });
+        assert_eq!(is_held, Ok(false));
+    }
+}

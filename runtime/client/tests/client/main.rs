@@ -2,6 +2,8 @@
 
 mod mock;
 
+mod client_ids;
 mod locks;
 mod retries;
 mod sharing;
+mod update;

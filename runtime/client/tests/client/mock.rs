@@ -1,7 +1,7 @@
 //! A cluster that answers greetings and lookups itself, and passes every other request to the test.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::Client;
@@ -32,6 +32,7 @@ pub(crate) struct Mock {
 /// A request that waits for its reply. Dropping it closes its connection.
 pub(crate) struct Request {
     pub(crate) words: Vec<String>,
+    pub(crate) node: usize,
     pub(crate) connection: u64,
     reply: oneshot::Sender<String>,
 }
@@ -41,6 +42,8 @@ struct Shared {
     advertised: Vec<String>,
     fingerprint: AtomicU64,
     connections: AtomicU64,
+    client_ids: AtomicU64,
+    is_first_node_hung: AtomicBool,
     requests: mpsc::UnboundedSender<Request>,
 }
 
@@ -51,13 +54,20 @@ impl Mock {
         let (_silent, advertised) =
             if settings.is_forwarded { listen(settings.nodes).await } else { (Vec::new(), given.clone()) };
         let (sender, requests) = mpsc::unbounded_channel();
-        let shared =
-            Arc::new(Shared { settings, advertised, fingerprint: 0.into(), connections: 0.into(), requests: sender });
-        for listener in listeners {
+        let shared = Arc::new(Shared {
+            settings,
+            advertised,
+            fingerprint: 0.into(),
+            connections: 0.into(),
+            client_ids: 0.into(),
+            is_first_node_hung: false.into(),
+            requests: sender,
+        });
+        for (node, listener) in listeners.into_iter().enumerate() {
             let shared = Arc::clone(&shared);
             tokio::spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
-                    tokio::spawn(Arc::clone(&shared).serve(stream));
+                    tokio::spawn(Arc::clone(&shared).serve(node, stream));
                 }
             });
         }
@@ -78,6 +88,11 @@ impl Mock {
         }
     }
 
+    /// Makes the first node stop answering greetings and lookups, and the others report it as silent.
+    pub(crate) fn hang_first_node(&self) {
+        self.shared.is_first_node_hung.store(true, Ordering::Relaxed);
+    }
+
     /// Makes the nodes report another cluster.
     pub(crate) fn replace_cluster(&self) {
         self.shared.fingerprint.fetch_add(1, Ordering::Relaxed);
@@ -94,10 +109,22 @@ impl Request {
     pub(crate) fn answer_with_value(self, value: &str) {
         self.answer(&map(&[("values", array(&[text(value)])), ("version", text("7.n0")), ("ctx", text(""))]));
     }
+
+    /// Answers a `Q.GET` with siblings, and these fields for their TTLs.
+    pub(crate) fn answer_with_siblings(self, count: usize, ttls: &[(&str, u64)]) {
+        let mut fields = vec![("values", array(&vec![text("v"); count])), ("version", text("7.n0")), ("ctx", text(""))];
+        fields.extend(ttls.iter().map(|(name, millis)| (*name, format!(":{millis}\r\n"))));
+        self.answer(&map(&fields));
+    }
+
+    /// Returns the argument that follows an option.
+    pub(crate) fn option(&self, name: &str) -> Option<String> {
+        self.words.iter().skip_while(|word| *word != name).nth(1).cloned()
+    }
 }
 
 impl Shared {
-    async fn serve(self: Arc<Self>, stream: TcpStream) {
+    async fn serve(self: Arc<Self>, node: usize, stream: TcpStream) {
         let connection = self.connections.fetch_add(1, Ordering::Relaxed);
         let (reader, mut writer) = stream.into_split();
         let (replies, mut in_order) = mpsc::unbounded_channel::<oneshot::Receiver<String>>();
@@ -109,6 +136,7 @@ impl Shared {
         });
 
         let mut reader = Connection::over(tokio::io::join(reader, tokio::io::sink()));
+        let mut unanswered = Vec::new();
         while let Ok(Reply::Array(words)) = reader.read().await {
             let (reply, receiver) = oneshot::channel();
             if replies.send(receiver).is_err() {
@@ -118,10 +146,12 @@ impl Shared {
                 Reply::BulkString(bytes) => String::from_utf8(bytes).unwrap(),
                 other => panic!("{other:?} is not an argument"),
             });
-            let request = Request { words: words.collect(), connection, reply };
+            let request = Request { words: words.collect(), node, connection, reply };
             match &request.words[0][..] {
+                _ if node == 0 && self.is_first_node_hung.load(Ordering::Relaxed) => unanswered.push(request),
                 "Q.CLUSTER" => request.answer(&self.report()),
-                "Q.GOAWAY" | "Q.CONSISTENCY" | "Q.EXPLAIN" | "Q.REGISTER" => request.answer(&text("OK")),
+                "Q.GOAWAY" | "Q.CONSISTENCY" | "Q.EXPLAIN" => request.answer(&text("OK")),
+                "Q.REGISTER" => request.answer(&text(&self.client_ids.fetch_add(1, Ordering::Relaxed).to_string())),
                 _ => self.requests.send(request).unwrap(),
             }
         }
@@ -129,12 +159,13 @@ impl Shared {
 
     fn report(&self) -> String {
         let number = |number: u8| format!(":{number}\r\n");
-        let members = self.advertised.iter().map(|address| {
+        let members = self.advertised.iter().enumerate().map(|(node, address)| {
+            let is_silent = node == 0 && self.is_first_node_hung.load(Ordering::Relaxed);
             map(&[
                 ("name", text(address)),
                 ("address", text(address)),
                 ("region", text("")),
-                ("state", text("up")),
+                ("state", text(if is_silent { "silent" } else { "up" })),
                 ("leaving", number(0)),
             ])
         });

@@ -89,3 +89,42 @@ async fn replaced_cluster_has_a_cause_of_its_own() {
         assert!(matches!(error, Some(Error::NotApplied { cause: Cause::ClusterReplaced, .. })), "{error:?}");
     }
 }
+
+#[tokio::test]
+async fn write_to_a_hung_node_ends_once_the_cluster_declares_it_down() {
+    let (mut mock, client) = Mock::start(TWO_NODES).await;
+    let writes = async {
+        loop {
+            if let Err(error) = client.put("k", "v").await {
+                break error;
+            }
+        }
+    };
+    let (error, _unanswered) = join!(writes, async {
+        loop {
+            match mock.next().await {
+                write if write.node == 0 => break (write, mock.hang_first_node()),
+                write => write.answer_with_value("v"),
+            }
+        }
+    });
+    assert!(
+        matches!(&error, Error::Indeterminate { message, .. } if message.contains("declared the node down")),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn unanswered_writes_leave_permits_for_other_requests() {
+    let (mut mock, client) = Mock::start(ONE_NODE).await;
+    let mut unanswered = Vec::new();
+    for at in 0..256 {
+        let client = client.clone();
+        tokio::spawn(async move { client.put(format!("k{at}"), "v").await });
+    }
+    while unanswered.len() < 256 {
+        unanswered.push(mock.next().await);
+    }
+    let (entry, ()) = join!(client.get("other"), async { mock.next().await.answer_with_value("v") });
+    assert_eq!(entry.unwrap().values, [b"v"]);
+}
