@@ -64,6 +64,7 @@ pub mod internal {
     pub use crate::config::topology::{Topology, topology};
     pub use crate::frontend::{Action, ConnectionId, Frontend, Transport};
     pub use crate::sibling_limits::SiblingLimits;
+    pub use crate::tls::client::foreign_client_tls;
 
     /// The document of `/v1/status`.
     pub mod status {

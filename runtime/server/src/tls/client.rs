@@ -3,10 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 use rustls::sign::SingleCertAndKey;
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 
 use super::authorities::Authorities;
@@ -24,14 +24,22 @@ impl ClientTls {
     /// # Errors
     /// Names the file that is invalid.
     pub fn new(ca: &[u8], certificate_and_key: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
+        Self::with_versions(ca, certificate_and_key, &[&TLS13])
+    }
+
+    fn with_versions(
+        ca: &[u8],
+        certificate_and_key: Option<(&[u8], &[u8])>,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Result<Self, TlsError> {
         let authorities = Authorities::parse(ca).map_err(|error| error.of("the CA file"))?;
         let roots = authorities.roots(|ca| ca.is_valid_at(UnixTime::now()));
         if roots.is_empty() {
             return Err(TlsError("every certificate in the CA file has expired or is not yet valid".to_owned()));
         }
         let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])
-            .expect("the provider supports TLS 1.3")
+            .with_protocol_versions(versions)
+            .expect("the provider supports TLS 1.2 and 1.3")
             .with_root_certificates(roots);
         let Some((certificate, key)) = certificate_and_key else {
             return Ok(Self(Arc::new(builder.with_no_client_auth())));
@@ -56,4 +64,12 @@ impl ClientTls {
     pub(crate) fn shared(&self) -> quorate_client::Tls {
         Arc::clone(&self.0).into()
     }
+}
+
+/// Like [`ClientTls::new`], for a server other than Quorate, which may have only TLS 1.2.
+///
+/// # Errors
+/// Names the file that is invalid.
+pub fn foreign_client_tls(ca: &[u8], certificate_and_key: Option<(&[u8], &[u8])>) -> Result<ClientTls, TlsError> {
+    ClientTls::with_versions(ca, certificate_and_key, &[&TLS13, &TLS12])
 }

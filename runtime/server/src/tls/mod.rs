@@ -17,7 +17,7 @@
 
 mod authorities;
 mod certificate;
-mod client;
+pub(crate) mod client;
 mod deny;
 mod errors;
 mod issue;

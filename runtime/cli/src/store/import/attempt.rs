@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::stream::{self, StreamExt};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::clock::Clock;
 use super::executor::Executor;
 use super::report::Report;
 use super::source::{Source, Survey, SurveyError};
@@ -22,7 +23,7 @@ use crate::store::transfer::{advise, failure};
 
 /// The number of writes in flight.
 const WRITERS: usize = 128;
-/// The number of keys that are held in memory at once. Their values take at most 1 MiB each.
+/// The number of keys that are held in memory at once, unless their values are large.
 const CHUNK_KEYS: usize = 256;
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -93,24 +94,22 @@ impl Attempt<'_> {
                 }
             };
             self.console.note(format!("{reason}; starting over"));
+            self.remove_sentinel(&earlier)?;
         }
-        Ok(State::new(job, &self.survey, identity))
+        Ok(State::new(job, &self.survey, identity, random_name()?))
     }
 
     fn complete(&self, state: &mut State) -> Result<Verdict, Failure> {
         // A sentinel that is placed later says nothing about the keys before it.
         if state.keys.copied() == 0 {
-            let sentinel = self.sentinel(format!("{:016x}", getrandom::u64().or_exit(Exit::Io)?));
+            let sentinel = self.sentinel(state, random_name()?);
             let placed = unless_refused(sentinel.place(&mut self.target.keys(self.executor)))?;
             state.sentinel = placed.map(|()| sentinel.value);
         }
         self.executor.run(self.copy(state))?;
 
-        let sentinel = state.sentinel.clone().map(|value| self.sentinel(value));
         let verdict = self.check(state)?;
-        if let Some(sentinel) = sentinel {
-            unless_refused(sentinel.remove(&mut self.target.keys(self.executor)))?;
-        }
+        self.remove_sentinel(state)?;
         Ok(verdict)
     }
 
@@ -118,12 +117,14 @@ impl Attempt<'_> {
     async fn copy(&self, state: &mut State) -> Result<(), Failure> {
         let expected = self.survey.keys();
         let (mut progress, mut saved_at) = (self.console.progress(expected, "keys"), Instant::now());
-        for (at, master) in self.survey.masters.iter().enumerate() {
-            let mut pages = self.source.pages(master).await?;
+        let masters = self.survey.masters_of(&state.layout).expect("a state with another layout is not resumed");
+        let clock = self.target_clock().await;
+        for (at, master) in masters.into_iter().enumerate() {
+            let mut pages = self.source.pages(master, clock).await?;
             while let Some(cursor) = state.cursors[at] {
                 let (next, keys) = pages.scan(cursor).await?;
                 let mut results = Vec::new();
-                for chunk in keys.chunks(CHUNK_KEYS) {
+                while let Some(chunk) = keys[results.len()..].chunks(CHUNK_KEYS).next() {
                     let contents = pages.read(chunk).await?;
                     let writes = chunk.iter().zip(contents).map(|(key, content)| self.target.write(key, content));
                     let writes = stream::iter(writes).buffered(WRITERS).collect::<Vec<_>>();
@@ -144,6 +145,17 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// Returns the clock of the target, or this machine's if the target does not tell the time.
+    async fn target_clock(&self) -> Clock {
+        let Cluster { settings, first_address, .. } = &self.cluster;
+        let read = async {
+            let (mut connection, _) = settings.connect(first_address).await.ok()?;
+            let sent = Instant::now();
+            Clock::of_reply(&connection.call(&[b"TIME"], settings.timeout).await.ok()?, sent)
+        };
+        read.await.unwrap_or_else(Clock::local)
+    }
+
     fn check(&self, state: &mut State) -> Result<Verdict, Failure> {
         let invalid = |reason| Ok(Verdict::Invalid(failure(Exit::Temporary, reason)));
         let end = match self.executor.run(self.source.survey()) {
@@ -151,7 +163,7 @@ impl Attempt<'_> {
             Err(SurveyError::Moving(cause)) => return Ok(Verdict::Invalid(cause)),
             Err(SurveyError::Failed(cause)) => return Err(cause),
         };
-        if end.layout() != state.layout {
+        if end.masters_of(&state.layout).is_none() {
             return invalid("the source has restarted, or its slots have moved, during the import");
         }
         if self.has_lost_keys(state)? {
@@ -163,20 +175,28 @@ impl Attempt<'_> {
     /// Returns whether the sentinel is known to be gone. If it may not be read, the state forgets it.
     fn has_lost_keys(&self, state: &mut State) -> Result<bool, Failure> {
         let Some(value) = state.sentinel.clone() else { return Ok(false) };
-        let is_present = unless_refused(self.sentinel(value).is_present(&mut self.target.keys(self.executor)))?;
+        let is_present = unless_refused(self.sentinel(state, value).is_present(&mut self.target.keys(self.executor)))?;
         state.sentinel.take_if(|_| is_present.is_none());
         Ok(is_present == Some(false))
     }
 
-    /// The key is named after the source, so that the next import removes the sentinel of an abandoned one.
-    fn sentinel(&self, value: String) -> Sentinel {
-        let name = format!("quorate-import:{:016x}", xxh3_64(self.source_name().as_bytes()));
-        Sentinel { key: self.cluster.layout.temporary_key(&name), value }
+    /// The sentinel may exist although the state has no value for it, if an attempt was killed.
+    fn remove_sentinel(&self, state: &State) -> Result<(), Failure> {
+        unless_refused(self.sentinel(state, String::new()).remove(&mut self.target.keys(self.executor))).map(drop)
+    }
+
+    fn sentinel(&self, state: &State, value: String) -> Sentinel {
+        let run = state.run.clone().unwrap_or_else(|| format!("{:016x}", xxh3_64(self.source_name().as_bytes())));
+        Sentinel { key: self.cluster.layout.temporary_key(&format!("quorate-import:{run}")), value }
     }
 
     fn source_name(&self) -> String {
         format!("{}/{}", self.source.url.address, self.source.url.database.unwrap_or(0))
     }
+}
+
+fn random_name() -> Result<String, Failure> {
+    Ok(format!("{:016x}", getrandom::u64().or_exit(Exit::Io)?))
 }
 
 /// Returns `None` if the target does not allow a request. An import needs rights only for the keys that it copies.

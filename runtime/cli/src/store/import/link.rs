@@ -55,6 +55,15 @@ impl Link {
         }
     }
 
+    /// Returns whether the user may run a command that takes one key.
+    pub(super) async fn may_run(&mut self, command: &[u8]) -> Result<bool, Failure> {
+        self.push(&[command, b"quorate-probe"]);
+        // The lack of a right for this key, like a redirection, shows that the command is allowed.
+        let is_denial =
+            |text: &str| text.starts_with("NOPERM") && text.contains("to run") || text.starts_with("ERR unknown");
+        Ok(!matches!(self.receive_any().await?, Reply::Error(text) if is_denial(&text)))
+    }
+
     pub(super) fn push(&mut self, request: &[&[u8]]) {
         self.connection.push(request);
     }
@@ -79,7 +88,11 @@ impl Link {
     pub(super) fn accept(&self, reply: Reply) -> Result<Reply, Failure> {
         match reply {
             Reply::Error(text) if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|it| text.starts_with(it)) => {
-                Err(self.failure(Exit::Permission, format!("{text} Check the URL and --source-password-file")))
+                let advice = match text.starts_with("NOPERM") {
+                    true => "The source's user needs the rights ~* +@read",
+                    false => "Check the URL and --source-password-file",
+                };
+                Err(advise(self.failure(Exit::Permission, text), advice))
             }
             Reply::Error(text) => Err(self.failure(Exit::Temporary, text)),
             reply => Ok(reply),

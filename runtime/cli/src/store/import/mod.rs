@@ -8,13 +8,14 @@
 //! |---|---|
 //! | `url`, `link` | the address and the login of the source, and one connection to it |
 //! | `source`, `slots` | its masters, and whether they have changed |
-//! | `pages` | the keys of one master, read in bounded batches |
+//! | `pages`, `clock` | the keys of one master, read in bounded batches, with expiry times on the target's clock |
 //! | `target` | the write of one key, which is safe to repeat |
 //! | `state` | the progress and the skipped keys |
 //! | `attempt`, `executor` | the order of the steps, and their interruption |
 //! | `report` | the output |
 
 mod attempt;
+mod clock;
 mod executor;
 mod link;
 mod pages;
@@ -30,8 +31,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_server::client::Connector;
+use quorate_server::internal::foreign_client_tls;
 use quorate_server::secret::Secret;
-use quorate_server::tls::ClientTls;
 
 use super::access::{Access, AccessArgs, password_in, read_file};
 use super::error_reply::client_failure;
@@ -92,8 +93,7 @@ impl Import {
         let (started, executor) = (Instant::now(), &Executor::new()?);
         let url = SourceUrl::parse(&self.source).map_err(Failure::usage)?;
         let source = Source { access: self.source_access(&url)?, url };
-        let survey =
-            executor.run(source.survey()).map_err(|(SurveyError::Moving(cause) | SurveyError::Failed(cause))| cause)?;
+        let survey = executor.run(source.survey()).map_err(SurveyError::into_failure)?;
         let (target, cluster) = executor.run(self.connect(self.access.load()?))?;
 
         let attempt = Attempt { console, executor, source, survey, cluster, target, state_file: &self.state };
@@ -122,7 +122,7 @@ impl Import {
     fn source_connector(&self) -> Result<Connector, Failure> {
         let certificate = self.source_tls_cert.as_deref().map(read_file).transpose()?;
         let key = self.source_tls_key.as_deref().map(read_file).transpose()?;
-        let tls = ClientTls::new(&read_file(&self.source_tls_ca)?, certificate.as_deref().zip(key.as_deref()));
+        let tls = foreign_client_tls(&read_file(&self.source_tls_ca)?, certificate.as_deref().zip(key.as_deref()));
         let more = if key.is_some() { ", --source-tls-cert and --source-tls-key" } else { "" };
         tls.map(Connector::with_tls).map_err(|error| Failure::usage(format!("{error}; check --source-tls-ca{more}")))
     }

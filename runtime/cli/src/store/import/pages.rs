@@ -4,6 +4,8 @@
 //! are read first, and values are requested in batches of at most [`BATCH_BYTES`]. A larger value is a batch of its own,
 //! and nothing else is sent until it has arrived.
 //!
+//! A user without `STRLEN` asks for as much of each value as the largest of the last ones had.
+//!
 //! `MULTI` is not used: a full Redis refuses it, and a user who may only read lacks it. Instead, a key is read again if
 //! it has grown, changed its type, or gained or lost its TTL during the read.
 
@@ -12,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use quorate_node::types::config::Config;
 use quorate_server::client::{Reply, reply_text};
 
+use super::clock::Clock;
 use super::link::Link;
 use crate::shared::exit::Failure;
 
@@ -19,6 +22,10 @@ pub(super) const TOO_LARGE: &str = "the value exceeds storage.max_value";
 
 /// The size of the replies that are requested at once.
 const BATCH_BYTES: usize = 64 << 10;
+/// The size of the values that one read returns. Its last value may exceed that.
+const READ_BYTES_MAX: usize = 16 << 20;
+/// The smallest size that is assumed for a value that cannot be measured.
+const ASSUMED_BYTES_MIN: usize = 256;
 /// What a reply adds to the size of a string, at most.
 const FRAME_BYTES: usize = 16;
 /// The bounds of `SCAN`'s `COUNT`. The first page is small, because the size of the keys is not known yet.
@@ -29,10 +36,20 @@ const REREADS_MAX: usize = 8;
 
 pub(super) struct Pages {
     pub(super) link: Link,
-    /// Whether the master has `PEXPIRETIME`.
-    has_expiry_times: bool,
+    expiries: Expiries,
+    /// The size that values are assumed to have, if the user may not run `STRLEN`.
+    assumed_size: Option<usize>,
     /// The `COUNT` of the next page.
     page_keys: usize,
+}
+
+/// The way in which expiry times are read.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Expiries {
+    /// With `PEXPIRETIME`, whose replies count from this time of the target's clock.
+    Absolute(SystemTime),
+    /// With `PTTL`, and this clock of the target.
+    Relative(Clock),
 }
 
 /// What a key holds.
@@ -71,8 +88,8 @@ struct Pending {
 }
 
 impl Pages {
-    pub(super) fn new(link: Link, has_expiry_times: bool) -> Self {
-        Self { link, has_expiry_times, page_keys: PAGE_KEYS_MIN }
+    pub(super) fn new(link: Link, expiries: Expiries, has_sizes: bool) -> Self {
+        Self { link, expiries, assumed_size: (!has_sizes).then_some(ASSUMED_BYTES_MIN), page_keys: PAGE_KEYS_MIN }
     }
 
     /// Returns the next cursor, unless this is the last page, and the page's keys.
@@ -88,23 +105,34 @@ impl Pages {
         Ok(((next != 0).then_some(next), keys))
     }
 
-    /// Returns the content of each key.
+    /// Returns the contents of the first keys: of at least one, and of as many as fit in [`READ_BYTES_MAX`].
     pub(super) async fn read(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Content>, Failure> {
         let mut contents = Vec::new();
+        let mut bytes = 0;
         for (key, mut content) in keys.chunks(1).zip(self.read_once(keys, Extent::Measured).await?) {
+            if bytes >= READ_BYTES_MAX {
+                break;
+            }
             for _ in 0..REREADS_MAX {
                 if content.is_none() {
                     content = self.read_once(key, Extent::Largest).await?.remove(0);
                 }
             }
+            bytes += content.as_ref().map_or(0, Content::size);
             contents.push(content.unwrap_or_else(|| Content::Unsupported("it changed during every read".to_owned())));
+        }
+        if let Some(size) = &mut self.assumed_size {
+            *size = contents.iter().map(Content::size).fold(ASSUMED_BYTES_MIN, usize::max);
         }
         Ok(contents)
     }
 
-    /// Returns the content of each key, or `None` if it has changed meanwhile.
+    /// Returns the contents of the first keys, with `None` for one that has changed meanwhile.
     async fn read_once(&mut self, keys: &[Vec<u8>], extent: Extent) -> Result<Vec<Option<Content>>, Failure> {
-        let (mut contents, pending) = self.measure(keys, extent).await?;
+        let (mut contents, mut pending) = self.measure(keys, extent).await?;
+        let fitting = count_fitting(&pending, READ_BYTES_MAX);
+        contents.truncate(pending.get(fitting).map_or(keys.len(), |first_left| first_left.at));
+        pending.truncate(fitting);
 
         let mut values = Vec::new();
         for batch in batches(&pending) {
@@ -136,7 +164,9 @@ impl Pages {
     ) -> Result<(Vec<Option<Content>>, Vec<Pending>), Failure> {
         for key in keys {
             self.link.push(&[b"TYPE", key]);
-            self.link.push(&[b"STRLEN", key]);
+            if self.assumed_size.is_none() {
+                self.link.push(&[b"STRLEN", key]);
+            }
             self.push_expiry(key);
         }
         let origin = self.expiry_origin();
@@ -144,16 +174,15 @@ impl Pages {
         let (mut contents, mut pending) = (Vec::new(), Vec::new());
         for at in 0..keys.len() {
             let kind = reply_text(&self.link.receive().await?).ok_or_else(|| self.link.unexpected())?;
-            let size = match self.receive_of_string().await? {
-                Some(Reply::Integer(size)) => Some(usize::try_from(size).map_err(|_| self.link.unexpected())?),
-                Some(_) => return Err(self.link.unexpected()),
-                None => None,
-            };
+            let size = self.receive_size().await?;
             let expiry = self.receive_expiry(origin).await?;
             contents.push(match (&kind[..], size) {
                 ("none", _) => Some(Content::Missing),
                 ("string", Some(size)) if size <= Config::VALUE_BYTES_LIMIT => {
-                    let size_max = if extent == Extent::Measured { size } else { Config::VALUE_BYTES_LIMIT };
+                    let size_max = match extent {
+                        Extent::Measured => self.assumed_size.unwrap_or(size),
+                        Extent::Largest => Config::VALUE_BYTES_LIMIT,
+                    };
                     pending.push(Pending { at, size, size_max, expiry });
                     None
                 }
@@ -165,6 +194,18 @@ impl Pages {
         Ok((contents, pending))
     }
 
+    /// Returns the size that a string has at least, or `None` if the key has another type.
+    async fn receive_size(&mut self) -> Result<Option<usize>, Failure> {
+        if self.assumed_size.is_some() {
+            return Ok(Some(0));
+        }
+        match self.receive_of_string().await? {
+            Some(Reply::Integer(size)) => usize::try_from(size).map(Some).map_err(|_| self.link.unexpected()),
+            Some(_) => Err(self.link.unexpected()),
+            None => Ok(None),
+        }
+    }
+
     /// Returns the reply to a command on a string, or `None` if the key has another type.
     async fn receive_of_string(&mut self) -> Result<Option<Reply>, Failure> {
         match self.link.receive_any().await? {
@@ -174,12 +215,15 @@ impl Pages {
     }
 
     fn push_expiry(&mut self, key: &[u8]) {
-        self.link.push(&[if self.has_expiry_times { b"PEXPIRETIME" } else { b"PTTL" }, key]);
+        self.link.push(&[if matches!(self.expiries, Expiries::Absolute(_)) { b"PEXPIRETIME" } else { b"PTTL" }, key]);
     }
 
     /// Returns the time from which the replies to [`Self::push_expiry`] count, if it is sent now.
     fn expiry_origin(&self) -> SystemTime {
-        if self.has_expiry_times { SystemTime::UNIX_EPOCH } else { SystemTime::now() }
+        match self.expiries {
+            Expiries::Absolute(origin) => origin,
+            Expiries::Relative(target) => target.now(),
+        }
     }
 
     async fn receive_expiry(&mut self, origin: SystemTime) -> Result<Expiry, Failure> {
@@ -189,6 +233,12 @@ impl Pages {
             Reply::Integer(millis @ 0..) => Ok(Expiry::At(origin + Duration::from_millis(millis.unsigned_abs()))),
             _ => Err(self.link.unexpected()),
         }
+    }
+}
+
+impl Content {
+    fn size(&self) -> usize {
+        if let Self::String { value, .. } = self { value.len() } else { 0 }
     }
 }
 
@@ -202,6 +252,9 @@ impl Pending {
             (Expiry::At(_), Expiry::At(time)) => Some(time),
             (Expiry::KeyIsMissing, _) | (Expiry::Never, Expiry::At(_)) | (Expiry::At(_), Expiry::Never) => return None,
         };
+        if value.as_ref().is_some_and(|value| value.len() > Config::VALUE_BYTES_LIMIT) {
+            return Some(Content::Unsupported(TOO_LARGE.to_owned()));
+        }
         // `GETRANGE` gives an empty string for a missing key too.
         let value = value.filter(|value| value.len() <= self.size_max && (self.size == 0 || !value.is_empty()))?;
         Some(Content::String { value, expires_at })
@@ -210,14 +263,16 @@ impl Pending {
 
 /// Splits strings into batches whose replies take at most [`BATCH_BYTES`], or that have only one string.
 fn batches(mut pending: &[Pending]) -> impl Iterator<Item = &[Pending]> {
-    std::iter::from_fn(move || {
-        let totals = pending.iter().scan(0, |total, string| {
-            *total += string.size_max + FRAME_BYTES;
-            Some(*total)
-        });
-        let fitting = totals.take_while(|total| *total <= BATCH_BYTES).count();
-        pending.split_off(..fitting.max(1))
-    })
+    std::iter::from_fn(move || pending.split_off(..count_fitting(pending, BATCH_BYTES)))
+}
+
+/// Returns the number of leading strings whose replies take at most `bytes_max`, or else 1.
+fn count_fitting(pending: &[Pending], bytes_max: usize) -> usize {
+    let totals = pending.iter().scan(0, |total, string| {
+        *total += string.size_max + FRAME_BYTES;
+        Some(*total)
+    });
+    totals.take_while(|total| *total <= bytes_max).count().max(1)
 }
 
 fn parse_page(reply: Reply) -> Option<(u64, Vec<Vec<u8>>)> {

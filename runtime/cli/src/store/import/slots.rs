@@ -31,8 +31,10 @@ static PROBE_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
 /// One node's view of its cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct SlotMap {
-    /// The slots of each master, by address.
-    pub(super) masters: BTreeMap<String, BTreeSet<u16>>,
+    /// The slots of the node itself.
+    pub(super) own: BTreeSet<u16>,
+    /// The slots of each other master, by the addresses that it announces. Its host name comes first.
+    pub(super) others: BTreeMap<Vec<String>, BTreeSet<u16>>,
     /// Whether the node is moving a slot.
     pub(super) is_moving: bool,
     /// The node's configuration epoch, if it is known. It rises if a slot moves away and back.
@@ -56,9 +58,8 @@ impl SlotMap {
         for line in text.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [_, address, flags, _, _, _, epoch, _, ranges @ ..] = &words[..] else { continue };
-            let mut address = address.split('@').next()?;
-            if flags.contains("myself") {
-                address = own_address;
+            let is_own = flags.contains("myself");
+            if is_own {
                 map.epoch = Some(epoch.parse().ok()?);
             }
             for range in ranges {
@@ -68,7 +69,10 @@ impl SlotMap {
                 }
                 let (first, last) = range.split_once('-').unwrap_or((range, range));
                 let slots = first.parse().ok()?..=last.parse().ok().filter(|last: &u16| *last < SLOTS)?;
-                map.masters.entry(address.to_owned()).or_default().extend(slots);
+                match is_own {
+                    true => map.own.extend(slots),
+                    false => map.others.entry(announced(address, own_address)).or_default().extend(slots),
+                }
             }
         }
         Some(map)
@@ -79,15 +83,18 @@ impl SlotMap {
         for slots in Vec::from_iter(wanted.iter().copied()).chunks(PROBES_MAX) {
             slots.iter().for_each(|slot| link.push(&[b"TYPE", PROBE_KEYS[usize::from(*slot)].as_bytes()]));
             for slot in slots {
-                let master = match link.receive_any().await? {
-                    Reply::Error(text) if text.starts_with("MOVED ") => redirection(&text, &link.address),
+                let slots = match link.receive_any().await? {
+                    Reply::Error(text) if text.starts_with("MOVED ") => {
+                        let endpoint = text.rsplit(' ').next().unwrap_or_default();
+                        map.others.entry(announced(endpoint, &link.address)).or_default()
+                    }
                     Reply::Error(text) if text.starts_with("ASK ") => {
                         map.is_moving = true;
-                        link.address.clone()
+                        &mut map.own
                     }
-                    reply => link.accept(reply).map(|_| link.address.clone())?,
+                    reply => link.accept(reply).map(|_| &mut map.own)?,
                 };
-                map.masters.entry(master).or_default().insert(*slot);
+                slots.insert(*slot);
             }
         }
         Ok(map)
@@ -101,13 +108,18 @@ pub(super) fn ranges(slots: &BTreeSet<u16>) -> String {
     runs.map(|run| format!("{}-{}", run[0], run[run.len() - 1])).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns the address in `MOVED SLOT HOST:PORT`. An empty host stands for that of the node that answered.
-fn redirection(error: &str, own_address: &str) -> String {
-    let address = error.rsplit(' ').next().unwrap_or_default();
-    match (address.rsplit_once(':'), own_address.rsplit_once(':')) {
-        (Some(("", port)), Some((host, _))) => format!("{host}:{port}"),
-        _ => address.to_owned(),
-    }
+/// Returns the addresses in `HOST:PORT[@BUS][,HOSTNAME[,...]]`. An empty host stands for that of the node that answered.
+fn announced(endpoint: &str, own_address: &str) -> Vec<String> {
+    let mut fields = endpoint.split(',');
+    let address = fields.next().and_then(|first| first.split('@').next()).unwrap_or_default();
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let own_host = own_address.rsplit_once(':').unwrap_or_default().0;
+    let hostname = fields.next().filter(|name| !name.is_empty());
+    hostname
+        .into_iter()
+        .chain([if host.is_empty() { own_host } else { host }])
+        .map(|host| format!("{host}:{port}"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -121,9 +133,9 @@ mod tests {
     #[test]
     fn cluster_nodes_gives_the_masters_and_the_own_moves() {
         let map = SlotMap::parse(NODES, "tunnel:1").unwrap();
-        let masters: Vec<_> =
-            map.masters.iter().map(|(address, slots)| format!("{address} {}", ranges(slots))).collect();
-        assert_eq!(masters, ["10.0.0.2:6379 100-199 201-16383", "tunnel:1 0-99 200-200"]);
+        let others: Vec<_> = map.others.iter().map(|(addresses, slots)| (addresses.join(" "), ranges(slots))).collect();
+        assert_eq!(others, [("cache-2:6379 10.0.0.2:6379".to_owned(), "100-199 201-16383".to_owned())]);
+        assert_eq!(ranges(&map.own), "0-99 200-200");
         assert_eq!((map.is_moving, map.epoch), (false, Some(7)));
         for mark in [" 200 [200->-b]\n", " 200 [201-<-b]\n"] {
             assert!(SlotMap::parse(&NODES.replace(" 200\n", mark), "tunnel:1").unwrap().is_moving, "{mark}");
@@ -132,9 +144,9 @@ mod tests {
     }
 
     #[test]
-    fn redirection_without_a_host_names_the_same_host() {
-        assert_eq!(redirection("MOVED 7 10.0.0.2:7001", "cache:7000"), "10.0.0.2:7001");
-        assert_eq!(redirection("MOVED 7 ::1:7001", "cache:7000"), "::1:7001");
-        assert_eq!(redirection("MOVED 7 :7001", "cache:7000"), "cache:7001");
+    fn endpoint_without_a_host_names_the_same_host() {
+        assert_eq!(announced("10.0.0.2:7001@17001,,shard-id=9f", "cache:7000"), ["10.0.0.2:7001"]);
+        assert_eq!(announced("::1:7001", "cache:7000"), ["::1:7001"]);
+        assert_eq!(announced(":7001", "cache:7000"), ["cache:7001"]);
     }
 }

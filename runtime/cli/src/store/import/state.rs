@@ -29,6 +29,8 @@ pub(super) struct State {
     target: Option<Identity>,
     /// The value of the sentinel, if the target has accepted one before the first key.
     pub(super) sentinel: Option<String>,
+    /// The part of the sentinel's key that tells this run from others. Without it, the key is named after the source.
+    pub(super) run: Option<String>,
     /// The result of [`Survey::layout`] at the start.
     pub(super) layout: Vec<String>,
     /// The result of [`Survey::evicted_keys`] at the start.
@@ -44,11 +46,12 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(job: String, source: &Survey, target: Identity) -> Self {
+    pub(super) fn new(job: String, source: &Survey, target: Identity, run: String) -> Self {
         Self {
             schema: SCHEMA.to_owned(),
             job,
             target: Some(target),
+            run: Some(run),
             layout: source.layout(),
             evicted_before: source.evicted_keys(),
             cursors: vec![Some(0); source.masters.len()],
@@ -88,7 +91,7 @@ impl State {
     pub(super) fn resumption(&self, source: &Survey, target: &Identity) -> Resumption {
         let doubt = if !source.shows_restarts() {
             Some("without INFO, it is unknown whether the source has restarted since the last attempt")
-        } else if self.layout != source.layout() {
+        } else if source.masters_of(&self.layout).is_none() {
             Some("the source has restarted or moved slots since the last attempt")
         } else if !self.keys.is_balanced() {
             Some("the counts of the last attempt do not add up")
