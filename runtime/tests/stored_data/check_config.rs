@@ -25,10 +25,12 @@ fn intact_directories_give_no_warning() {
     let fixture = Fixture::unpack("c59d46f", "cluster");
     fs::write(fixture.path("n1.data/tree/tables/999"), "").unwrap();
     let before = fixture.checksums("n1.data");
-    for arguments in ["n1.toml", "n4.toml", "n1.toml --set node.data_dir=missing"] {
+    for arguments in ["n1.toml", "n4.toml"] {
         let output = fixture.run(&format!("serve --check-config --config {arguments}"));
         assert_eq!((output.code, output.stderr.as_str()), (0, "the configuration is valid\n"));
     }
+    let output = fixture.run("serve --check-config --config n1.toml --set node.data_dir=missing");
+    assert!(output.code == 0 && output.stderr.contains("missing does not exist, so no stored data was checked"));
     assert_eq!(fixture.checksums("n1.data"), before);
     assert!(!fixture.path("missing").exists());
 }

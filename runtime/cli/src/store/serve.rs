@@ -95,6 +95,13 @@ impl Serve {
                 console.print_diagnostic("warning", warning);
             }
             console.note("the configuration is valid");
+            if !settings.data_dir().exists() {
+                console.note(format!(
+                    "{} does not exist, so no stored data was checked; if a systemd unit names the directory, set \
+                     QUORATE_NODE_DATA_DIR as it does",
+                    settings.data_dir().display()
+                ));
+            }
             return Ok(Exit::Ok);
         }
         let (args, located) = (self.clone(), config.sections.node.data_dir);
