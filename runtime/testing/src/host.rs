@@ -25,7 +25,7 @@ const TICK_INTERVAL: u64 = 1_000_000;
 pub(crate) struct Host<'a> {
     pub(crate) cluster: LiveRun,
     pub(crate) requests: RequestCounts,
-    sections: &'a Sections,
+    sections: &'a [Sections],
     network: Arc<Network>,
     /// By node.
     processes: Vec<Option<Process>>,
@@ -68,7 +68,7 @@ impl Wake for ConnectionWaker {
 }
 
 impl<'a> Host<'a> {
-    pub(crate) fn new(plan: &Plan, sections: &'a Sections, network: Arc<Network>) -> Result<Self, String> {
+    pub(crate) fn new(plan: &Plan, sections: &'a [Sections], network: Arc<Network>) -> Result<Self, String> {
         Ok(Self {
             cluster: LiveRun::new(plan)?,
             requests: RequestCounts::default(),
@@ -139,7 +139,7 @@ impl<'a> Host<'a> {
         let Some(live) = self.cluster.process(node) else { return };
         let process = self.processes[node].get_or_insert_with(|| Process {
             frontend: Frontend::simulated(
-                self.sections,
+                &self.sections[node % self.sections.len()],
                 self.cluster.bootstrap(),
                 NodeId(node as u32 + 1),
                 self.random.next(),

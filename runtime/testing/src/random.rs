@@ -9,6 +9,8 @@ pub(crate) enum Purpose {
     Network,
     Frontends,
     Settings,
+    Limits,
+    NodeSettings,
 }
 
 #[derive(Debug)]

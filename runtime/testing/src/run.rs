@@ -33,8 +33,8 @@ pub(crate) struct Run {
     pub(crate) cause: Option<String>,
 }
 
-/// Runs a test. Fails if the plan is invalid.
-pub(crate) fn run(plan: &Plan, sections: &Sections, test: Test<'_>) -> Result<Run, String> {
+/// Runs a test. The nodes take their settings from `sections` in turn. Fails if the plan is invalid.
+pub(crate) fn run(plan: &Plan, sections: &[Sections], test: Test<'_>) -> Result<Run, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime without I/O needs nothing from the system");
     let _context = runtime.enter();

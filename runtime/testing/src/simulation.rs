@@ -173,7 +173,7 @@ impl Subject<'_> {
     }
 
     fn run(&self, plan: &Plan) -> Result<Run, String> {
-        run(plan, &self.cluster.sections, self.test)
+        run(plan, std::slice::from_ref(&self.cluster.sections), self.test)
     }
 
     /// Runs the test under the faults of a trace.

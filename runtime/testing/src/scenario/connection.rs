@@ -6,6 +6,7 @@
 use std::fmt;
 
 use futures::future::try_join_all;
+use quorate_client::Error;
 use quorate_client::internal::ByteStream;
 use quorate_client::internal::connection::{Connection as Wire, Reply};
 use quorate_sim::internal::Guarantee::CommandService;
@@ -19,6 +20,7 @@ const IMPATIENT_WAIT: u64 = 700_000;
 const PATIENT_WAIT: u64 = 600_000_000;
 /// The manual lets other writes starve a script, also without faults.
 const SCRIPT_STARVED: &str = "TRYAGAIN other writes or scripts kept the key";
+pub(super) const TOO_LARGE: &str = "storage.max_value";
 /// The characters that a report shows of a command or a reply.
 const SHOWN_CHARS: usize = 160;
 
@@ -101,7 +103,6 @@ impl<'a> Connection<'a> {
         // A connection that a fault has ended while it was idle fails in the same way at the first read.
         let _ = open.wire.flush().await;
 
-        let unstable = &cx.sim.0.unstable;
         let mut loss = None;
         let mut answers = Vec::new();
         for command in commands {
@@ -113,12 +114,9 @@ impl<'a> Connection<'a> {
             let connection = Some((open.number, open.node));
             let answer = Answer { command, connection, number: cx.next_number(), sent, received: cx.now(), outcome };
 
-            if answer.received < unstable.start || answer.sent >= unstable.end {
-                let is_starved =
-                    matches!(&answer.outcome, Outcome::Refused(error) if error.starts_with(SCRIPT_STARVED));
-                cx.require(CommandService, answer.reply().is_some() || is_starved, || {
-                    format!("without a fault, {answer}")
-                })?;
+            // The workload `sizes` judges the refusals for a size.
+            if !answer.is_refused_for(SCRIPT_STARVED) && !answer.is_refused_for(TOO_LARGE) {
+                require_service(cx, &answer)?;
             }
             answers.push(answer);
         }
@@ -157,7 +155,16 @@ impl Open {
 }
 
 impl Outcome {
-    fn of(reply: Reply) -> Self {
+    /// Returns the outcome of a call of the Rust client.
+    pub(super) fn of_call(result: Result<Reply, Error>) -> Self {
+        match result {
+            Ok(reply) => Self::Reply(reply),
+            Err(error @ Error::Indeterminate { .. }) => Self::Indeterminate(error.to_string()),
+            Err(error) => Self::Refused(error.to_string()),
+        }
+    }
+
+    pub(super) fn of(reply: Reply) -> Self {
         match reply {
             Reply::Error(error) if error.contains("indeterminate") => Self::Indeterminate(error),
             Reply::Error(error) => Self::Refused(error),
@@ -176,6 +183,10 @@ impl Answer {
 
     pub(super) fn is_refused(&self) -> bool {
         matches!(self.outcome, Outcome::Refused(_))
+    }
+
+    pub(super) fn is_refused_for(&self, cause: &str) -> bool {
+        matches!(&self.outcome, Outcome::Refused(error) if error.contains(cause))
     }
 
     /// Reads the reply, if there is one. It is a violation if `parse` cannot.
@@ -199,6 +210,15 @@ impl fmt::Display for Answer {
             .map_or("Rust client".to_owned(), |(number, node)| format!("connection {number} to n{node}"));
         let command = shorten(self.command.join(" "));
         write!(f, "`{command}` ({sender}, {} to {}) → {}", Seconds(self.sent), Seconds(self.received), shorten(outcome))
+    }
+}
+
+/// Requires a command to succeed unless it may have met a fault.
+pub(super) fn require_service(cx: &Context, answer: &Answer) -> CheckResult {
+    let unstable = &cx.sim.0.unstable;
+    match answer.received < unstable.start || answer.sent >= unstable.end {
+        true => cx.require(CommandService, answer.reply().is_some(), || format!("without a fault, {answer}")),
+        false => Ok(()),
     }
 }
 

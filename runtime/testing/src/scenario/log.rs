@@ -5,7 +5,6 @@
 use std::cell::RefCell;
 
 use futures::future::{join, try_join_all};
-use quorate_client::Error;
 use quorate_client::internal::connection::Reply;
 use quorate_sim::internal::Guarantee::CommandEffect;
 
@@ -123,11 +122,8 @@ async fn run_rust_client(cx: &Context, history: &RefCell<History>) {
                 end = log.len();
                 log
             };
-            let outcome = match client.update(KEY, append).await {
-                Ok(_) => Outcome::Reply(Reply::Integer(end as i64)),
-                Err(error @ Error::Indeterminate { .. }) => Outcome::Indeterminate(error.to_string()),
-                Err(error) => Outcome::Refused(error.to_string()),
-            };
+            let result = client.update(KEY, append).await;
+            let outcome = Outcome::of_call(result.map(|_| Reply::Integer(end as i64)));
 
             let command = command!("update {KEY} {entries}");
             let answer = Answer { command, connection: None, number: 0, sent, received: cx.now(), outcome };

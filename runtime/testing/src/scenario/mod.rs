@@ -12,7 +12,10 @@
 //! | `expiry` | every way to set an expiry time |
 //! | `listing` | commands on many keys, and scans |
 //! | `scripts` | scripts without a key |
+//! | `client_ids` | several Rust clients whose ids evict each other |
+//! | `sizes` | values that exceed the `storage.max_value` of some nodes |
 
+mod client_ids;
 mod connection;
 mod context;
 mod expiry;
@@ -22,14 +25,17 @@ mod order;
 mod registers;
 mod scripts;
 mod session;
+mod sizes;
 
 use futures::FutureExt;
 use futures::future::try_join_all;
-use quorate_server::config::{Config, MemberEntry};
+use quorate_node::types::id::NodeId;
+use quorate_server::config::{Config, MemberEntry, Sections, Size};
 use quorate_sim::internal::{Findings, Recording};
 use quorate_sim::shrink::Shrunk;
 use quorate_sim::{GenerateOptions, Report, Stopwatch};
-use quorate_traces::Plan;
+use quorate_traces::internal::PlanSteps;
+use quorate_traces::{Plan, WorkloadStep};
 
 use crate::config::{ClusterConfig, member};
 use crate::random::{Purpose, Random};
@@ -39,7 +45,15 @@ use context::{Context, SPAN};
 
 /// Generates the cluster and the faults of a seed.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
-    Plan { scenario: "resp".to_owned(), ..cluster(seed, options.nodes).deployment.frontend_plan(seed, options, SPAN) }
+    let mut plan = cluster(seed, options.nodes).deployment.frontend_plan(seed, options, SPAN);
+    let mut random = Random::new(seed, Purpose::Limits);
+    if random.below(2) == 0 {
+        plan.directives.push(WorkloadStep::ChainClientsMax(1 + random.below(3) as u16).into());
+    }
+    for n in (1..=plan.shape.cluster.nodes).map(NodeId).filter(|_| random.below(3) == 0) {
+        plan.directives.push(WorkloadStep::ValueLimit { n, bytes: sizes::LOW_LIMIT }.into());
+    }
+    Plan { scenario: "resp".to_owned(), ..plan }
 }
 
 /// Runs the clients of a plan's seed under its faults.
@@ -82,8 +96,24 @@ fn cluster(seed: u64, nodes: Option<u32>) -> ClusterConfig {
 }
 
 fn run_clients(plan: &Plan) -> Result<Run, String> {
-    let cluster = cluster(plan.shape.seed, None);
-    crate::run::run(plan, &cluster.sections, &|sim| run_workloads(sim, plan.clone()).boxed_local())
+    crate::run::run(plan, &node_sections(plan), &|sim| run_workloads(sim, plan.clone()).boxed_local())
+}
+
+/// Returns the settings of each front end. Some differ from the cluster's, as during a rolling change.
+fn node_sections(plan: &Plan) -> Vec<Sections> {
+    let common = cluster(plan.shape.seed, None).sections;
+    let steps = PlanSteps::decode(&plan.directives);
+    let mut random = Random::new(plan.shape.seed, Purpose::NodeSettings);
+    let of_node = |node| {
+        let mut sections = common.clone();
+        sections.redis.ordered_pipelines ^= random.below(8) == 0;
+        sections.redis.non_atomic_multi ^= random.below(4) == 0;
+        if let Some(bytes) = steps.value_limit(NodeId(node)) {
+            sections.storage.max_value = Size(bytes as u64);
+        }
+        sections
+    };
+    (1..=plan.shape.cluster.nodes).map(of_node).collect()
 }
 
 async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
@@ -95,6 +125,8 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         expiry::run(&cx).boxed_local(),
         listing::run(&cx).boxed_local(),
         scripts::run(&cx).boxed_local(),
+        client_ids::run(&cx).boxed_local(),
+        sizes::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
 
