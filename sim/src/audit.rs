@@ -11,7 +11,7 @@
 
 use crate::exemption::{Exemption, ExemptionSet};
 use crate::generate::{GenerateOptions, Scenario};
-use crate::oracle::{Guarantee, Invariant, Property, UNDETECTED_DISK_LOSS};
+use crate::oracle::{Guarantee, Invariant, Property, RequestCounts, UNDETECTED_DISK_LOSS};
 use crate::pairs::PairCounts;
 use quorate_node::coverage_points::ALL_COVERAGE_POINTS;
 use quorate_traces::{Fault, FaultKind, Plan};
@@ -100,6 +100,8 @@ pub struct Audit {
     guarantees: BTreeMap<Cow<'static, str>, u64>,
     #[serde(default)]
     exemptions: BTreeMap<Cow<'static, str>, u64>,
+    #[serde(default)]
+    pub(crate) requests: RequestCounts,
 }
 
 impl Default for Audit {
@@ -111,6 +113,7 @@ impl Default for Audit {
             pairs: PairCounts::default(),
             guarantees: BTreeMap::new(),
             exemptions: BTreeMap::new(),
+            requests: RequestCounts::default(),
         }
     }
 }
@@ -176,6 +179,8 @@ impl Audit {
             own.mattered += added.mattered;
         }
         self.pairs.add(&other.pairs);
+        self.requests.all += other.requests.all;
+        self.requests.with_deadline += other.requests.with_deadline;
         for (own, added) in [(&mut self.guarantees, &other.guarantees), (&mut self.exemptions, &other.exemptions)] {
             added.iter().for_each(|(name, runs)| *own.entry(name.clone()).or_default() += runs);
         }
@@ -240,6 +245,11 @@ impl Audit {
 /// Returns how often each kind of event happened during each activity, as (activity, event, count).
 pub fn pair_counts(audit: &Audit) -> impl Iterator<Item = (&'static str, &'static str, u64)> + '_ {
     audit.pairs.cells()
+}
+
+/// Returns how many requests the runs had, and how many of them had a deadline.
+pub fn request_counts(audit: &Audit) -> RequestCounts {
+    audit.requests
 }
 
 /// Returns each coverage point with the number of runs that reached it.

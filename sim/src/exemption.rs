@@ -19,6 +19,8 @@ pub enum ExemptionClass {
     Weakness,
     /// The simulator differs from the server.
     ModelGap,
+    /// The manual promises it, and runs meet it, but no oracle looks.
+    Unchecked,
 }
 
 impl ExemptionClass {
@@ -29,6 +31,7 @@ impl ExemptionClass {
             Self::Stated => "stated limit",
             Self::Weakness => "weakness",
             Self::ModelGap => "model gap",
+            Self::Unchecked => "unchecked",
         }
     }
 }
@@ -108,26 +111,30 @@ exemptions! {
     TailRot "tail-rot" Stated counted,
     /// A bootstrap needs every member, so no disk is lost before it ends.
     Bootstrap "bootstrap" Stated counted,
-    /// A slow `lww` write is indeterminate if it meets a version that is later by more than the clocks may differ.
-    OvertakenWrite "overtaken-write" Stated counted,
     /// A fallback replica refuses writes once its hint quota is used up, and a write whose hints exceed one WAL record.
     HintQuota "hint-quota" Stated counted,
     /// A forwarded write is indeterminate if the table of retries has evicted a later one.
     EvictedRetry "evicted-retry" Stated counted,
-    /// A request may fail for 6 s after a fault begins or ends, and one on a chain for 15 s.
+    /// A node counts toward a quorum 3 s after it has returned. After any change, a forwarded write may fail for 4 s, and a request on a chain for 5 s, or 10 s with several regions.
     Settling "settling" Stated counted,
+    /// A forwarded write is indeterminate if its delegate stalls while it holds the write. A second delegate would create a duplicate sibling.
+    StalledDelegate "stalled-delegate" Stated counted,
+    /// A chain waits for a link that is slow by less than a quarter of the request timeout, or by half of it between regions.
+    MildSlowness "mild-slowness" Stated counted,
     /// A request that stores a value, or may write one back, needs a quorum of disks with space.
     FullReplicas "full-replicas" Stated counted,
     /// The first value that meets a full chain member waits for its exclusion, which may take two election timeouts.
     FullChainMember "full-chain-member" Stated counted,
-    /// A node whose clock is off, or was until just now, need not take part in requests that use timestamps. After a clock that is far ahead has written an `lww` key, its writes may be indeterminate until that time has come.
+    /// A replica whose clock is off, or was until just now, need not acknowledge writes with timestamps. Its own clients need not be served unless its clock is the only wrong one. After a clock that is far ahead has written an `lww` key, its writes may be indeterminate until that time has come.
     WrongClock "wrong-clock" Stated counted,
-    /// A chain need not serve if more than one link is cut among the members that are still connected.
+    /// A chain need not serve a coordinator that no single relay connects to its members.
     CutLinks "cut-links" Stated counted,
     /// After a rebuild or an overflow of hints, a backlog stays listed until its holder's anti-entropy round reaches the target.
     AwaitedComparison "awaited-comparison" Stated counted,
     /// Most reads ask only a quorum, and cannot repair the other replicas. In runs that check read repair, every read asks all.
     SpareReplicas "spare-replicas" Stated counted,
+    /// Moves and voter changes wait while a link between two running members is cut.
+    MovesNeedLinks "moves-need-links" Stated fixed,
     /// With `chain_members_min = 1`, a write may be on one disk alone, so such chains meet no damage.
     SingleDiskChain "single-disk-chain" Stated fixed,
     /// A chain keeps out a member that was slow or full for up to 100 election timeouts.
@@ -144,10 +151,11 @@ exemptions! {
     /// Unreadable rows are repaired only once an operator restarts their node. Its hints, its anti-entropy and some moves wait until then.
     DamageNeedsRestart "damage-needs-restart" Weakness counted,
 
-    /// Single requests have no deadline in runs with lossy links, full send queues, read errors, damaged values, slow reads, triggers or an operator.
-    UnmeasuredFaults "unmeasured-faults" ModelGap fixed,
-    /// A new hint restarts the deadline of its target's hints, and moves and voter changes have no deadline while a link is cut.
-    LapsedDeadlines "lapsed-deadlines" ModelGap fixed,
+    /// Single requests have no deadline in runs whose timeouts are scaled to their network, or that have full send queues, read errors, damaged values, slow reads, triggers or an operator. A lossy network lifts all deadlines while it lasts.
+    UnmeasuredFaults "unmeasured-faults" Unchecked fixed,
+    /// A new hint restarts the deadline of its target's hints. After a slow link, only the work that needs a slow member has a deadline, and after a fault of unknown effect no background work has.
+    LapsedDeadlines "lapsed-deadlines" Unchecked fixed,
+
     /// Damage to a tree is a range of rows or single values, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.
@@ -169,14 +177,18 @@ exemptions! {
 }
 
 impl Exemption {
-    /// Returns the exemption of this name, for a plan that turns it off.
+    /// The names of earlier releases whose failures are no longer excused. Turning one off changes nothing.
+    const WITHDRAWN: [&str; 1] = ["overtaken-write"];
+
+    /// Checks the name of an exemption that a plan turns off.
     ///
     /// # Errors
     /// Returns a message if there is none, or if it is built into every run.
-    pub fn parse_strict(name: &str) -> Result<Self, String> {
+    pub fn parse_strict(name: &str) -> Result<String, String> {
         match Self::ALL.iter().find(|exemption| exemption.name() == name) {
-            Some(exemption) if exemption.is_counted() => Ok(*exemption),
+            Some(exemption) if exemption.is_counted() => Ok(name.to_owned()),
             Some(_) => Err(format!("the exemption '{name}' is built into every run, and cannot be turned off")),
+            None if Self::WITHDRAWN.contains(&name) => Ok(name.to_owned()),
             None => Err(format!("unknown exemption '{}'; see: quorate sim list", name.escape_debug())),
         }
     }

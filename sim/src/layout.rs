@@ -90,6 +90,12 @@ impl Layout {
         })
     }
 
+    /// Returns whether a domain would get a majority of `set` that it lacks, if `to` took the place of `from`.
+    pub(crate) fn gains_majority(&self, set: &[usize], from: usize, to: usize) -> bool {
+        let paths: Vec<[u32; 3]> = set.iter().map(|&node| self.domains(node)).collect();
+        gains_majority(&paths, &self.domains(from), &self.domains(to))
+    }
+
     /// Returns the extra latency between the regions of two machines, which is at most `penalty_max`.
     pub(crate) fn region_penalty(&self, from: u32, to: u32, penalty_max: u64) -> u64 {
         let regions = (self.region(from), self.region(to));
@@ -109,4 +115,14 @@ impl Layout {
         };
         Member { id: NodeId(node + 1), region: self.region_name(region), zone, rack }
     }
+}
+
+/// Like [`Layout::gains_majority`], given the region, zone and rack of each machine.
+pub(crate) fn gains_majority<T: PartialEq>(set: &[[T; 3]], from: &[T; 3], to: &[T; 3]) -> bool {
+    let gains = |depth: usize| {
+        let before = set.iter().filter(|path| path[..depth] == to[..depth]).count();
+        let after = before + usize::from(from[..depth] != to[..depth]);
+        2 * before <= set.len() && 2 * after > set.len()
+    };
+    set.len() > 1 && (1..=3).any(gains)
 }

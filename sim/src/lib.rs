@@ -93,7 +93,7 @@ pub mod runner {
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::{coverage_counts, exemption_counts, guarantee_counts, pair_counts};
+    pub use crate::audit::{coverage_counts, exemption_counts, guarantee_counts, pair_counts, request_counts};
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::explain::failure::describe_faults;
@@ -103,7 +103,7 @@ pub mod internal {
     pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::live::{Findings, LiveProcess, LiveRun, Recording};
     pub use crate::measure::{Measurement, measure};
-    pub use crate::oracle::Guarantee;
+    pub use crate::oracle::{Guarantee, RequestCounts};
     pub use crate::sweep::report::SweepReport;
     pub use crate::sweep::runner::{sweep_runs, sweep_with};
     pub use crate::world::Load;

@@ -111,6 +111,7 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
         world.cx.violations.push(*violation);
     }
     world.cx.audit.record_checked(world.cx.oracles.checked_invariants());
+    world.cx.audit.requests = world.cx.oracles.requests;
     world.cx.audit.record_exemptions(world.cx.oracles.exemptions.used);
     let has_diverged = world.cx.frontend.as_ref().is_some_and(|calls| !calls.matches_recording());
     let unfinished = !world.phase.is_over() || has_diverged;

@@ -212,6 +212,9 @@ impl Node {
             straggler_deadlines: BTreeMap::new(),
             damaged_values: Default::default(),
             last_request_at: None,
+            slow_write: None,
+            broken_disks: Outages::default(),
+            is_disk_avoided: false,
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -363,23 +366,24 @@ impl Node {
     /// Returns what this node knows to stand in the way of writes, for the status.
     pub fn write_limits(&self) -> WriteLimits {
         let Role::Initialized(node) = &self.role else { return WriteLimits::default() };
+        let shared = &node.shared;
+        let members = shared.cluster.members().take_while(|_| shared.may_have_slow_links()).map(|member| member.id);
+        let slow_links: Vec<NodeId> = members.filter(|member| shared.is_link_slow(*member)).collect();
         WriteLimits {
             full_disks: self.full_disks(),
-            faulty_disks: node.shared.faulty_disks.members().collect(),
-            is_only_slow: node.shared.faulty_disks.is_local_only_slow(node.shared.config.request_timeout),
-            chain_members_min: node.shared.chain_members_min,
+            faulty_disks: shared.faulty_disks.members().collect(),
+            broken_disks: shared.broken_disks.members().collect(),
+            useless_links: slow_links.iter().copied().filter(|peer| shared.is_link_too_slow(*peer)).collect(),
+            slow_links,
+            is_disk_avoided: shared.is_disk_avoided,
+            chain_members_min: shared.chain_members_min,
         }
     }
 
-    /// Returns whether [`Self::write_limits`] lists a faulty disk.
+    /// Returns whether [`Self::write_limits`] lists a faulty or broken disk.
     #[inline]
     pub fn knows_faulty_disks(&self) -> bool {
-        matches!(&self.role, Role::Initialized(node) if !node.shared.faulty_disks.is_empty())
-    }
-
-    /// Returns whether clients should avoid this node, because its disk has failed, hangs or is much slower than others.
-    pub fn has_faulty_disk(&self) -> bool {
-        matches!(&self.role, Role::Initialized(node) if node.shared.has_faulty_disk())
+        matches!(&self.role, Role::Initialized(node) if !node.shared.faulty_disks.is_empty() || node.shared.broken_disks.members().next().is_some())
     }
 
     /// Returns the storage reads whose request has timed out. The host may fail them instead of executing them.
@@ -494,11 +498,18 @@ impl Node {
         }
     }
 
-    /// Sets how long a member may be down before its replicas are restored on other members: the Raft leader then
+    /// Sets how long a member may be down, or its disk broken, before its replicas are restored on other members: the Raft leader then
     /// starts the moves, and their targets do without that member. Zero, the default, leaves that to an operator.
     pub fn set_down_after(&mut self, down_after: Duration) {
         if let Role::Initialized(node) = &mut self.role {
             node.shared.down_after = down_after;
+        }
+    }
+
+    /// Sets the time from which a write counts as slow. The default, and the most, is a quarter of the request timeout.
+    pub fn set_slow_write(&mut self, limit: Duration) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.slow_write = Some(limit);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::harness::{TestCluster, get, put, value, with_context, with_version};
 use quorate_node::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::KeyRequest;
+use quorate_node::io::input::{Input, KeyRequest};
 use quorate_node::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Consistency;
@@ -61,13 +61,19 @@ pub(crate) fn store_for(
 }
 
 #[test]
-fn node_with_skewed_clock_rejects_writes_and_reports_offset() {
+fn node_with_skewed_clock_forwards_writes_or_reports_its_offset() {
     for offset in [HOUR, -HOUR, 2_000_000, -2_000_000] {
         let mut cluster = TestCluster::new(3);
-        let before = cluster.put(2, "k", "before");
         cluster.hosts.get_mut(&1).unwrap().wall_clock_offset_micros = offset;
         // Detected immediately, because the wall clock jumped relative to the monotonic clock.
-        let refused = cluster.put(1, "k", "never");
+        let before = cluster.put(1, "k", "before");
+        assert_eq!(before.outcome, Outcome::Stored);
+        assert_ne!(before.version.dot.actor.node, NodeId(1), "another replica assigns the version");
+
+        let peers = [NodeId(2), NodeId(3)];
+        peers.into_iter().for_each(|peer| cluster.handle(1, Input::PeerLost { peer }));
+        let refused = cluster.execute(1, at_consistency_one(put("k", "never"))).unwrap();
+        peers.into_iter().for_each(|peer| cluster.handle(1, Input::PeerBack { peer }));
         let Outcome::Unavailable(Unavailable::ClockDoubted { ahead_micros: Some(ahead) }) = refused.outcome else {
             panic!("{offset}: {:?}", refused.outcome)
         };

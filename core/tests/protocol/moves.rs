@@ -74,7 +74,7 @@ fn status_needs_the_new_replicas_of_a_move_that_no_leader_can_abort() {
         let down = if prefix == "cas/" { vec![target] } else { vec![target, old[1]] };
         // No voter can store an entry.
         let unreadable = |cluster: &TestCluster| {
-            let limits = WriteLimits { faulty_disks: (1..=7).map(NodeId).collect(), ..WriteLimits::default() };
+            let limits = WriteLimits { broken_disks: (1..=7).map(NodeId).collect(), ..WriteLimits::default() };
             let rated = keyspace_health(state(cluster), |node| !down.contains(&node.0), &limits);
             rated.into_iter().find(|keyspace| keyspace.prefix == prefix).unwrap().availability.unreadable
         };

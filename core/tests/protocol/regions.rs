@@ -244,7 +244,8 @@ fn isolated_region_writes_after_a_small_common_clock_step() {
         (&A[..], 200 * MILLISECOND, true),
         (&A[..], -200 * MILLISECOND, true),
         (&A[..2], 200 * MILLISECOND, true),
-        (&A[..1], 200 * MILLISECOND, false),
+        // Node 1 forwards the write to a neighbour.
+        (&A[..1], 200 * MILLISECOND, true),
         (&A[..], 3_600_000 * MILLISECOND, false),
     ] {
         let mut cluster = TestCluster::in_regions();

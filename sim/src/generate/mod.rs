@@ -283,14 +283,9 @@ const LONG_ONE_IN: u64 = 16;
 /// One in this many of the others is a series of incidents.
 const INCIDENTS_ONE_IN: u64 = 6;
 
-/// One in this many default seeds runs the server's default settings on realistic hardware.
-const REALISTIC_ONE_IN: u64 = 12;
-
 /// Generates the plan for `seed`.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
-    let is_realistic = Stream::new(seed, Purpose::Realistic, 0).one_in(REALISTIC_ONE_IN)
-        || realistic::has_restore(seed)
-        || realistic::has_churn(seed);
+    let is_realistic = realistic::has_theme(seed) || realistic::half_failed::is_half_failed(seed);
     if is_realistic && options.scenario == Scenario::Default && options.is_unrestricted() {
         return Plan { scenario: options.scenario.name().to_owned(), ..realistic::generate_realistic(seed, options) };
     }

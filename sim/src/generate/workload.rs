@@ -99,7 +99,7 @@ fn generate_profile(options: &GenerateOptions, generated: &GeneratedShape, rng: 
         let keyspace = &keyspaces[index];
         let name = match special {
             0 => boundary_key(&keyspace.prefix, generated.shape.cluster.partitions, rng),
-            1 if number == 0 => long_key(&keyspace.prefix),
+            1 | 3 if number == 0 => long_key(&keyspace.prefix),
             2 if keyspace.prefix.is_empty() => ((b'a' + number as u8) as char).to_string(),
             _ => format!("{}k{number}", keyspace.prefix),
         };
@@ -154,7 +154,7 @@ impl WorkloadProfile {
             let length = rng.pick(&[70_000, 300_000, 1 << 20, 1 << 20]);
             return Blob(vec![fill; length].into());
         }
-        if self.sends_invalid && rng.one_in(20) {
+        if self.sends_invalid && rng.one_in(14) {
             return Blob(vec![b'x'; generated.shape.patience.value_bytes_max as usize + 1].into());
         }
         match self.distinct_values {

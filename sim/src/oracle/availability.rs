@@ -12,11 +12,19 @@ use crate::layout::Layout;
 use quorate_node::io::effect::{Effect, Outcome};
 use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::keyspace::{Need, Regional, Versions};
-use quorate_node::types::version::Hlc;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The calls that have reached a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestCounts {
+    /// All of them, including retries and the probes at the end of a run.
+    pub all: u64,
+    /// Those that had to succeed within one timeout, or to be refused at once.
+    pub with_deadline: u64,
+}
 
 /// The time allowed for nodes to notice a partition, in microseconds.
 const DETECTION_DELAY: u64 = 1_000_000;
@@ -28,8 +36,6 @@ const QUOTA_EXCEEDED: CoveragePoint = CoveragePoint::named("hints: a fallback wr
 pub(crate) struct AvailabilityOracle {
     split: Option<NetworkSplit>,
     layout: Layout,
-    /// The newest timestamp assigned to each key.
-    newest: BTreeMap<usize, Hlc>,
     /// Whether the nodes' deduplication tables hold fewer writes than the run contains.
     dedup_may_evict: bool,
     /// Whether the hint quota is so small that a fallback replica may refuse a write.
@@ -143,21 +149,6 @@ impl AvailabilityOracle {
     /// Records that a node has not finished the bootstrap at time `at`. That needs every member, so a partition stops it.
     pub(crate) fn on_bootstrapping(&mut self, at: u64) {
         self.split.take_if(|split| at + DETECTION_DELAY >= split.from);
-    }
-
-    /// Records that a version was assigned to `key`.
-    pub(crate) fn on_version_assigned(&mut self, key: usize, timestamp: Hlc) {
-        if self.split.is_some() {
-            let newest = self.newest.entry(key).or_insert(timestamp);
-            *newest = timestamp.max(*newest);
-        }
-    }
-
-    /// Returns whether replicas may hold a version of `key` that appears to a writer to come from the future. That
-    /// happens if it was written while the writer's own write had been in flight for longer than the clock skew bound.
-    /// The writer then cannot tell whether its write was ever visible.
-    pub(crate) fn is_overtaken(&self, key: usize, bound: Option<Hlc>) -> bool {
-        bound.is_some_and(|bound| self.newest.get(&key).is_some_and(|newest| *newest > bound))
     }
 
     /// Records the arrival of a forwarded write. `counter` is its request number at the forwarding node.
@@ -297,10 +288,6 @@ mod tests {
                 && AvailabilityOracle::check_response(0, &Outcome::Unknown).is_err()
         );
         assert!(AvailabilityOracle::check_response(0, &Outcome::Missing).is_ok());
-        let timestamp = |ticks| Hlc::from_ticks(ticks).unwrap();
-        available.on_version_assigned(3, timestamp(70));
-        assert!(available.is_overtaken(3, Some(timestamp(60))) && !available.is_overtaken(3, Some(timestamp(80))));
-        assert!(!available.is_overtaken(3, None) && !available.is_overtaken(4, Some(timestamp(60))));
         available.dedup_may_evict = true;
         for (to, counter, op) in [(1, 5, 0), (1, 7, 1), (1, 6, 2), (2, 4, 3), (2, 4, 3), (2, 8, 4)] {
             available.forwarded((0, to), counter, Some(op));

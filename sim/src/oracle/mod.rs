@@ -90,6 +90,7 @@ mod votes;
 mod wal_loss;
 mod whole_states;
 
+pub use availability::RequestCounts;
 pub(crate) use chain_log::Sequenced;
 pub(crate) use chain_model::{ChainRequest, Head};
 pub(crate) use chain_routing::ChainEvent;
@@ -101,7 +102,9 @@ pub(crate) use observation::{KeyWrite, NodeEvent, NodeView, Observation, RecordC
 pub use property::{Guarantee, Property, UNDETECTED_DISK_LOSS, Violation};
 pub(crate) use property::{Invariant, PendingViolation, node_id_at};
 pub(crate) use scans::AnsweredPage;
-pub(crate) use service_level::{LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, has_documented_timing};
+pub(crate) use service_level::{
+    LARGE_BYTES_MIN, Machine, SentMessage, ServiceEvent, StatusView, has_documented_timing,
+};
 pub(crate) use steps::STRAGGLER_TIMEOUTS;
 pub(crate) use traffic::MessageCounts;
 
@@ -152,6 +155,7 @@ use wal_loss::WalLossOracle;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Oracles {
     pub(crate) exemptions: Exemptions,
+    pub(crate) requests: RequestCounts,
     rollbacks: Rollbacks,
     /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
@@ -273,6 +277,7 @@ impl Oracles {
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
             exemptions: Exemptions::without(&steps.strict),
+            requests: RequestCounts::default(),
             rollbacks: Rollbacks::default(),
             is_over: false,
             findings: steps.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),

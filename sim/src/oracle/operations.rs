@@ -17,6 +17,7 @@ use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusa
 use quorate_node::types::id::NodeId;
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::keyspace::{Need, Regional, Versions};
+use quorate_node::types::time::Duration;
 use quorate_node::types::version::{Summary, Version};
 use quorate_traces::OpKind;
 
@@ -167,7 +168,7 @@ impl Oracles {
         let Some(op) = op else { return };
         let hints = response.hints;
         violations.record(self.ops[op as usize].key as usize, op, self.check_ttl(keys, node, op, response));
-        let OpState { key, must_serve, attempts: calls, future_bound: bound, .. } = self.ops[op as usize];
+        let OpState { key, must_serve, attempts: calls, .. } = self.ops[op as usize];
         if hints > 0 && !keys[key as usize].keyspace.sloppy {
             let message =
                 format!("fallback replicas acknowledged for {hints} replicas in a keyspace with strict quorums");
@@ -186,6 +187,7 @@ impl Oracles {
             violations.record(key as usize, op, fail_check(Property::Available, message));
         }
         if must_serve && calls == 1 {
+            self.requests.with_deadline += 1;
             let is_unknown = response.outcome == Outcome::Unknown;
             let is_timeout =
                 is_unknown || matches!(response.outcome, Outcome::Unavailable(Unavailable::TimedOut { .. }));
@@ -197,7 +199,6 @@ impl Oracles {
                 .excused_by(Exemption::SessionBehind, response.outcome == Outcome::Unavailable(Unavailable::Behind))
                 .excused_by(Exemption::HintQuota, self.available.is_over_hint_quota(op))
                 .excused_by(Exemption::EvictedRetry, is_unknown && self.available.may_be_evicted(op))
-                .excused_by(Exemption::OvertakenWrite, is_unknown && self.available.is_overtaken(key as usize, bound))
                 .excused_by(Exemption::SlowHardware, is_timeout && is_too_slow);
             violations.record(key as usize, op, result);
         }
@@ -265,6 +266,9 @@ impl Oracles {
         // Skip retries: a timestamp that was far in the future for the first attempt may be current by now.
         // Skip sloppy writes too: a fallback replica does not know what the replicas hold.
         if let (1, Some(bound), Versions::Clock, 0) = (calls, *bound, keys[key as usize].versions, hints) {
+            // A version that the coordinator's clock has come close to since may be that of a later write.
+            let elapsed = Duration::from_micros(self.clocks.now(node).saturating_sub(self.ops[op as usize].invoke));
+            let bound = bound.later_by(elapsed).max(self.clocks.future_bound(node));
             let result = MonotonicReadOracle::check_not_hidden(floor, bound, version);
             violations.record(key as usize, op, self.attach_writer(key as usize, floor, result));
         }
@@ -424,7 +428,6 @@ impl Oracles {
             let message = format!("{name} assigned version {version} to request {counter}, which no client made");
             return violations.record(key, None, fail_check(Property::OneEffect, message));
         };
-        self.available.on_version_assigned(key, version.hlc);
         self.steps.records.on_version_assigned(key, version, op);
         if keys[key].versions == Versions::Home {
             violations.record(key, op, self.durable.check_unseen(key, version));

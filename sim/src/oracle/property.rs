@@ -190,7 +190,7 @@ guarantees! {
     /// The rebalancer takes no member over its limit on concurrent moves.
     MoveLimit "move-limit" NoStorm ["RU05"],
     /// The leader starts a move only for a reason that the manual gives, and aborts none whose target may still return.
-    MoveRestraint "move-restraint" NoFlapping ["RS01", "RS02", "RS03", "RS04"],
+    MoveRestraint "move-restraint" NoFlapping ["RS01", "RS02", "RS03", "RS04", "HF21"],
     /// The leader aborts a move whose target stays down beyond the grace period.
     MoveAbort "move-abort" Liveness ["T04"],
     /// Every keyspace has at least one replica, and levels that its replicas can meet.
@@ -273,7 +273,7 @@ guarantees! {
     /// A write does not wait for a second renewal of the timestamp bound.
     TimestampRenewal "timestamp-renewal" Available ["J01"],
     /// A write is not forwarded to a silent replica while another answers.
-    DelegateChoice "delegate-choice" Available ["Z06"],
+    DelegateChoice "delegate-choice" Available ["Z06", "HF08"],
     /// A read does not write back a result that its whole quorum has returned.
     NeedlessWriteBack "needless-write-back" NoStorm ["RS07"],
     /// A client ID that no node has issued is refused.
@@ -284,12 +284,16 @@ guarantees! {
     ContextSuperseded "context-superseded" NothingVanishes [],
 
     // Service under stable conditions
-    /// A request succeeds once the nodes, disks and links that it needs have been stable for a while.
-    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H19", "HC06", "HS01", "FD01", "FD02", "FD03"],
+    /// A request succeeds if the nodes that it needs are healthy, whatever fault the others have.
+    StableService "stable-service" Available ["H07", "H09", "H11", "H12", "H19", "HC06", "HS01", "FD01", "FD02", "FD03", "HF01", "HF03", "HF04", "HF06"],
+    /// A request that fast nodes can serve waits for no slow one, beyond one hedge or resend.
+    FaultLatency "fault-latency" Available ["HF02"],
+    /// A member with a slow disk or link votes, serves as a source and is drained when the cluster needs it.
+    SlowMemberUsed "slow-member-used" Liveness ["HF10", "HF11"],
     /// Once `can-stop` has called a member safe, every key can be written while it is down or its disk has failed or hangs.
     SafeStop "safe-stop" Available ["BD01", "BD02"],
-    /// While members are down, a key that the status calls writable can be written.
-    TrueStatus "true-status" Available ["BD04"],
+    /// The status calls a keyspace writable exactly if it is, and a link slow only if it is.
+    TrueStatus "true-status" Available ["BD04", "HF30", "HF31", "HF32"],
     /// A node whose disk has failed, hangs or is far slower than the others is not ready, and its peers know. No other node says so.
     DiskReadiness "disk-readiness" Available ["BD03", "BD06"],
     /// A level whose replicas have long been unreachable fails at once.
@@ -301,7 +305,7 @@ guarantees! {
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
     HintDeadline "hint-deadline" HintsArrive ["HT01"],
     /// Lost and dead replicas are restored in such a time, and those of a leaving member move.
-    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "HT04", "FD04", "FD05"],
+    RebuildDeadline "rebuild-deadline" Liveness ["H15", "H16", "HC05", "HT02", "HT04", "FD04", "FD05", "HF14"],
     /// Voters return to the best spread over regions, zones and racks, and each dead one with a successor is replaced.
     VoterPlacement "voter-placement" Liveness ["H05", "H06", "SP02", "SP03"],
     /// Replicas return to the best spread over regions, zones and racks.
@@ -354,8 +358,8 @@ guarantees! {
     PeerCatchUp "peer-catch-up" Liveness ["C10", "I09"],
     /// A leader adds only voters that it has heard from, and removes one only if a majority of the rest is up to date.
     VoterChange "voter-change" Liveness ["C22", "C23"],
-    /// The leader replaces a voter only after 30 s of silence, and not if that gives another region the majority.
-    VoterRestraint "voter-restraint" NoFlapping ["RS05", "RS06"],
+    /// The leader replaces a voter only after 30 s of silence, and not if that gives a region, zone or rack the majority.
+    VoterRestraint "voter-restraint" NoFlapping ["RS05", "RS06", "HF20"],
     /// A member with an intact disk is not fenced, unless it is removed.
     JustifiedFencing "justified-fencing" Liveness [],
     /// A connected majority of voters elects a leader within a bounded time.
@@ -389,7 +393,8 @@ impl Invariant {
     /// Returns whether it bounds a cost, a pace or a delay, which an overloaded cluster exceeds without harm to its data.
     pub(crate) fn is_about_performance(self) -> bool {
         use Guarantee::{
-            EarlyRelay, FailFast, HintDeadline, LocalLatency, RebuildDeadline, StableLayout, StableService,
+            EarlyRelay, FailFast, FaultLatency, HintDeadline, LocalLatency, RebuildDeadline, SlowMemberUsed,
+            StableLayout, StableService,
         };
 
         matches!(self.property(), Property::NoStorm | Property::TrafficAtRest | Property::PacedRepair)
@@ -398,6 +403,8 @@ impl Invariant {
                 Self::Guarantee(
                     EarlyRelay
                         | FailFast
+                        | FaultLatency
+                        | SlowMemberUsed
                         | HintDeadline
                         | LocalLatency
                         | RebuildDeadline

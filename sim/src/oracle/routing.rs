@@ -171,7 +171,10 @@ impl Oracles {
                 self.ops[op as usize].attempts += 1;
                 self.answers.on_call_sent(op);
             }
-            Observation::CallArrived { call } => self.answers.on_call_arrived(call),
+            Observation::CallArrived { call } => {
+                self.requests.all += 1;
+                self.answers.on_call_arrived(call);
+            }
             Observation::CallReset { call } => {
                 self.answers.on_call_lost(call);
                 self.load.on_call_finished(call);

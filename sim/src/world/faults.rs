@@ -309,7 +309,7 @@ fn arm_disk_fault(hosts: &mut Hosts, node: usize, fault: super::machine::disk::F
 /// Records that the disk of `node` may have lost data from now on.
 pub(super) fn mark_disk_damaged(cx: &mut Context, hosts: &mut Hosts, node: usize) {
     cx.observe(Observation::DiskDamaged { node, is_wal_intact: false });
-    hosts.all[node].is_disk_damaged = true;
+    hosts.all[node].mark_disk_damaged();
 }
 
 /// Replaces a machine's disk with an empty one, and restarts it.
@@ -322,6 +322,7 @@ pub(super) fn wipe(cx: &mut Context, hosts: &mut Hosts, node: usize, down: u64) 
         cx.schedule_at(cx.now + down, node, Event::Restart { node: node as u32, generation: host.generation });
     }
     host.wipe();
+    host.is_disk_new = true;
     hosts.rollback_detection.iter_mut().for_each(|witnesses| witnesses.on_disk_lost(node));
     cx.observe(Observation::DiskReplaced { node, is_empty: true });
 }
@@ -379,7 +380,7 @@ fn is_commit_marker(sector: &[u8]) -> bool {
 /// Makes a range of keys in a node's tree unreadable.
 fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more: usize) {
     cx.observe(Observation::DiskDamaged { node, is_wal_intact: true });
-    hosts.all[node].is_disk_damaged = true;
+    hosts.all[node].mark_disk_damaged();
 
     let mut keys: Vec<(Row, usize)> = (0..cx.keys.len()).map(|key| (cx.keys[key].row(), key)).collect();
     keys.sort_unstable();

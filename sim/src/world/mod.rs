@@ -203,7 +203,10 @@ impl World {
             self.digest.fold(self.events, event.content());
         }
         if let Some(event) = self.hosts.admit(&mut self.cx, event) {
-            let is_fault = matches!(event, Event::FaultBegins { .. } | Event::FaultEnds { .. } | Event::Resume { .. });
+            let is_fault = matches!(
+                event,
+                Event::FaultBegins { .. } | Event::FaultEnds { .. } | Event::Flap { .. } | Event::Resume { .. }
+            );
             self.dispatch(event);
             let is_start_or_stop = |output: &_| matches!(output, NodeOutput::Reset { .. } | NodeOutput::Started { .. });
             if is_fault || self.cx.outputs.iter().any(is_start_or_stop) {

@@ -63,7 +63,11 @@ impl Hosts {
             cx.observe(Observation::RoundTripMeasured { node, peer: peer.0 as usize - 1, micros: within.as_micros() });
         }
 
-        let is_mismatch_reply = is_epoch_mismatch(&input);
+        // A node with a broken disk cannot store the newer configuration, and must fail the request at once.
+        let host = &self.all[node];
+        let has_broken_disk =
+            || host.running().is_some_and(|it| it.node.write_limits().broken_disks.contains(&host.id));
+        let is_mismatch_reply = is_epoch_mismatch(&input) && !has_broken_disk();
         let (comparison, heartbeat) = (hashes_in_request(&input), heartbeat_sent_at(&input));
         let peer_clock = match &input {
             // Messages from a node that has left are refused, so their clock is not adopted.

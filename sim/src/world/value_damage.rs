@@ -42,7 +42,7 @@ impl Hosts {
         if has_siblings {
             // A logged write that keeps the damaged sibling fails, and a replay then reports the row as lost.
             cx.observe(Observation::DiskDamaged { node, is_wal_intact: true });
-            host.is_disk_damaged = true;
+            host.mark_disk_damaged();
         }
         host.tree_mut().damage_value(row);
         if host.rng.one_in(3) {

@@ -19,8 +19,14 @@ pub struct WriteLimits {
     pub full_disks: Vec<NodeId>,
     /// The members whose disk has failed, hangs, or is much slower than others.
     pub faulty_disks: Vec<NodeId>,
-    /// Whether the node's own disk is slow, but still completes a write within the request timeout.
-    pub is_only_slow: bool,
+    /// The members whose disk has failed, or completes no write within the request timeout.
+    pub broken_disks: Vec<NodeId>,
+    /// The members behind a slow link, which may include the node itself.
+    pub slow_links: Vec<NodeId>,
+    /// Those of them whose round trip takes the whole request timeout.
+    pub useless_links: Vec<NodeId>,
+    /// Whether clients should avoid the node because of its own disk.
+    pub is_disk_avoided: bool,
     /// See [`crate::Node::set_chain_members_min`].
     pub chain_members_min: u8,
 }
@@ -53,8 +59,16 @@ pub struct KeyspaceHealth {
 enum Quorum {
     Majority { is_sloppy: bool },
     Count { replicas: u8, is_sloppy: bool },
-    Regional(Regional),
+    Regional { level: Regional, is_sloppy: bool },
     Chain { members_min: u8 },
+}
+
+/// The replicas of a partition in one region.
+#[derive(Default)]
+pub(super) struct RegionCounts {
+    all: usize,
+    in_sync: usize,
+    serving: usize,
 }
 
 /// The members that one node can reach.
@@ -66,12 +80,28 @@ struct Reachable<'a> {
     has_voter_majority: bool,
 }
 
-/// Rates every keyspace, given the reachable members.
+/// Rates every keyspace, given the reachable members. A slow member serves requests, but is no reserve for a failure.
 pub fn keyspace_health(
     state: &ClusterState,
     is_reachable: impl Fn(NodeId) -> bool,
     limits: &WriteLimits,
 ) -> Vec<KeyspaceHealth> {
+    let mut all = rate_keyspaces(state, &is_reachable, limits);
+    let without_slow = limits.without_slow_members();
+    if without_slow != *limits {
+        for (keyspace, cautious) in all.iter_mut().zip(rate_keyspaces(state, &is_reachable, &without_slow)) {
+            keyspace.availability.failures_tolerated = cautious.availability.failures_tolerated;
+        }
+    }
+    all
+}
+
+fn rate_keyspaces(
+    state: &ClusterState,
+    is_reachable: impl Fn(NodeId) -> bool,
+    limits: &WriteLimits,
+) -> Vec<KeyspaceHealth> {
+    let is_reachable = |member: NodeId| is_reachable(member) && !limits.useless_links.contains(&member);
     let members: BTreeSet<NodeId> = state.members().map(|member| member.id).filter(|id| is_reachable(*id)).collect();
     let mut count_by_region = BTreeMap::new();
     for region in members.iter().filter_map(|member| state.region(*member)) {
@@ -116,11 +146,12 @@ pub fn failures_without(
 
     // Writes that fail on bad disks do not depend on a node that stores none, and it may have to stop to be repaired.
     let without_disks = WriteLimits { chain_members_min: limits.chain_members_min, ..WriteLimits::default() };
-    let is_broken = limits.faulty_disks.contains(&node) && !limits.is_only_slow;
+    let is_broken = limits.broken_disks.contains(&node);
+    let limits = &limits.without_slow_members();
     let for_values = if is_broken || limits.full_disks.contains(&node) { &without_disks } else { limits };
     let for_votes = if is_broken { &without_disks } else { limits };
 
-    let mut failures = Vec::from_iter(keyspace_health(state, remains, for_values).into_iter().filter_map(|keyspace| {
+    let mut failures = Vec::from_iter(rate_keyspaces(state, remains, for_values).into_iter().filter_map(|keyspace| {
         let failures = keyspace.availability.describe_failures(state.partitions().into())?;
         Some(format!("in keyspace \"{}\" {failures}", keyspace.prefix))
     }));
@@ -136,12 +167,29 @@ pub fn failures_without(
 /// Counts the voters that can store an entry. A full disk still can.
 fn working_voters(state: &ClusterState, is_reachable: impl Fn(NodeId) -> bool, limits: &WriteLimits) -> usize {
     let current = state.voters().iter().filter(|voter| state.as_voter(voter.node) == Some(**voter));
-    current.filter(|voter| is_reachable(voter.node) && !limits.faulty_disks.contains(&voter.node)).count()
+    current.filter(|voter| is_reachable(voter.node) && !limits.is_unusable(voter.node)).count()
 }
 
 impl WriteLimits {
+    /// Returns whether no write can be expected of a member in time, for its disk or its link.
+    pub fn is_unusable(&self, member: NodeId) -> bool {
+        self.broken_disks.contains(&member) || self.useless_links.contains(&member)
+    }
+
+    /// Returns whether a member's disk or link is slow, or worse.
+    pub fn is_degraded(&self, member: NodeId) -> bool {
+        self.faulty_disks.contains(&member) || self.slow_links.contains(&member) || self.is_unusable(member)
+    }
+
     fn affects(&self, member: NodeId) -> bool {
-        self.full_disks.contains(&member) || self.faulty_disks.contains(&member)
+        self.full_disks.contains(&member) || self.broken_disks.contains(&member)
+    }
+
+    /// Returns the limits under which slow members count as unusable.
+    fn without_slow_members(&self) -> Self {
+        let mut limits = Self { useless_links: self.slow_links.clone(), ..self.clone() };
+        limits.broken_disks.extend(self.faulty_disks.iter().filter(|member| !self.broken_disks.contains(member)));
+        limits
     }
 }
 
@@ -159,12 +207,39 @@ impl Availability {
     }
 }
 
+impl RegionCounts {
+    pub(super) fn add(&mut self, is_in_sync: bool, is_up: bool) {
+        self.all += 1;
+        self.in_sync += usize::from(is_in_sync);
+        self.serving += usize::from(is_in_sync && is_up);
+    }
+
+    /// Returns the number of fallbacks that a request needs for this region.
+    pub(super) fn shortfall(&self, level: Regional) -> usize {
+        self.needed(level).saturating_sub(self.serving)
+    }
+
+    /// Returns the number of further failures that can make requests fail, or 0 if they fail already.
+    pub(super) fn margin(&self, level: Regional, fallbacks: usize) -> usize {
+        // A fallback stands in only for a replica that is in sync.
+        let fallbacks = if self.in_sync >= self.needed(level) { fallbacks } else { 0 };
+        (self.serving + fallbacks + 1).saturating_sub(self.needed(level))
+    }
+
+    fn needed(&self, level: Regional) -> usize {
+        match level {
+            Regional::LocalOne => 1,
+            Regional::LocalQuorum | Regional::EachQuorum => self.all / 2 + 1,
+        }
+    }
+}
+
 impl Quorum {
     fn of(keyspace: &Keyspace, count: u8) -> Self {
         let is_sloppy = keyspace.sloppy;
         match (keyspace.rules().levels, keyspace.level) {
             (Levels::Majority, _) => Self::Majority { is_sloppy },
-            (Levels::PerRequest, Some(level)) => Self::Regional(level),
+            (Levels::PerRequest, Some(level)) => Self::Regional { level, is_sloppy },
             // While the replica count changes, a partition may have another size than N.
             (Levels::PerRequest, None) if count == keyspace.majority() => Self::Majority { is_sloppy },
             (Levels::PerRequest, None) => Self::Count { replicas: count, is_sloppy },
@@ -227,7 +302,7 @@ impl Reachable<'_> {
         match quorum {
             Quorum::Majority { is_sloppy } => self.count_margin(set, |all| all / 2 + 1, is_sloppy),
             Quorum::Count { replicas, is_sloppy } => self.count_margin(set, |all| all.min(replicas.into()), is_sloppy),
-            Quorum::Regional(level) => self.regional_margin(partition, set, level),
+            Quorum::Regional { level, is_sloppy } => self.regional_margin(partition, set, level, is_sloppy),
             Quorum::Chain { members_min } => self.count_margin(set, |all| all.min(members_min.into()), false),
         }
     }
@@ -259,18 +334,20 @@ impl Reachable<'_> {
         partition: PartitionRef,
         replicas: impl Iterator<Item = ReplicaSlot>,
         level: Regional,
+        is_sloppy: bool,
     ) -> usize {
-        let mut regions: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
+        let mut fallbacks = if is_sloppy { self.members.len() } else { 0 };
         for replica in replicas {
+            let is_up = self.members.contains(&replica.node);
             let is_in_sync = replica.counted || self.state.is_in_sync_for_region(partition, replica.node);
-            let (all, serving) = regions.entry(self.state.region(replica.node).unwrap_or_default()).or_default();
-            *all += 1;
-            *serving += usize::from(is_in_sync && self.members.contains(&replica.node));
+            regions.entry(self.state.region(replica.node).unwrap_or_default()).or_default().add(is_in_sync, is_up);
+            fallbacks = fallbacks.saturating_sub(usize::from(is_up));
         }
-        let margin = |&(all, serving): &(usize, usize)| match level {
-            Regional::LocalOne => serving,
-            Regional::LocalQuorum | Regional::EachQuorum => serving.saturating_sub(all / 2),
-        };
+        let shortfall: usize = regions.values().map(|counts| counts.shortfall(level)).sum();
+        // A request that needs several regions shares the fallbacks among them.
+        let others = |counts: &RegionCounts| if level.is_local() { 0 } else { shortfall - counts.shortfall(level) };
+        let margin = |counts: &RegionCounts| counts.margin(level, fallbacks.saturating_sub(others(counts)));
         // A local level fails only for the clients of a region's own members, so one of them must be left.
         let coordinators = |region: &str| self.count_by_region.get(region).copied().unwrap_or_default();
         let affected = regions.iter().filter(|(region, it)| !level.is_local() || coordinators(region) > margin(it));

@@ -10,6 +10,7 @@ use super::{
     Change, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step,
 };
 use crate::cluster::Metadata;
+use crate::types::config::Member;
 use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
@@ -18,6 +19,17 @@ use alloc::vec::Vec;
 
 /// Maximum number of partitions in one change, so that the change fits in a log record.
 pub(crate) const PARTITIONS_PER_CHANGE_MAX: usize = 256;
+
+/// The members that the Raft leader treats differently from others that are up or down.
+#[derive(Default)]
+pub(crate) struct Impaired {
+    /// Those that have been down for too long. Their replicas are restored on other members.
+    pub(crate) abandoned: Vec<NodeId>,
+    /// Those with a full disk, which receive no replicas.
+    pub(crate) full: Vec<NodeId>,
+    /// Those with a slow disk or link. They serve as sources, and receive only the replicas that no other member can take.
+    pub(crate) slow: Vec<NodeId>,
+}
 
 /// Returns how many replicas must stream all their data before a rebuilt one is in sync. With majority writes, the
 /// sources must intersect every majority. If one replica can acknowledge a write alone, all remaining in-sync replicas
@@ -35,20 +47,18 @@ impl ClusterState {
     /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
     /// cluster. Only members that are up receive replicas.
     pub(crate) fn plan_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        self.next_moves_with_grace(moves_max, is_up, |_| false, &[], &[])
+        self.next_moves_with_grace(moves_max, is_up, |_| false, &Impaired::default())
     }
 
     /// Like [`Self::next_moves`], but keeps the moves to a target that `may_return`, if requests can do without it.
-    /// The replicas of `abandoned` members, which have been down for too long, are restored on other members. Members
-    /// with a `full` disk receive none.
     pub(crate) fn next_moves_with_grace(
         &self,
         moves_max: usize,
         is_up: impl Fn(NodeId) -> bool,
         may_return: impl Fn(NodeId) -> bool,
-        abandoned: &[NodeId],
-        full: &[NodeId],
+        impaired: &Impaired,
     ) -> Option<Change> {
+        let Impaired { abandoned, full, slow } = impaired;
         if moves_max == 0 {
             return None;
         }
@@ -82,6 +92,7 @@ impl ClusterState {
             if is_weakened
                 || self.delays_repair(config, is_stalled, &to_restore)
                 || config.replicas().move_targets().any(is_gone)
+                || self.has_needless_slow_target(config, impaired, &to_restore, &is_up)
                 || config.replicas().move_targets().count() > 1
             {
                 let (group, partition) = (config.group, config.partition);
@@ -99,6 +110,7 @@ impl ClusterState {
             Planner::new(self, group, &is_up)
                 .without(&to_restore)
                 .with_full_disks(full)
+                .with_slow_members(slow)
                 .plan(steps_max, &mut slots, &mut steps);
         }
         if !steps.is_empty() {
@@ -135,6 +147,33 @@ impl ClusterState {
             || is_stalled && replicas.old_replicas().any(|replica| !replica.counted);
         let is_optional = !self.is_chain(group) && replaced.is_some_and(|replica| replica.counted);
         is_optional && has_lost_copy || replicas.old_replicas().any(awaits_restore)
+    }
+
+    /// Returns whether requests wait for the slow target of a move, although the move is optional or another member could
+    /// take the replica. A target that no quorum needs may stay, since the stream itself can be what slows its disk.
+    fn has_needless_slow_target(
+        &self,
+        config: &PartitionConfig,
+        Impaired { full, slow, .. }: &Impaired,
+        to_restore: &[NodeId],
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let (replicas, is_fast) = (config.replicas(), |node| is_up(node) && !slow.contains(&node));
+        let Some(ReplicaSlot { node: target, .. }) = replicas.move_targets().find(|it| slow.contains(&it.node)) else {
+            return false;
+        };
+        let source = replicas.replaced().map(|replica| replica.node);
+        let is_alternative = |member: &Member| {
+            is_fast(member.id)
+                && !full.contains(&member.id)
+                && !self.is_draining(member.id)
+                && replicas.replica_on(member.id).is_none()
+                && self.region(member.id) == self.region(target)
+                && source.is_none_or(|source| self.restore_objection(config.group, replicas, source, member).is_none())
+        };
+
+        let is_optional = source.is_some_and(|source| !self.is_draining(source) && !to_restore.contains(&source));
+        !self.has_quorums_without(config, target, &is_up) && (is_optional || self.members().any(is_alternative))
     }
 
     /// Returns whether the new replica set of a move meets every majority and default level without `target`.
@@ -256,7 +295,6 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::types::config::BootstrapConfig;
-    use crate::types::config::Member;
     use crate::types::id::{ClusterId, EntryId, Incarnation, PartitionId, Term};
     use crate::types::keyspace::Mode;
     use alloc::collections::BTreeMap;

@@ -4,6 +4,7 @@
 //! out, because the number of tolerated failures covers it, and so is one with all members.
 
 use super::ClusterState;
+use super::availability::RegionCounts;
 use crate::types::config::Member;
 use crate::types::id::{NodeId, PartitionRef};
 use crate::types::keyspace::{Consistency, Need, Regional};
@@ -163,30 +164,28 @@ impl<'a> Survivors<'a> {
             return serving >= needed.into() && (serving == in_sync || self.has_voter_majority);
         }
 
+        let fallbacks = if keyspace.sloppy { self.nodes.len() - up().count() } else { 0 };
         match keyspace.need(Consistency::Keyspace, is_read).expect("a keyspace supports its default level") {
             Need::Homes(count) => {
                 let scaling = cluster.scaling_of(at, Consistency::Keyspace, (is_read, !is_read));
-                let fallbacks = if keyspace.sloppy { self.nodes.len() - up().count() } else { 0 };
                 in_sync.min(serving + fallbacks) >= usize::from(scaling.needed(count, replicas.size()))
             }
-            Need::Regional(level) => self.serves_regions(partition, level),
+            Need::Regional(level) => self.serves_regions(partition, level, fallbacks),
         }
     }
 
-    fn serves_regions(&self, partition: PartitionRef, level: Regional) -> bool {
-        let mut regions: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+    fn serves_regions(&self, partition: PartitionRef, level: Regional, fallbacks: usize) -> bool {
+        let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
         for replica in self.cluster.replicas(partition.group, partition.id).old_replicas() {
-            let (all, serving) = regions.entry(self.cluster.region(replica.node).unwrap_or_default()).or_default();
-            *all += 1;
-            *serving += usize::from(self.has(replica.node) && self.cluster.counts_in_region(partition, replica));
+            let counts = regions.entry(self.cluster.region(replica.node).unwrap_or_default()).or_default();
+            counts.add(self.cluster.counts_in_region(partition, replica), self.has(replica.node));
         }
 
         // A local level needs only the region of its coordinator.
         regions.retain(|region, _| !level.is_local() || self.regions.contains(region));
-        let is_enough = |&(all, serving): &(usize, usize)| match level {
-            Regional::LocalOne => serving > 0,
-            Regional::LocalQuorum | Regional::EachQuorum => 2 * serving > all,
-        };
-        !regions.is_empty() && regions.values().all(is_enough)
+        let shortfall: usize = regions.values().map(|counts| counts.shortfall(level)).sum();
+        !regions.is_empty()
+            && regions.values().all(|counts| counts.margin(level, fallbacks) > 0)
+            && (level.is_local() || shortfall <= fallbacks)
     }
 }

@@ -1,4 +1,5 @@
-//! Unattended recovery: restores the replicas of an *abandoned* member, one that has been down for `down_after`.
+//! Unattended recovery: restores the replicas of an *abandoned* member, one that has been down, or has had a broken
+//! disk, for `down_after`.
 //!
 //! A restore is an ordinary move. The member's replica stays in sync in the old set until the move ends, so it counts as
 //! soon as the member returns. Only the sources differ: the target may do without the member, if it has itself seen it
@@ -11,10 +12,16 @@
 //! A write that this member alone has acknowledged, as at `one`, is lost with the move, unless it has a hint for it.
 //!
 //! Chains need no such rule: they exclude a member that is down, and each serving member has every write.
+//!
+//! No restore gives a failure domain a majority of a partition's replicas. The outage of one domain would otherwise make
+//! the cluster depend on another. The restore then waits, unless an operator removes or drains the member.
 
-use super::{ClusterState, ReplicaSlot, Replicas};
-use crate::types::id::{GroupId, NodeId};
+use super::spread::gained_majority;
+use super::{ClusterState, DomainKind, Metadata, ReplicaSlot, Replicas};
+use crate::types::config::Member;
+use crate::types::id::{GroupId, NodeId, PartitionRef};
 use crate::types::keyspace::{Consistency, Keyspace, Need, Regional};
+use alloc::vec::Vec;
 
 impl Replicas<'_> {
     /// Returns the replica that a move replaces, if it replaces exactly one.
@@ -48,12 +55,55 @@ impl ClusterState {
         (is_abandoned(node) && self.can_restore_without(group, replicas, node)).then_some(node)
     }
 
+    /// Returns the domain that would gain a majority of the replicas, if `to` took the place of the abandoned `from`.
+    pub(super) fn restore_objection(
+        &self,
+        group: GroupId,
+        replicas: Replicas<'_>,
+        from: NodeId,
+        to: &Member,
+    ) -> Option<DomainKind> {
+        let from = self.known_member(from).filter(|_| !self.is_draining(from))?;
+        // With a count for each region, a local level needs a majority of that count.
+        let is_regional = !self.layout().groups[usize::from(group.0)].regions.is_empty();
+        let holders = replicas.old_replicas().filter_map(|replica| self.known_member(replica.node));
+        let set: Vec<&Member> = holders.filter(|member| !is_regional || member.region == from.region).collect();
+        gained_majority(set.iter().copied().filter(|member| member.id != from.id), set.len(), from, to)
+    }
+
+    /// Returns a member and the kind of its domain, if a voter that is down stays one because of that domain's majority.
+    pub fn voter_kept_by(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<(&Member, DomainKind)> {
+        self.voters()
+            .iter()
+            .find(|voter| voter.node == down)
+            .and_then(|_| unanimous(self.voter_successors(down, is_up)))
+    }
+
+    /// Like [`Self::voter_kept_by`], for any replica that `down_after` would restore.
+    pub fn replica_kept_by(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<(&Member, DomainKind)> {
+        let is_local = |member: &&Member| self.region(member.id) == self.region(down);
+        let targets: Vec<&Member> =
+            self.members().filter(is_local).filter(|it| is_up(it.id) && !self.is_draining(it.id)).collect();
+        self.each_partition().find_map(|PartitionRef { group, id }| {
+            let replicas = self.replicas(group, id);
+            replicas.replica_on(down)?;
+            let spare = targets.iter().copied().filter(|member| replicas.replica_on(member.id).is_none());
+            unanimous(spare.map(|to| (to, self.restore_objection(group, replicas, down, to))))
+        })
+    }
+
     /// Returns whether most members of a node's region are up. If not, that is more likely a network partition or an
     /// outage of the region, and moving all its data would help nothing.
     pub(super) fn is_region_up(&self, node: NodeId, is_up: impl Fn(NodeId) -> bool) -> bool {
         let region = || self.members().filter(|member| Some(&member.region[..]) == self.region(node));
         2 * region().filter(|member| is_up(member.id)).count() > region().count()
     }
+}
+
+/// Returns the first objection, if there is one to each candidate.
+fn unanimous<'a>(mut all: impl Iterator<Item = (&'a Member, Option<DomainKind>)>) -> Option<(&'a Member, DomainKind)> {
+    let (member, objection) = all.next()?;
+    objection.filter(|_| all.all(|(_, other)| other.is_some())).map(|kind| (member, kind))
 }
 
 /// Returns whether a write at the default level that a replica acknowledges is on another replica too. `local_count` is

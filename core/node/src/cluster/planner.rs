@@ -31,6 +31,8 @@ struct Candidate<'a> {
     is_abandoned: bool,
     /// Whether its disk is full.
     is_full: bool,
+    /// Whether its disk or link is slow.
+    is_slow: bool,
     weight: u64,
     /// Number of the group's replicas that it holds, or will hold once the current moves complete.
     load: u64,
@@ -40,6 +42,11 @@ impl Candidate<'_> {
     /// Returns whether the member can take more replicas.
     fn can_accept(&self) -> bool {
         self.is_up && !self.is_draining && !self.is_full
+    }
+
+    /// Ranks the member as the target of a move that keeps the replicas on `others`. The lowest is best.
+    fn rank_beside<'a>(&self, others: impl Iterator<Item = &'a Member>) -> (bool, Conflicts, u64, NodeId) {
+        (self.is_slow, domain_conflicts(self.member, others), self.next_cost(), self.member.id)
     }
 
     /// Returns what the member's `nth` replica adds to load² / weight, in fixed point.
@@ -86,6 +93,7 @@ impl<'a> Planner<'a> {
             is_draining: cluster.is_draining(member.id),
             is_abandoned: false,
             is_full: false,
+            is_slow: false,
             weight: cluster.weight(member.id).into(),
             load: 0,
         };
@@ -124,6 +132,14 @@ impl<'a> Planner<'a> {
         self
     }
 
+    /// Gives these members only the replicas that must move, and that no other member can take.
+    pub(super) fn with_slow_members(mut self, slow: &[NodeId]) -> Self {
+        for node in slow {
+            self.candidates.entry(*node).and_modify(|it| it.is_slow = true);
+        }
+        self
+    }
+
     /// Appends moves to `steps` until it has `steps_max`, or the group needs no more for now.
     pub(super) fn plan(mut self, steps_max: usize, slots: &mut MoveSlots, steps: &mut Vec<PartitionChange>) {
         self.update_totals();
@@ -146,7 +162,7 @@ impl<'a> Planner<'a> {
             return;
         }
         // Fast path: almost always the group is balanced, and the partitions need no second pass.
-        let Some(least) = self.acceptors().map(Candidate::next_cost).min() else { return };
+        let least = self.fast_acceptors().map(Candidate::next_cost).min().unwrap_or(u64::MAX);
         let best = self.best_spread();
         let is_uneven = self.candidates.values().any(|one| one.load > 0 && one.is_draining || one.last_cost() > least);
         if !is_uneven && !partitions.clone().any(|at| is_crowded(&self.holders(at), best)) {
@@ -174,7 +190,7 @@ impl<'a> Planner<'a> {
 
     fn update_totals(&mut self) {
         let mut racks = BTreeMap::new();
-        for candidate in self.acceptors() {
+        for candidate in self.fast_acceptors() {
             let Member { region, zone, rack, .. } = candidate.member;
             let (cost, _) = racks.entry((rack, zone, region)).or_insert((u64::MAX, candidate.member));
             *cost = candidate.next_cost().min(*cost);
@@ -182,7 +198,7 @@ impl<'a> Planner<'a> {
         let mut racks: Vec<_> = racks.into_values().collect();
         racks.sort_by_key(|(cost, _)| *cost);
         let load = self.candidates.values().map(|candidate| candidate.load).sum();
-        self.totals = Totals { load, weight: self.acceptors().map(|candidate| candidate.weight).sum(), racks };
+        self.totals = Totals { load, weight: self.fast_acceptors().map(|candidate| candidate.weight).sum(), racks };
     }
 
     /// Returns whether the partition's replicas have free slots, and a target with one is still worth searching for.
@@ -225,6 +241,10 @@ impl<'a> Planner<'a> {
         self.candidates.values().filter(|candidate| candidate.can_accept())
     }
 
+    fn fast_acceptors(&self) -> impl Iterator<Item = &Candidate<'a>> {
+        self.acceptors().filter(|candidate| !candidate.is_slow)
+    }
+
     /// Returns whether a partition can start a move. Every in-sync replica must be up, because it is a source. A
     /// rebuild in progress must finish first, unless it is pointless.
     fn can_move(&self, partition: PartitionId) -> bool {
@@ -236,9 +256,9 @@ impl<'a> Planner<'a> {
         self.ignores_rebuilds || replicas.stage() == Stage::Settled && replicas.old_replicas().all(is_ready)
     }
 
-    /// Returns whether a member's rebuild is not waited for: it gives up the replica, or has no space to rejoin a chain.
+    /// Returns whether a member's rebuild is not waited for: it gives up the replica, or cannot rejoin a chain for now.
     fn skips_rebuild(&self, candidate: &Candidate<'_>) -> bool {
-        candidate.is_draining || candidate.is_full && self.cluster.is_chain(self.group)
+        candidate.is_draining || (candidate.is_full || candidate.is_slow) && self.cluster.is_chain(self.group)
     }
 
     /// Returns whether a lost replica can be replaced from its own region, although other replicas are not ready.
@@ -285,8 +305,7 @@ impl<'a> Planner<'a> {
             let is_eligible = |one: &&Candidate<'_>| {
                 replicas.replica_on(one.member.id).is_none() && self.fill(&holders, one.member).is_lt()
             };
-            let rank = |one: &&Candidate<'_>| (domain_conflicts(one.member, members()), one.next_cost(), one.member.id);
-            let target = self.acceptors().filter(is_eligible).min_by_key(rank)?;
+            let target = self.acceptors().filter(is_eligible).min_by_key(|one| one.rank_beside(members()))?;
             return Some(nodes.chain([target.member.id]).collect());
         }
         let is_lost = |one: &Candidate<'_>| self.skips_rebuild(one) && replicas.needs_rebuild(one.member.id);
@@ -331,7 +350,7 @@ impl<'a> Planner<'a> {
                 let keeps_shape = self.shape.regions.is_empty() || one.member.region == source.region;
                 keeps_shape && members().all(|member| member.id != one.member.id)
             };
-            let offers = self.acceptors().filter(is_eligible);
+            let offers = self.fast_acceptors().filter(is_eligible);
             let (fewest, _, target) =
                 offers.map(|one| (conflicts(one.member), one.next_cost(), one.member.id)).min()?;
             (fewest < domain_conflicts(source, members())).then_some((source.id, target))
@@ -352,13 +371,13 @@ impl<'a> Planner<'a> {
         });
         by_priority.sort_unstable_by_key(|one| (Reverse((one.is_draining, one.last_cost())), one.member.id));
         let is_region_pinned = !self.shape.regions.is_empty() || !can_move;
-        let (least, _) = *self.totals.racks.first()?;
+        let least = self.totals.racks.first().map(|(cost, _)| *cost);
         let replacement = |source: &Candidate<'_>| {
             let rest = || holders.iter().map(|holder| holder.member).filter(|member| member.id != source.member.id);
-            let has_surplus = source.load > self.totals.load * source.weight / self.totals.weight;
+            let has_surplus = source.load > self.totals.load * source.weight / self.totals.weight.max(1);
             let improves_balance = |cost: u64, target: &Member| {
                 cost < source.last_cost()
-                    && (cost == least && has_surplus || !only_to_least_loaded)
+                    && (Some(cost) == least && has_surplus || !only_to_least_loaded)
                     && (!is_region_pinned || target.region == source.member.region)
                     && domain_conflicts(target, rest()) <= domain_conflicts(source.member, rest())
             };
@@ -368,10 +387,20 @@ impl<'a> Planner<'a> {
             }
             let is_eligible = |candidate: &&Candidate<'_>| {
                 let is_new = holders.iter().all(|holder| holder.member.id != candidate.member.id);
-                is_new && (!is_region_pinned || candidate.member.region == source.member.region)
+                let objection = || {
+                    self.cluster.restore_objection(
+                        self.group,
+                        self.replicas(partition),
+                        source.member.id,
+                        candidate.member,
+                    )
+                };
+                is_new
+                    && (!is_region_pinned || candidate.member.region == source.member.region)
+                    && (source.is_draining || !candidate.is_slow)
+                    && (!source.is_abandoned || objection().is_none())
             };
-            let rank = |one: &&Candidate<'_>| (domain_conflicts(one.member, rest()), one.next_cost(), one.member.id);
-            let target = self.acceptors().filter(is_eligible).min_by_key(rank)?;
+            let target = self.acceptors().filter(is_eligible).min_by_key(|one| one.rank_beside(rest()))?;
             (source.is_draining || improves_balance(target.next_cost(), target.member))
                 .then_some((source.member.id, target.member.id))
         };

@@ -23,7 +23,7 @@ impl ClusterState {
     }
 
     /// Returns a current or former member.
-    fn known_member(&self, node: NodeId) -> Option<&Member> {
+    pub(super) fn known_member(&self, node: NodeId) -> Option<&Member> {
         match self.rows.members.get(&node) {
             Some(row) => Some(&row.member),
             None => {

@@ -74,8 +74,7 @@ fn target_is_awaited_only_if_requests_can_do_without_it() {
             4,
             |node| node != target && !(is_other_down && node == other),
             |_| true,
-            &[],
-            &[],
+            &super::Impaired::default(),
         );
         let aborts = matches!(change, Some(Change::Partitions(steps)) if steps[0].step == Step::Abort);
         assert_eq!(aborts, !is_awaited, "{mode:?} {quorums:?} {is_other_down}");

@@ -3,6 +3,7 @@
 //! The best set has the fewest pairs of members that share a region, then a zone, then a rack. Domains are nested, so a
 //! greedy choice finds such a set, and any other set can be improved by replacing one member.
 
+use super::DomainKind;
 use crate::types::config::Member;
 
 /// A count for each of region, zone and rack. Lower is better, and the widest domain decides.
@@ -28,6 +29,19 @@ pub(super) fn shared_pairs<'a>(mut set: impl Iterator<Item = &'a Member> + Clone
         pairs.iter_mut().zip(conflicts).for_each(|(sum, count)| *sum += count);
     }
     pairs
+}
+
+/// Returns the widest domain that would gain the majority of a set of `size`, if `to` joined `rest` in place of `from`.
+/// The loss of that domain would then stop the set, even once `from` is back.
+pub(super) fn gained_majority<'a>(
+    rest: impl Iterator<Item = &'a Member>,
+    size: usize,
+    from: &Member,
+    to: &Member,
+) -> Option<DomainKind> {
+    let (company, shared) = (domain_conflicts(to, rest), domain_conflicts(to, [from].into_iter()));
+    let level = (0..3).find(|&level| size > 1 && shared[level] == 0 && company[level] == size / 2)?;
+    Some([DomainKind::Region, DomainKind::Zone, DomainKind::Rack][level])
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 //! The spread limits the number of voters that one failure can take down. The initial set is derived from the bootstrap
 //! configuration. Later sets are committed like any other change and add or remove one voter at a time, so that
 //! majorities of the old and the new set intersect. The leader swaps voters when that spreads them more evenly over the
-//! regions, zones and racks, and replaces a voter that stays silent.
+//! regions, zones and racks, and replaces a voter that stays silent. It waits if every successor would give a domain the
+//! majority.
 //!
 //! A voter is a specific incarnation of a node. A node that rejoins without its disk has forgotten its vote, and must
 //! be added again.
 
-use super::spread::{domain_conflicts, shared_pairs};
-use super::{ChangeError, ClusterRow, ClusterState};
+use super::spread::{domain_conflicts, gained_majority, shared_pairs};
+use super::{ChangeError, ClusterRow, ClusterState, DomainKind};
 use crate::types::config::Member;
 use crate::types::id::{Epoch, NodeId};
 use alloc::vec::Vec;
@@ -92,6 +93,17 @@ impl ClusterState {
     /// Returns the next single-voter step toward a set of at most `voters_max` current members, or `None` if none is
     /// needed. The `leader` is never removed, and only members that are up are added.
     pub fn next_voters(&self, voters_max: usize, leader: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<Vec<Voter>> {
+        self.next_voters_avoiding(voters_max, leader, is_up, |_| false)
+    }
+
+    /// Like [`Self::next_voters`], but a member that `is_slow` is added only to fill a vacancy that no other can.
+    pub(crate) fn next_voters_avoiding(
+        &self,
+        voters_max: usize,
+        leader: NodeId,
+        is_up: impl Fn(NodeId) -> bool,
+        is_slow: impl Fn(NodeId) -> bool,
+    ) -> Option<Vec<Voter>> {
         let voters = self.voters();
         let staying = || self.members().filter(|member| !self.is_leaving(member.id));
         let target_count = voter_count(staying().count(), voters_max);
@@ -110,16 +122,25 @@ impl ClusterState {
         }
 
         // Add before removing, or too few voters might be left in between.
-        let (chosen, mut spare): (Vec<&Member>, Vec<&Member>) =
+        let (chosen, others): (Vec<&Member>, Vec<&Member>) =
             staying().partition(|member| voters.iter().any(|voter| voter.node == member.id));
-        spare.retain(|member| is_up(member.id));
+        let (spare, absent): (Vec<&Member>, Vec<&Member>) = others.into_iter().partition(|member| is_up(member.id));
+        let is_fast = |member: &&Member| !is_slow(member.id);
         // A swap is optional, so the larger set must have a majority even if the new voter never answers.
+        let fast_count = voters.iter().filter(|voter| is_live(voter) && !is_slow(voter.node)).count();
         let may_swap =
-            voters.len() == target_count && voters.len() < Voters::LIMIT && 2 * live_count > voters.len() + 1;
+            voters.len() == target_count && voters.len() < Voters::LIMIT && 2 * fast_count > voters.len() + 1;
         let addition = if chosen.len() < target_count {
-            next_voter(spare.into_iter(), &chosen)
+            // The vacancy may be that of a member that is down.
+            let is_harmless = |to: &&Member| {
+                let keeps_spread =
+                    |from: &&Member| gained_majority(chosen.iter().copied(), target_count, from, to).is_none();
+                absent.is_empty() || absent.iter().any(keeps_spread)
+            };
+            let harmless = || spare.iter().copied().filter(is_harmless);
+            next_voter(harmless().filter(is_fast), &chosen).or_else(|| next_voter(harmless(), &chosen))
         } else if may_swap && !spare.is_empty() {
-            better_voter(spare.iter().copied(), &chosen)
+            better_voter(spare.iter().copied().filter(is_fast), &chosen)
         } else {
             None
         };
@@ -159,23 +180,24 @@ impl ClusterState {
     }
 
     fn without_replaceable_voter(&self, dead: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<Vec<Voter>> {
-        let mut all = self.voters().to_vec();
-        let count = all.len();
-        all.retain(|voter| voter.node != dead);
-        let remaining: Vec<&Member> =
-            self.members().filter(|member| all.iter().any(|voter| voter.node == member.id)).collect();
-        let is_candidate = |member: &&Member| member.id != dead && !self.is_leaving(member.id) && is_up(member.id);
-        let successor = next_voter(self.members().filter(is_candidate), &remaining)?;
-        // The outage of one region must not hand another the majority, whose outage would then stop the log.
-        let share = self.voters_in_region_of(successor.id) + 1;
-        let is_same_region = self.region(successor.id) == self.region(dead);
-        let keeps_spread = is_same_region || 2 * share < count || share <= self.voters_in_region_of(dead);
-        keeps_spread.then_some(all)
+        let others = self.voters().iter().copied().filter(|voter| voter.node != dead);
+        self.voter_successors(dead, is_up).any(|(_, gained)| gained.is_none()).then(|| others.collect())
     }
 
-    /// Returns the number of voters in a member's region.
-    fn voters_in_region_of(&self, node: NodeId) -> usize {
-        self.voters().iter().filter(|voter| self.region(voter.node) == self.region(node)).count()
+    /// Returns the members that could vote in the place of `dead`, each with the domain that would gain the majority.
+    pub(super) fn voter_successors(
+        &self,
+        dead: NodeId,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> impl Iterator<Item = (&Member, Option<DomainKind>)> {
+        let votes = |member: &Member| self.voters().iter().any(|voter| voter.node == member.id);
+        let rest: Vec<&Member> = self.members().filter(|member| member.id != dead && votes(member)).collect();
+        let from = self.members().find(|member| member.id == dead);
+
+        let spare = self.members().filter(move |it| !votes(it) && !self.is_leaving(it.id) && is_up(it.id));
+        spare.map(move |to| {
+            (to, from.and_then(|from| gained_majority(rest.iter().copied(), self.voters().len(), from, to)))
+        })
     }
 
     /// Returns the row that makes one member the only voter, after the others have been lost.
@@ -317,6 +339,33 @@ mod tests {
         assert_eq!(without(&[5]), None, "region c has no other member");
         assert_eq!(without(&[1, 2, 6]), None, "region a is down");
         assert_eq!(without(&[1, 3, 6]), Some(vec![1, 2, 4, 5]), "only region b has a spare member");
+    }
+
+    #[test]
+    fn outage_of_one_rack_or_zone_gives_no_other_the_majority() {
+        for in_domain in [|id, name| Member::new(id, "z", name), |id, name| Member::new(id, name, "r")] {
+            let names = ["a", "b", "c"].into_iter().cycle();
+            let mut state =
+                bootstrapped((1..=9).map(NodeId).zip(names).map(|(id, name)| in_domain(id, name)).collect());
+            let is_up = |node: NodeId| node.0 % 3 != 1;
+            let next = |state: &ClusterState| {
+                state.next_voters(5, NodeId(2), is_up).or_else(|| state.without_dead_voter(|node| !is_up(node), is_up))
+            };
+            while let Some(all) = next(&state) {
+                assert_eq!(apply(&mut state, &Change::Voters(all)), None);
+            }
+            assert_eq!(nodes(state.voters()), [2, 3, 4, 5, 6], "only c can take a second voter");
+        }
+    }
+
+    #[test]
+    fn slow_member_becomes_a_voter_only_if_no_other_can() {
+        let mut state = single_rack(7);
+        let four = state.voters()[..4].to_vec();
+        assert_eq!(apply(&mut state, &Change::Voters(four)), None);
+        let added =
+            |down: u32| state.next_voters_avoiding(5, NodeId(1), |it| it.0 < down, |it| it.0 == 5).unwrap()[4].node;
+        assert_eq!([added(8), added(6)], [NodeId(6), NodeId(5)]);
     }
 
     #[test]

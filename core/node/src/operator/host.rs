@@ -1,4 +1,4 @@
-//! Hosts that run several members. Members share a host if their peer addresses differ only in the port.
+//! Hosts that run several members, and whether they can stop. Members share a host if their peer addresses differ only in the port.
 
 use crate::cluster::ClusterState;
 use crate::cluster::availability::{WriteLimits, failures_without};
@@ -19,10 +19,9 @@ pub fn failures_without_host(
     is_serving: impl Fn(NodeId) -> bool,
     limits: &WriteLimits,
 ) -> Vec<String> {
-    // A member that stores no writes may stop more freely, so the one with the best disk stands for the host. Only a
-    // member itself can tell a failed disk from a slow one, on which writes may still depend.
-    let Some(best) = members.iter().min_by_key(|member| limits.full_disks.contains(member)) else { return Vec::new() };
-    let limits = WriteLimits { is_only_slow: true, ..limits.clone() };
+    // A member that stores no writes may stop more freely, so the one with the best disk stands for the host.
+    let rank = |member: &&NodeId| (limits.broken_disks.contains(member), limits.full_disks.contains(member));
+    let Some(best) = members.iter().min_by_key(rank) else { return Vec::new() };
 
-    failures_without(state, *best, |member| !members.contains(&member) && is_serving(member), &limits)
+    failures_without(state, *best, |member| !members.contains(&member) && is_serving(member), limits)
 }

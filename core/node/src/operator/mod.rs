@@ -15,6 +15,8 @@
 
 mod advisor;
 mod command;
+mod cut_links;
+mod domains;
 mod evidence;
 mod host;
 mod ids;
@@ -27,6 +29,8 @@ mod survey;
 
 pub use advisor::{Advice, advice};
 pub use command::{Command, Timeouts};
+pub use cut_links::failures_across_cut_links;
+pub use domains::{JoinerDomains, joiner_domains};
 pub use evidence::{ServingEvidence, record_message};
 pub use host::{failures_without_host, host_of};
 pub use ids::{first_unused_id, id_to_join_with, id_to_offer};

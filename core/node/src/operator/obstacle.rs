@@ -54,6 +54,12 @@ pub enum Obstacle {
     },
     /// These members can take no data, because their disks are full.
     DiskFull(Vec<String>),
+    /// The disk of this member has failed or hangs, so it can store no change of the cluster.
+    DiskBroken(String),
+    /// This member gets no share of the replicas while its disk or its link is slow.
+    Slow(String),
+    /// Some members reach this one, and others do not.
+    CutLink(String),
 }
 
 impl Obstacle {
@@ -62,7 +68,9 @@ impl Obstacle {
         Self::no_majority(survey)
             .or_else(|| Self::unavailable_member(survey, except))
             .or_else(|| Self::data_loss(survey))
+            .or_else(|| Self::broken_disk(survey))
             .or_else(|| Self::full_disks(survey))
+            .or_else(|| Self::cut_link(survey))
     }
 
     /// Returns what keeps partitions from moving.
@@ -102,11 +110,22 @@ impl Obstacle {
         (!names.is_empty()).then_some(Self::DiskFull(names))
     }
 
+    fn broken_disk(survey: &Survey) -> Option<Self> {
+        let is_broken = |member: &&MemberReport| member.node.as_ref().is_some_and(|node| node.is_disk_broken);
+        survey.members.iter().filter(|it| !it.is_lost).find(is_broken).map(|it| Self::DiskBroken(it.name.clone()))
+    }
+
+    fn cut_link(survey: &Survey) -> Option<Self> {
+        let cut = survey.members.iter().find(|member| member.is_up() && member.is_serving() && member.is_partitioned);
+        cut.map(|member| Self::CutLink(member.name.clone()))
+    }
+
     /// Explains why a member has not done its part.
     pub(super) fn waiting_for(member: &MemberReport) -> Self {
         let name = member.name.clone();
         match (member.link, &member.node) {
             _ if member.needs_replacement() => Self::NeedsReplacement(name),
+            (Link::Up, Some(node)) if node.is_disk_broken => Self::DiskBroken(name),
             (Link::Up, Some(_)) => Self::Unconfirmed(name),
             (Link::Up, None) => Self::NoReport(name),
             (Link::Down | Link::Rejoining, Some(_)) => Self::Unreachable { name, address: member.address.clone() },
@@ -164,6 +183,20 @@ impl fmt::Display for Obstacle {
                  the disk or add a member",
                 names.join(", ")
             ),
+            Self::DiskBroken(name) => write!(
+                f,
+                "the disk of {name} has failed or hangs; repair it and restart {name}, or stop it and run: quorate \
+                 cluster remove {name} --lost"
+            ),
+            Self::Slow(name) => {
+                write!(
+                    f,
+                    "{name} has a slow disk or link, and gets its share once that is repaired; see: quorate cluster status"
+                )
+            }
+            Self::CutLink(name) => {
+                write!(f, "not all members reach {name}, which can hold up its moves; check the network between them")
+            }
         }
     }
 }

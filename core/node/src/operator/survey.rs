@@ -101,6 +101,15 @@ pub struct NodeReport {
     /// Whether its disk has no space for values.
     #[serde(default)]
     pub is_disk_full: bool,
+    /// Whether its disk has failed, or completes no write within the request timeout.
+    #[serde(default)]
+    pub is_disk_broken: bool,
+    /// Whether its disk or its links are so slow that it gets no replica that could stay where it is.
+    #[serde(default)]
+    pub is_slow: bool,
+    /// Whether it would move partitions as the Raft leader. If so, `add` waits for the new member's share.
+    #[serde(default)]
+    pub rebalances: bool,
 }
 
 /// Whether a node serves, and if not, why.
@@ -131,7 +140,7 @@ pub struct Newcomer {
 
 impl Survey {
     /// Returns the index of the most reliable report. Prefers, in order: a node that serves, one that has its data, a
-    /// higher epoch, more available partitions, a newer build and a longer uptime.
+    /// higher epoch, a node without a slow disk or link, more available partitions, a newer build and a longer uptime.
     pub fn best(reports: &[Self]) -> Option<usize> {
         (0..reports.len()).max_by_key(|&at| reports[at].rank())
     }
@@ -299,6 +308,8 @@ impl Survey {
         (
             usefulness,
             self.epoch,
+            // Such a node finds its peers no worse than itself.
+            node.map(|node| !node.is_disk_broken && !node.is_slow),
             Reverse(self.partitions_without_quorum),
             node.map(|node| (node.supported_version, node.uptime)),
         )
@@ -378,6 +389,9 @@ impl NodeReport {
             disk_version,
             serving_peers: Vec::new(),
             is_disk_full: false,
+            is_disk_broken: false,
+            is_slow: false,
+            rebalances: false,
         }
     }
 }

@@ -383,3 +383,34 @@ fn host_cannot_stop_if_its_members_can_only_one_at_a_time() {
     assert!(can_stop(&[NodeId(1)]) && can_stop(&[NodeId(2)]));
     assert!(!can_stop(&[NodeId(1), NodeId(2)]));
 }
+
+#[test]
+fn add_waits_for_the_share_unless_only_an_operator_can_unblock_it() {
+    let state = admit(&cluster(3), 4);
+    let rebalancing = |down: &[u32]| {
+        let mut survey = survey(&state, down);
+        survey.members.iter_mut().flat_map(|member| &mut member.node).for_each(|node| node.rebalances = true);
+        survey
+    };
+    let mut run = Run::new(Command::Add("n4".into()));
+    for _ in 0..3 {
+        assert_eq!(run.progress(&rebalancing(&[])).remaining, Some(12));
+    }
+
+    let mut slow = rebalancing(&[]);
+    node(&mut slow, 3).is_slow = true;
+    assert_eq!(run.progress(&slow).obstacle, Some(Obstacle::Slow("n4".into())));
+    assert_eq!(run.poll(&slow), Outcome::Done);
+    assert_eq!(run.0.share_blocked_by(), Some(&Obstacle::Slow("n4".into())));
+}
+
+#[test]
+fn member_cannot_stop_while_the_link_between_the_others_is_cut() {
+    let state = cluster(3);
+    let objection = |unreached_by_n2: &[u32]| {
+        let reports = [survey(&state, &[]), Survey { seen_by: "n2".into(), ..survey(&state, unreached_by_n2) }];
+        failures_across_cut_links(&state, &[NodeId(1)], &reports, 1)
+    };
+    assert_eq!([objection(&[]), objection(&[1])], [None, None]);
+    assert!(objection(&[3]).unwrap().starts_with("n2 does not reach n3; on n2, in keyspace"));
+}

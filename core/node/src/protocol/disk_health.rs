@@ -1,24 +1,26 @@
 //! Detection of a faulty disk, whose node still answers every probe: one that has failed, hangs, or is much slower than others.
 //!
-//! The host reports a failure. Slowness is measured: a disk is slow once its writes have taken a quarter of the request
-//! timeout at several checks in a row. Its node then tells all members, which answer with their own write times. Only
-//! the comparison makes a disk *faulty*, so a cluster whose disks are all slow keeps its members and its leader.
+//! The host reports a failure. Slowness is measured: a disk is slow once its writes have taken `slow_write` at several
+//! checks in a row. Its node then tells all members, which answer with their own write times. Only the comparison makes
+//! a disk *faulty*, so a cluster whose disks are all slow keeps its members and its leader. A faulty disk is still used
+//! where no other will do, unless it is *broken*: it has failed, or a write takes the whole request timeout.
 //!
-//! | reader | effect |
-//! |---|---|
-//! | Raft | the node gives up the leadership, and is chosen neither as a voter nor as the target of a move |
-//! | chains | the other members exclude it, and it blames none of them |
-//! | coordinator | it forwards its writes, and none is forwarded to it |
-//! | host | it is not ready, and the status and `can-stop` do not count on it |
+//! | reader | faulty | broken |
+//! |---|---|---|
+//! | Raft | gives up the leadership; the last choice as a voter or as the target of a move | counts as down |
+//! | chains | excluded by a chain that can spare it; blames no other member | excluded |
+//! | coordinator | forwards its writes, and none is forwarded to it | fails what needs a newer configuration |
+//! | host | not ready; `can-stop` does not count on it | stores no write, as far as the status is concerned |
 //!
 //! Limits: the reports need cluster version 3. An idle node writes nothing, so it notices a hung disk only with its next write.
 
-use crate::cluster::ClusterVersion;
+use crate::cluster::{ClusterVersion, Metadata};
 use crate::io::message::{Body, DiskHealth, DiskMessage};
-use crate::state::context::Context;
+use crate::state::context::{Context, NodeState};
 use crate::state::faulty_disks::check_interval;
 use crate::types::coverage::sometimes;
 use crate::types::id::NodeId;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// The checks in a row after which a disk is slow, or normal again. One stall, or a pause of the process, gives fewer.
@@ -29,14 +31,15 @@ const MEASUREMENT_INTERVALS: u64 = 2;
 
 pub(crate) fn on_failed(cx: &mut Context<'_>, is_serving: bool) {
     cx.shared.faulty_disks.local = Some(DiskHealth::Failed);
-    cx.shared.faulty_disks.compare(cx.shared.me);
+    compare(cx);
+    cx.shared.is_disk_avoided = true;
     send_reports(cx, is_serving);
     cx.schedule_disk_check();
 }
 
 pub(crate) fn on_report(cx: &mut Context<'_>, peer: NodeId, health: DiskHealth) {
     cx.shared.faulty_disks.reports.insert(peer, (health, cx.instant()));
-    cx.shared.faulty_disks.compare(cx.shared.me);
+    compare(cx);
     cx.schedule_disk_check();
 }
 
@@ -46,7 +49,8 @@ pub(crate) fn on_timeout(cx: &mut Context<'_>, is_serving: bool) -> bool {
     let lifetime = check_interval(&cx.shared.config).times(REPORT_INTERVALS);
     cx.shared.faulty_disks.reports.retain(|_, (_, at)| now < *at + lifetime);
     measure(cx);
-    cx.shared.faulty_disks.compare(cx.shared.me);
+    compare(cx);
+    cx.shared.is_disk_avoided = cx.shared.has_faulty_disk() && (cx.shared.has_broken_disk() || is_outvoted(cx.shared));
     send_reports(cx, is_serving);
 
     let disks = &mut cx.shared.faulty_disks;
@@ -63,11 +67,27 @@ pub(crate) fn on_timeout(cx: &mut Context<'_>, is_serving: bool) -> bool {
     is_measuring && is_idle && !has_failed
 }
 
+fn compare(cx: &mut Context<'_>) {
+    let NodeState { faulty_disks, broken_disks, me, config, .. } = &mut *cx.shared;
+    faulty_disks.compare(*me);
+    broken_disks.replace(faulty_disks.broken(*me, config.request_timeout), cx.now.monotonic);
+}
+
+/// Returns whether most members with data have a much better disk. A load balancer may not know the others yet.
+fn is_outvoted(shared: &NodeState) -> bool {
+    let NodeState { faulty_disks, cluster, .. } = shared;
+    let replicas = cluster.each_partition().flat_map(|it| cluster.replicas(it.group, it.id).old_replicas());
+    let holders: BTreeSet<NodeId> = replicas.map(|replica| replica.node).collect();
+
+    let peers = || faulty_disks.reports.keys().filter(|peer| holders.contains(peer));
+    2 * peers().filter(|peer| faulty_disks.is_better_than_local(**peer)).count() > peers().count() + 1
+}
+
 fn measure(cx: &mut Context<'_>) {
-    let now = cx.instant();
-    let limit = check_interval(&cx.shared.config);
+    let (now, interval) = (cx.instant(), check_interval(&cx.shared.config));
+    let limit = cx.shared.slow_write.map_or(interval, |limit| limit.min(interval));
     let time = cx.shared.write_times.estimate(now);
-    let is_recent = cx.shared.write_times.has_completed_within(limit.times(MEASUREMENT_INTERVALS), now);
+    let is_recent = cx.shared.write_times.has_completed_within(interval.times(MEASUREMENT_INTERVALS), now);
     let disks = &mut cx.shared.faulty_disks;
     let was_slow = match disks.local {
         Some(DiskHealth::Failed) => return,

@@ -7,7 +7,7 @@
 //! A node that restarts or is admitted in such a region needs only its majority. A region that boots with a common wrong clock
 //! is therefore not detected until it reaches the others.
 //!
-//! Without trust, new writes to `lww` keyspaces get no timestamp: one that is an hour ahead would hide all later writes
+//! Without trust, new writes to `lww` keyspaces are forwarded to a replica: a timestamp that is an hour ahead would hide all later writes
 //! for an hour, and one that is an hour behind would never become visible. Registers do not use the wall clock and are
 //! still served.
 //!
@@ -226,6 +226,13 @@ impl ClockSkew {
         }
         self.recount(now, cluster, config);
         Some(self.readings.get(&peer)?.midpoint() - offset(now.wall, now.monotonic))
+    }
+
+    /// Returns whether a peer's wall clock agrees with a majority of the members, and the local one does not agree with it.
+    pub(crate) fn is_better_than_local(&self, peer: NodeId, now: Now, cluster: &ClusterState, config: &Config) -> bool {
+        let (Some(reading), tolerance) = (self.readings.get(&peer), tolerance(config)) else { return false };
+        let agreeing = self.readings.values().filter(|other| other.agrees(reading.midpoint(), tolerance));
+        !reading.agrees(offset(now.wall, now.monotonic), tolerance) && 2 * agreeing.count() > cluster.members_len()
     }
 
     /// Returns how far the local wall clock is ahead of the peers' median.

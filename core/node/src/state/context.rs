@@ -108,6 +108,12 @@ pub(crate) struct NodeState {
     pub(crate) last_request_at: Option<Instant>,
     /// See [`crate::Node::set_chain_clients_max`].
     pub(crate) chain_clients_max: ClientsMax,
+    /// See [`crate::Node::set_slow_write`].
+    pub(crate) slow_write: Option<Duration>,
+    /// The members whose disk is broken, this node included; see [`FaultyDisks::broken`].
+    pub(crate) broken_disks: Outages,
+    /// Whether the local disk is faulty, and clients are better served by other members.
+    pub(crate) is_disk_avoided: bool,
 }
 
 impl NodeState {
@@ -118,6 +124,10 @@ impl NodeState {
 
     pub(crate) fn has_faulty_disk(&self) -> bool {
         self.faulty_disks.contains(self.me)
+    }
+
+    pub(crate) fn has_broken_disk(&self) -> bool {
+        self.broken_disks.contains(self.me)
     }
 
     /// Returns the nodes that must hear of a bad disk. A member may count on a serving node that has not accepted it,
@@ -190,12 +200,11 @@ impl Context<'_> {
         self.shared.last_request_at.is_some_and(|at| self.instant() < at + IDLE_AFTER)
     }
 
-    /// Returns the members that this node has seen down for `down_after`.
+    /// Returns the members that this node has seen down, or with a broken disk, for `down_after`.
     pub(crate) fn abandoned_members(&self) -> impl Iterator<Item = NodeId> {
-        self.shared
-            .outages
-            .abandoned(self.shared.down_after, self.instant())
-            .filter(|node| self.shared.cluster.is_member(*node))
+        let NodeState { outages, broken_disks, down_after, cluster, me, .. } = &*self.shared;
+        let all = [outages, broken_disks].into_iter().flat_map(|it| it.abandoned(*down_after, self.instant()));
+        all.filter(move |node| node != me && cluster.is_member(*node))
     }
 
     /// Returns the monotonic clock reading.

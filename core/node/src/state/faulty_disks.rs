@@ -23,7 +23,7 @@ pub(crate) struct FaultyDisks {
     faulty: BTreeSet<NodeId>,
 }
 
-/// Returns the interval between checks of the disk. It is also the time from which a write is slow.
+/// Returns the interval between checks of the disk.
 pub(crate) fn check_interval(config: &Config) -> Duration {
     Duration::from_micros(config.request_timeout.as_micros().div_ceil(4))
 }
@@ -45,9 +45,17 @@ impl FaultyDisks {
         self.local == Some(DiskHealth::Failed)
     }
 
-    /// Returns whether the local disk is slow, but completes a write within `timeout`.
-    pub(crate) fn is_local_only_slow(&self, timeout: Duration) -> bool {
-        matches!(self.local, Some(DiskHealth::Slow(time)) if time < timeout)
+    /// Returns the members whose disk is *broken*: it has failed, or completes no write within `timeout`. Unlike a
+    /// faulty disk, that needs no comparison.
+    pub(crate) fn broken(&self, me: NodeId, timeout: Duration) -> impl Iterator<Item = NodeId> {
+        let reports = self.reports.iter().map(|(peer, (health, _))| (*peer, *health));
+        let all = reports.chain(self.local.map(|health| (me, health)));
+        all.filter(move |(_, health)| health.is_broken(timeout)).map(|(member, _)| member)
+    }
+
+    /// Returns the write time of a peer that has reported a slow disk, and otherwise zero.
+    pub(crate) fn slow_write_time(&self, peer: NodeId) -> Duration {
+        if let Some(DiskHealth::Slow(time)) = self.report_of(peer) { time } else { Duration::ZERO }
     }
 
     /// Forgets what an earlier process of a peer has reported.
@@ -75,6 +83,16 @@ impl FaultyDisks {
         let better = peers().filter(|peer| self.is_better_than_local(*peer)).count();
         let is_local_faulty = self.has_local_failed() || better > 0 && 2 * better >= self.reports.len();
         self.faulty = peers().filter(is_faulty).chain(is_local_faulty.then_some(me)).collect();
+    }
+}
+
+impl DiskHealth {
+    fn is_broken(self, timeout: Duration) -> bool {
+        match self {
+            Self::Normal(_) => false,
+            Self::Slow(time) => time >= timeout,
+            Self::Failed => true,
+        }
     }
 }
 

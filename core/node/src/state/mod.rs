@@ -18,6 +18,7 @@ pub(crate) mod read_lease;
 pub(crate) mod rebuilds;
 pub(crate) mod restart;
 pub(crate) mod round_trips;
+mod slow_links;
 pub(crate) mod stragglers;
 pub(crate) mod timestamps;
 pub(crate) mod window;

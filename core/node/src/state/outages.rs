@@ -1,6 +1,6 @@
-//! How long each member has been down, by this node's failure detector and clock.
+//! How long each member has been down, or has had a broken disk, by this node's clock.
 //!
-//! State: the time at which each member was declared down. It is volatile, so a restart begins every wait again.
+//! State: the time at which each outage began. It is volatile, so a restart begins every wait again.
 
 use crate::types::id::NodeId;
 use crate::types::time::{Duration, Instant};
@@ -19,6 +19,19 @@ impl Outages {
 
     pub(crate) fn on_alive(&mut self, member: NodeId) {
         self.down_since.remove(&member);
+    }
+
+    /// Begins an outage for each of `members` that has none, and ends all others.
+    pub(crate) fn replace(&mut self, members: impl Iterator<Item = NodeId>, now: Instant) {
+        self.down_since = members.map(|it| (it, self.down_since.get(&it).copied().unwrap_or(now))).collect();
+    }
+
+    pub(crate) fn contains(&self, member: NodeId) -> bool {
+        self.down_since.contains_key(&member)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.down_since.keys().copied()
     }
 
     /// Returns the members that have been down for `down_after`, or none if that is zero.

@@ -57,6 +57,15 @@ impl RoundTrips {
         self.samples.get(&peer).map_or(Duration::ZERO, median)
     }
 
+    pub(crate) fn longest_sample(&self, peer: NodeId) -> Duration {
+        self.samples.get(&peer).into_iter().flatten().copied().max().unwrap_or_default()
+    }
+
+    /// Returns the peers whose round trip has been measured.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.samples.keys().copied()
+    }
+
     /// Returns how long to wait for a peer's reply: two round trips, and at least the configured `minimum`.
     pub(crate) fn timeout(&self, peer: NodeId, minimum: Duration) -> Duration {
         let round_trip = self.to(peer);

@@ -243,6 +243,9 @@ pub fn server_defaults(has_regions: bool) -> Config {
     }
 }
 
+/// The server's default for [`crate::Node::set_slow_write`].
+pub const SLOW_WRITE_DEFAULT: Duration = Duration::from_millis(100);
+
 /// A member as listed in the bootstrap configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -155,7 +155,7 @@ impl Replay {
             return Err(Failure::usage("--set and --faults apply only to a seed: a file already contains its plan"));
         }
         if let Some(exemption) = self.selection.strict.first().filter(|_| self.subject.file().is_some()) {
-            let line = json!({ "strict": exemption.name() });
+            let line = json!({ "strict": exemption });
             return Err(Failure::usage(format!("--strict applies only to a seed; add the line {line} to a trace")));
         }
         self.selection.warn_if_unused(&[&self.subject], console);

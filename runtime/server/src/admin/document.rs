@@ -158,6 +158,12 @@ pub struct NodeDetails {
     pub is_refused: bool,
     #[serde(rename = "bootstrapping")]
     pub is_bootstrapping: bool,
+    /// Whether its disk has failed, or completes no write within the request timeout.
+    #[serde(rename = "disk_broken")]
+    pub is_disk_broken: bool,
+    /// Whether its disk is much slower than others, or all its links are slow.
+    #[serde(rename = "slow")]
+    pub is_slow: bool,
     /// The settings that should be equal on all members.
     pub settings: BTreeMap<String, String>,
     pub keys: u64,
@@ -241,6 +247,8 @@ pub struct NewcomerStatus {
     pub peer: String,
     pub client: String,
     pub admin: String,
+    /// What is unusual about the failure domains that it would get.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ pub(super) fn critical(cluster: &ClusterView, members: &[MemberStatus], limits: 
         keyspaces: domain.keyspaces.iter().map(|prefix| prefix.escape_ascii().to_string()).collect(),
         loses_voter_majority: domain.loses_voter_majority,
     };
-    let is_serving = |node| up.contains(&node) && !limits.faulty_disks.contains(&node);
+    let is_serving = |node| up.contains(&node) && !limits.is_degraded(node);
     critical_domains(cluster.state(), is_serving, &hosts, limits.chain_members_min).into_iter().map(status).collect()
 }
 

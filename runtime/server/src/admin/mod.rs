@@ -176,14 +176,15 @@ impl Status {
     }
 
     /// Returns the name and result of each readiness check, in the order in which they pass during startup.
-    fn checks(&self) -> [(&'static str, bool); 7] {
-        let state = self.metrics.node_state();
+    fn checks(&self) -> [(&'static str, bool); 8] {
+        let (state, impairments) = (self.metrics.node_state(), self.metrics.impairments());
         [
             ("storage-open", self.storage_open.load(Ordering::Relaxed)),
             ("wal-replayed", self.log_replayed.load(Ordering::Relaxed)),
             ("ring-epoch-known", self.metrics.epoch.get() > 0),
             ("joined", state == NodeState::Draining || self.metrics.is_ready_for_clients()),
-            ("disk-working", !self.metrics.bad_disks().is_local_faulty),
+            ("disk-working", !impairments.limits.is_disk_avoided),
+            ("links-fast", !impairments.are_own_links_slow),
             ("event-loop-running", self.is_alive(Instant::now())),
             ("not-draining", !self.draining.load(Ordering::Relaxed) && !self.cluster().has_handed_over()),
         ]

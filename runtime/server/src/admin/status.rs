@@ -20,8 +20,10 @@ use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
 use quorate_node::cluster::{ClusterRow, ClusterVersion, Metadata};
+use quorate_node::operator::first_unused_id;
 use quorate_node::types::keyspace::Keyspace;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// The window over which load is reported, in seconds.
@@ -55,7 +57,7 @@ fn document(status: &Status) -> StatusDocument {
         for keyspace in &mut keyspaces {
             keyspace.availability = rated.iter().find(|it| it.prefix == keyspace.prefix).map(|it| it.availability);
         }
-        critical_domains = domains::critical(&cluster, &members, &status.metrics.bad_disks().limits);
+        critical_domains = domains::critical(&cluster, &members, &status.metrics.impairments().limits);
         summary.extend(domains::summary_clause(&critical_domains).filter(|_| verdict != Verdict::Fail));
     }
     StatusDocument {
@@ -80,7 +82,7 @@ fn document(status: &Status) -> StatusDocument {
         cluster_version: Some(state.version()),
         is_rebalancing_paused: state.is_rebalancing_paused(),
         members,
-        newcomers: health.newcomers.iter().map(newcomer).collect(),
+        newcomers: newcomers(&cluster, &health),
         log: log_tail().lines().iter().map(log_line).collect(),
     }
 }
@@ -99,8 +101,13 @@ fn keyspace(Keyspace { prefix, mode, n, r, w, sloppy, regions, level }: &Keyspac
     }
 }
 
-fn newcomer(JoinRequest { name, peer, client, admin, .. }: &JoinRequest) -> NewcomerStatus {
-    NewcomerStatus { name: name.clone(), peer: peer.clone(), client: client.clone(), admin: admin.clone() }
+fn newcomers(cluster: &ClusterView, health: &Health) -> Vec<NewcomerStatus> {
+    let status = |request: &JoinRequest| {
+        let JoinRequest { name, peer, client, admin, .. } = request.clone();
+        let warnings = cluster.domains_of_joiner(first_unused_id(cluster.state()), request).warnings;
+        NewcomerStatus { name, peer, client, admin, warnings }
+    };
+    health.newcomers.iter().map(status).collect()
 }
 
 /// `/v1/members`: the members in the format of `quorate cluster members`, without the per-node details.
@@ -114,7 +121,7 @@ pub(super) fn membership(status: &Status) -> Value {
         "seen_by": cluster.own_name(),
         "leader": status.metrics.copies().leader,
         "members": members,
-        "newcomers": health.newcomers.iter().map(newcomer).collect::<Vec<_>>(),
+        "newcomers": newcomers(&cluster, &health),
     })
 }
 
@@ -149,6 +156,16 @@ pub(super) fn metadata(status: &Status) -> Value {
 fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<MemberStatus> {
     let now = Instant::now();
     let (replicas, rebuilding) = (cluster.replicas(), cluster.rebuilding_counts());
+    let limits = status.metrics.impairments().limits;
+    let down = health.members.iter().filter(|other| other.way.state != PeerState::Up).map(|other| &other.name);
+    let down: BTreeSet<&String> = down.collect();
+    let is_up =
+        |id| !limits.broken_disks.contains(&id) && cluster.member(id).is_some_and(|it| !down.contains(&it.name));
+    let settings = status.metrics.shared_settings.get();
+    let restores = settings.and_then(|all| all.get("cluster.down_after")).is_some_and(|time| time != "0s");
+    let majority_note =
+        |id| (!is_up(id) && !cluster.is_leaving(id)).then(|| cluster.majority_note(id, is_up, restores))?;
+
     let entries = cluster.members().iter().enumerate().map(|(at, member)| {
         let partitions = replicas.iter().filter(|replicas| replicas.contains(&member.name.as_str())).count();
         let (state, elapsed, link, node) = if at == cluster.me() {
@@ -175,7 +192,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Membe
             is_leaving: cluster.is_leaving(member.id),
             is_lost: cluster.is_lost(member.id),
             rebuilding: Some(rebuilding.get(&member.id).map_or(0, |&count| count as u64)),
-            note: cluster.unused_region_note(member.id),
+            note: majority_note(member.id).or_else(|| cluster.unused_region_note(member.id)),
             state: state.label().to_owned(),
             for_us: elapsed.map(micros),
             link,
@@ -191,8 +208,9 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
     process_stats::update_process_metrics(metrics);
     let mut problems: Vec<String> =
         health.disk.iter().map(|alarm| format!("{}: {alarm}", alarm.kind.label())).collect();
-    problems
-        .extend(health.clock.iter().map(|reason| format!("clock: {reason}; new writes in lww keyspaces are rejected")));
+    problems.extend(
+        health.clock.iter().map(|reason| format!("clock: {reason}; its writes that need a timestamp are forwarded")),
+    );
     problems.extend(metrics.not_serving().map(|condition| condition.to_string()));
     problems.extend(metrics.unconfirmed_restart().map(|restart| format!("it {restart}")));
     let (peer_problems, mut notes) = metrics.peer_auth();
@@ -209,6 +227,8 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
     }
     let seconds = metrics.load.seconds();
     let space = metrics.space();
+    let (limits, cluster) = (metrics.impairments().limits, status.cluster());
+    let me = cluster.members()[cluster.me()].id;
     let ReplicationStatus { kept_for, equal, leader } = metrics.copies();
     NodeDetails {
         state: metrics.node_state().label().to_owned(),
@@ -223,6 +243,8 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
         notes,
         is_refused: health.is_refused,
         is_bootstrapping: !health.awaited.is_empty(),
+        is_disk_broken: limits.broken_disks.contains(&me),
+        is_slow: limits.is_degraded(me),
         settings,
         keys: unsigned(metrics.keys.get()),
         data_bytes: unsigned(metrics.tree_bytes.get() + metrics.wal_kept_bytes.get()),

@@ -2,7 +2,7 @@
 //! `/stopz/{host}` asks the same about all members of a host.
 //!
 //! The answer is this node's view at one moment, and reserves nothing: two nodes that are asked at once may both be
-//! safe to stop, but not together.
+//! safe to stop, but not together. Nor does it see a cut link between two others; `cluster can-stop` asks them too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -101,11 +101,12 @@ fn check_without(
         }
     }
 
-    let disks = metrics.bad_disks();
-    causes.extend(disks.full.iter().map(|name| format!("{name} has a full disk")));
-    causes.extend(disks.faulty.iter().map(|name| format!("{name} has a failed, hung or slow disk")));
+    let impaired = metrics.impairments();
+    causes.extend(impaired.full_disks.iter().map(|name| format!("{name} has a full disk")));
+    causes.extend(impaired.faulty_disks.iter().map(|name| format!("{name} has a failed, hung or slow disk")));
+    causes.extend(impaired.slow_links.iter().map(|name| format!("{name} has a slow link")));
 
-    let failures = failures(&serving, &disks.limits);
+    let failures = failures(&serving, &impaired.limits);
     if failures.is_empty() {
         return Ok(format!("without {name}, every keyspace and the Raft voters keep their quorums"));
     }

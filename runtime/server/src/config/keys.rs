@@ -5,7 +5,7 @@
 
 use super::value::{Allowed, NonEmptyString, OffOr, Setting, Share, Size, Span};
 use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
-use quorate_node::types::config::{Config as NodeConfig, server_defaults};
+use quorate_node::types::config::{Config as NodeConfig, SLOW_WRITE_DEFAULT, server_defaults};
 use std::collections::BTreeMap;
 
 /// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.
@@ -213,8 +213,9 @@ sections! {
         /// incarnation has been unreachable for this long. Set the same value on all members. 0s disables this, so that
         /// an operator must run `quorate cluster replace`. At most 30 days.
         replace_after: Span = Span::millis(0), Span::millis(0)..=Span::millis(30 * 24 * 3_600_000);
-        /// The replicas of a member that has been down for this long move to other members. Set the same value on all
-        /// members: the Raft leader and the target of a move each wait for it. 0s disables this; otherwise 5 s to 30 days.
+        /// The replicas of a member that has been down, or has had a failed or hung disk, for this long move to other
+        /// members. Set the same value on all members: the Raft leader and the target of a move each wait for it. 0s
+        /// disables this; otherwise 5 s to 30 days.
         down_after: Span = Span::millis(0), OffOr(Span::millis(5_000)..=Span::millis(30 * 24 * 3_600_000));
         /// Fewest members with which a chain acknowledges a write, unless it has fewer replicas; 1 to 15. With 1, the loss
         /// of one disk can lose acknowledged writes. Set the same value on all members.
@@ -248,6 +249,9 @@ sections! {
         lease: Span = Span(server_defaults(false).lease), Span::millis(0)..=Span::millis(60_000);
         /// Failure detector interval: how often this node probes another member. 0s disables probing; at most 60s.
         probe: Span = Span::millis(1_000), Span::millis(0)..=Span::millis(60_000);
+        /// A disk is slow once its writes keep taking this long. If another is four times faster, the member leaves its
+        /// chains and is not ready. 1 ms to 60 s; at most a quarter of timeouts.request counts.
+        slow_write: Span = Span(SLOW_WRITE_DEFAULT), TIMEOUT_RANGE;
         /// How long a client connection may be idle; 0s means no limit.
         idle_client: Span = Span::millis(0);
         /// How long a node waits for in-flight requests when it shuts down; 1 ms to 60 s.

@@ -206,11 +206,12 @@ impl Host {
         self.driver.borrow_mut().replace_after = after;
     }
 
-    /// Sets `cluster.down_after` and `cluster.chain_members_min`. A node recording that has already begun would no longer
-    /// replay.
-    pub(crate) fn configure_outages(&self, down_after: Duration, chain_members_min: u8) {
+    /// Sets `cluster.down_after`, `cluster.chain_members_min` and `timeouts.slow_write`. A node recording that has
+    /// already begun would no longer replay.
+    pub(crate) fn configure_outages(&self, down_after: Duration, chain_members_min: u8, slow_write: Duration) {
         let node = &mut self.driver.borrow_mut().node;
         node.set_down_after(down_after);
+        node.set_slow_write(slow_write);
         node.set_chain_members_min(chain_members_min);
     }
 

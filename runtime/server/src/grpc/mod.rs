@@ -101,7 +101,7 @@ async fn report_health(reporter: &HealthReporter, service: &Service) {
         let is_alive = watch.is_alive(service.loop_progress.iterations(), std::time::Instant::now());
         let is_ready = is_alive
             && service.metrics.is_ready_for_clients()
-            && !service.metrics.bad_disks().is_local_faulty
+            && !service.metrics.impairments().is_avoided()
             && !service.slots.is_draining();
         if reported.replace(is_ready) != Some(is_ready) {
             let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };

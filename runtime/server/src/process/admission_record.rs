@@ -9,10 +9,13 @@ use crate::join_request::JoinRequest;
 pub(super) fn differences(configured: &JoinRequest, admitted: &MemberRow) -> Vec<String> {
     let mut notes = Vec::new();
     let (known, now) = (&admitted.member, configured.member(admitted.member.id));
-    for (kind, known, now) in
-        [("region", &known.region, &now.region), ("zone", &known.zone, &now.zone), ("rack", &known.rack, &now.rack)]
-    {
-        if known != now {
+    for (kind, named, known, now) in [
+        ("region", &configured.region, &known.region, &now.region),
+        ("zone", &configured.zone, &known.zone, &now.zone),
+        ("rack", &configured.rack, &known.rack, &now.rack),
+    ] {
+        // A node that names none has taken it from the cluster.
+        if known != now && !named.is_empty() {
             notes.push(format!(
                 "this node was admitted with the {kind} {known:?}, so the configured {now:?} has no effect. To \
                  change it, remove the node and add it again with an empty data directory"

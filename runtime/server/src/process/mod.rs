@@ -389,7 +389,8 @@ fn create_host(
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
     host.configure_maintenance(settings.sections.gc().delay.0, settings.sections.limits.rebuild_rate.0);
-    host.configure_outages(settings.sections.cluster.down_after.0, settings.sections.cluster.chain_members_min);
+    let (outages, timeouts) = (&settings.sections.cluster, &settings.sections.timeouts);
+    host.configure_outages(outages.down_after.0, outages.chain_members_min, timeouts.slow_write.0);
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     if is_durable {

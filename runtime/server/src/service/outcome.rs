@@ -201,7 +201,7 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
             ServiceError::new(
                 ErrorKind::Indeterminate,
                 "QUORUM",
-                format!("have {have} need {need} (indeterminate){clock}{}", metrics.bad_disks().note()),
+                format!("have {have} need {need} (indeterminate){clock}{}", metrics.impairments().note()),
             )
         }
     })
@@ -238,9 +238,9 @@ fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> Serv
         Unavailable::Behind => {
             ("TRYAGAIN", "behind: no reachable replica has the version that this client has already seen".to_owned())
         }
-        Unavailable::TooManyRefusals { have, need } if !metrics.bad_disks().note().is_empty() => (
+        Unavailable::TooManyRefusals { have, need } if !metrics.impairments().note().is_empty() => (
             "QUORUM",
-            format!("have {have} need {need} (the others refused{write_note}){}", metrics.bad_disks().note()),
+            format!("have {have} need {need} (the others refused{write_note}){}", metrics.impairments().note()),
         ),
         // The node also gives this cause for a key whose prefix is being checked for a new keyspace.
         Unavailable::TooManyRefusals { have: 0, need: 1 } => {
@@ -255,7 +255,7 @@ fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> Serv
                 members if members.is_empty() => "too few replicas serve".to_owned(),
                 members => format!("cannot reach {members}"),
             };
-            ("QUORUM", format!("have {have} need {need} ({cause}; nothing was done){}", metrics.bad_disks().note()))
+            ("QUORUM", format!("have {have} need {need} ({cause}; nothing was done){}", metrics.impairments().note()))
         }
     };
     ServiceError::new(ErrorKind::Unavailable, prefix, message)
@@ -380,8 +380,8 @@ mod tests {
     #[test]
     fn failed_write_names_the_full_disks() {
         let metrics = Metrics::new("", "", "");
-        metrics.set_bad_disks(crate::observe::bad_disks::BadDisks {
-            full: vec!["n2".to_owned(), "n3".to_owned()],
+        metrics.set_impairments(crate::observe::impairments::Impairments {
+            full_disks: vec!["n2".to_owned(), "n3".to_owned()],
             ..Default::default()
         });
         let context = RequestContext::new(None, Consistency::Keyspace, false);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_node::cluster::availability::WriteLimits;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Regional;
 
@@ -14,18 +15,20 @@ impl Cluster {
         let own = view.region_of(view.members()[view.me()].id);
         // A region without replicas uses the map of another.
         let region = regions.iter().find(|region| *region == own).or(regions.first());
-        self.master_ranges_in(region.map(String::as_str))
+        self.master_ranges_in(region.map(String::as_str), &self.write_limits.borrow())
     }
 
     /// Returns the runs of slots of which this node is the master in any slot map. They can overlap. A client of another
     /// region comes here for the slots that have no reachable replica there.
     pub(crate) fn own_ranges(&self) -> Vec<(u16, u16)> {
         let (me, regions) = (self.view().me(), self.slot_map_regions());
-        let ranges = match regions.is_empty() {
-            true => self.master_ranges_in(None),
-            false => regions.iter().flat_map(|region| self.master_ranges_in(Some(region))).collect(),
-        };
-        ranges.into_iter().filter(|&(.., master)| master == me).map(|(first, last, _)| (first, last)).collect()
+        let regions: Vec<Option<&str>> =
+            if regions.is_empty() { vec![None] } else { regions.iter().map(|region| Some(region.as_str())).collect() };
+        // A client may have got its map before a member became slow.
+        let limits = [&self.write_limits.borrow(), &WriteLimits::default()];
+        let ranges = regions.iter().flat_map(|region| limits.map(|limits| self.master_ranges_in(*region, limits)));
+        let own = ranges.flatten().filter(|&(.., master)| master == me).map(|(first, last, _)| (first, last));
+        own.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns the regions that have a slot map of their own: those with replicas, if the default keyspace has a local
@@ -40,13 +43,16 @@ impl Cluster {
         replicas.into_iter().map(|replica| view.region_of(view.members()[replica].id).to_owned()).collect()
     }
 
-    fn master_ranges_in(&self, region: Option<&str>) -> Vec<(u16, u16, usize)> {
+    fn master_ranges_in(&self, region: Option<&str>, limits: &WriteLimits) -> Vec<(u16, u16, usize)> {
         let mut ranges: Vec<(u16, u16, usize)> = Vec::new();
         let view = self.view();
         let is_local = |node| region.is_none_or(|region| view.region_of(node) == region);
         for (first, last, replicas) in view.slot_ranges_preferring(is_local) {
-            let reachable = replicas.iter().find(|&&replica| self.is_reachable(view.members()[replica].id));
-            let master = *reachable.unwrap_or(&replicas[0]);
+            let rank = |replica: &&usize| {
+                let id = view.members()[**replica].id;
+                (!self.is_reachable(id), limits.is_unusable(id), !is_local(id), limits.is_degraded(id))
+            };
+            let master = *replicas.iter().min_by_key(rank).expect("a range has a replica");
             match ranges.last_mut() {
                 Some(before) if before.2 == master => before.1 = last,
                 Some(_) | None => ranges.push((first, last, master)),

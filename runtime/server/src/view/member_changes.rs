@@ -99,7 +99,7 @@ impl Cluster {
         let view = self.view();
         let known = view.member(id);
         let (member, name, address) = match &request {
-            Some(request) => (request.member(id), &request.name, &request.peer),
+            Some(request) => (view.domains_of_joiner(id, request).member, &request.name, &request.peer),
             None => (view.state.members().find(|member| member.id == id)?.clone(), &known?.name, &known?.peer),
         };
         // The id of an initial member comes from the configuration files, so it cannot be another node's by accident.

@@ -27,8 +27,8 @@ use quorate_node::types::keyspace::Versions;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster_identity::ClusterIdentity;
-use crate::observe::bad_disks::BadDisks;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
+use crate::observe::impairments::Impairments;
 use crate::observe::metrics::Metrics;
 use crate::peer::{PeerLinkStats, PeerState};
 use member_changes::PendingJoin;
@@ -203,7 +203,8 @@ impl Cluster {
     pub(crate) fn set_write_limits(&self, limits: WriteLimits) {
         if *self.write_limits.borrow() != limits {
             let view = self.view();
-            self.metrics.set_bad_disks(BadDisks::new(&limits, view.members[view.me].id, |member| view.name_of(member)));
+            self.metrics
+                .set_impairments(Impairments::new(&limits, view.members[view.me].id, |member| view.name_of(member)));
             self.write_limits.replace(limits);
             self.update_health();
         }
@@ -216,8 +217,13 @@ impl Cluster {
             let up = view.members.iter().filter(|member| self.is_reachable(member.id)).count();
             self.metrics.set_members(up, view.members.len() - up);
             let limits = self.write_limits.borrow();
-            self.partitions
-                .set(view.health(|member| self.is_reachable(member) && !limits.faulty_disks.contains(&member)));
+            let mut health = view.health(|member| self.is_reachable(member) && !limits.is_degraded(member));
+            // A slow member is no reserve for a failure, but still serves the requests that need it.
+            if health.lost > 0 {
+                let lost = view.health(|member| self.is_reachable(member) && !limits.is_unusable(member)).lost;
+                (health.quorum, health.lost) = (health.quorum + health.lost - lost, lost);
+            }
+            self.partitions.set(health);
             self.metrics.set_keyspace_health(keyspace_health(
                 view.state(),
                 |member| self.is_reachable(member),

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::join_request::JoinRequest;
+use quorate_node::cluster::DomainKind;
+use quorate_node::operator::{JoinerDomains, host_of, joiner_domains};
+use quorate_node::types::config::Member;
 use quorate_node::types::id::{NodeId, PartitionId};
 use quorate_node::types::keyspace::Levels;
 
@@ -30,6 +34,35 @@ impl ClusterView {
             groups.iter().all(|&group| (0..state.partitions()).all(|partition| has_quorum(region, group, partition)))
         });
         regions
+    }
+
+    /// Returns the failure domains that a node would have as the member `id`.
+    pub(crate) fn domains_of_joiner(&self, id: NodeId, request: &JoinRequest) -> JoinerDomains {
+        let members = self.state.members().filter_map(|member| Some((member, self.member(member.id)?.peer.as_str())));
+        let members: Vec<(&Member, &str)> = members.collect();
+        // `config join` writes the host as the rack, without knowing the members that are there now.
+        let has_rack = !request.rack.is_empty() && request.rack != host_of(&request.peer);
+        let is_named = [!request.region.is_empty(), !request.zone.is_empty(), has_rack];
+        joiner_domains(request.member(id), is_named, &request.peer, &members)
+    }
+
+    /// Explains why the vote or, if `restores`, the replicas of a member that is down do not move by themselves.
+    pub(crate) fn majority_note(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool, restores: bool) -> Option<String> {
+        let replica =
+            || self.state.replica_kept_by(down, &is_up).map(|kept| (kept, "replicas", "a partition's replicas"));
+        let voter = || self.state.voter_kept_by(down, &is_up).map(|kept| (kept, "vote", "the voters"));
+        let ((successor, kind), what, set) = restores.then(replica).flatten().or_else(voter)?;
+        let domain = match kind {
+            DomainKind::Region => &successor.region,
+            DomainKind::Zone => &successor.zone,
+            DomainKind::Host | DomainKind::Rack => &successor.rack,
+        };
+        Some(format!(
+            "keeps its {what}, because {} {domain} would otherwise get a majority of {set}. To accept that: quorate \
+             cluster remove {} --lost",
+            kind.label(),
+            self.name_of(down),
+        ))
     }
 
     /// Returns a note if every keyspace keeps its replicas in other regions than that of this member.

@@ -295,7 +295,7 @@ fn claims_count_neither_on_faulty_disks_nor_on_chains_below_their_minimum() {
         [(&[][..], 2, true), (&[2], 1, true), (&[2], 2, false), (&[2, 3], 1, false), (&[1, 2], 2, true)]
     {
         let limits = WriteLimits {
-            faulty_disks: faulty.iter().copied().map(NodeId).collect(),
+            broken_disks: faulty.iter().copied().map(NodeId).collect(),
             chain_members_min,
             ..WriteLimits::default()
         };
@@ -304,12 +304,7 @@ fn claims_count_neither_on_faulty_disks_nor_on_chains_below_their_minimum() {
     }
 
     // A slow disk still stores writes, and a full one still votes.
-    let slow = WriteLimits {
-        faulty_disks: vec![NodeId(1), NodeId(2)],
-        is_only_slow: true,
-        chain_members_min: 2,
-        ..WriteLimits::default()
-    };
+    let slow = WriteLimits { faulty_disks: vec![NodeId(1), NodeId(2)], chain_members_min: 2, ..WriteLimits::default() };
     let full =
         WriteLimits { full_disks: vec![NodeId(1)], faulty_disks: vec![NodeId(2), NodeId(3)], ..WriteLimits::default() };
     for limits in [slow, full] {

@@ -26,7 +26,7 @@ const STEADY_INTERVAL: u64 = 300 * MS;
 /// The keys that expire together, like the entries of a cache at the end of a day.
 const WAVE_KEYS: u64 = 160;
 
-pub(in crate::generate) fn has_churn(seed: u64) -> bool {
+pub(super) fn has_churn(seed: u64) -> bool {
     Stream::new(seed, Purpose::Churn, 0).one_in(ONE_IN)
 }
 

@@ -10,16 +10,16 @@ pub(crate) mod deployment;
 mod domains;
 mod faults;
 pub(crate) mod frontend;
+pub(super) mod half_failed;
 mod restore;
 mod workload;
 
-pub(super) use churn::has_churn;
 pub(super) use domains::add_layout;
-pub(super) use restore::has_restore;
 pub(super) use workload::put;
 
 use super::GenerateOptions;
 use crate::rng::{Purpose, Stream};
+use churn::has_churn;
 use quorate_node::types::config::{Config, server_defaults};
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
@@ -27,11 +27,15 @@ use quorate_traces::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
     Shape, Timeouts, WorkloadStep,
 };
+use restore::has_restore;
 
 /// The name that selects only these runs on the command line.
 pub const REALISTIC: &str = "realistic";
 /// The description of that scenario.
 pub const REALISTIC_ABOUT: &str = "the server's default settings across regions; long faults with others inside them";
+
+/// One in this many default seeds has one of the [`THEMES`].
+const ONE_IN: u64 = 12;
 
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
@@ -110,10 +114,19 @@ const THEMES: [(Theme, usize, &[u32]); 21] = [
     (Theme::Pair, 1, &[1, 2]),
 ];
 
+/// Returns whether a default seed has one of the themes, or churn.
+pub(super) fn has_theme(seed: u64) -> bool {
+    Stream::new(seed, Purpose::Realistic, 0).one_in(ONE_IN) || has_restore(seed) || has_churn(seed)
+}
+
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
 pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     if has_churn(seed) && options.is_unrestricted() {
         return churn::generate(seed, options);
+    }
+
+    if half_failed::is_half_failed(seed) && !has_theme(seed) && options.is_unrestricted() {
+        return half_failed::generate(seed, options);
     }
 
     let rng = &mut Stream::new(seed, Purpose::Realistic, 1);

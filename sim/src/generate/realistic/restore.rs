@@ -42,7 +42,7 @@ const SECOND_FAULTS: [SecondFault; 8] = [
 ];
 
 /// Returns whether a seed has a restore.
-pub(crate) fn has_restore(seed: u64) -> bool {
+pub(super) fn has_restore(seed: u64) -> bool {
     Stream::new(seed, Purpose::Realistic, 4).one_in(RESTORE_ONE_IN)
 }
 

@@ -160,7 +160,7 @@ fn without_value(what: OpKind, at: u64, via: NodeId, key: &str) -> Op {
     Op { what, value: None, ..put(at, via, key, Blob::text("")) }
 }
 
-fn random_op(at: u64, via: NodeId, keyspace: &KeyspacePlan, rng: &mut Stream) -> Op {
+pub(super) fn random_op(at: u64, via: NodeId, keyspace: &KeyspacePlan, rng: &mut Stream) -> Op {
     let key = format!("{}k{}", keyspace.prefix, rng.below(2));
     let mut op = put(at, via, &key, Blob::text(&format!("v{at}")));
     op.what = match rng.below(10) {

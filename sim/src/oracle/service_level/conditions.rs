@@ -7,18 +7,21 @@ use crate::layout::Layout;
 use crate::oracle::request_time::longest_round_trips;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, ClusterVersion};
+use quorate_node::types::config::SLOW_WRITE_DEFAULT;
 use quorate_node::types::id::NodeId;
 use quorate_traces::{Fault, FaultRecord, Plan, Timeouts};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 pub(super) const SECOND: u64 = 1_000_000;
-/// The time for the transport to report a silent peer, and for a restarted node to be confirmed.
+/// The time after which a node or link that has returned, or a clock that has stepped, counts toward a quorum.
+pub(super) const RETURN_TIME: u64 = 3 * SECOND;
+/// The time after which background work, and the status, must reflect a change.
 pub(super) const QUORUM_SETTLE_TIME: u64 = 6 * SECOND;
 /// The time for that, an election, and the changes that follow it.
 pub(super) const LOG_SETTLE_TIME: u64 = 15 * SECOND;
 /// The longest write and sync of a disk that is not slow.
-const FAST_SYNC_MAX: u64 = 30_000;
+pub(super) const FAST_SYNC_MAX: u64 = 30_000;
 /// The first cluster version in which a region serves on its own after a restart or a lost disk.
 pub(super) const REGIONAL_VERSION: ClusterVersion = ClusterVersion(3);
 
@@ -37,13 +40,24 @@ pub(crate) struct Machine {
     pub(crate) is_full: bool,
     /// The sum of the steps of its wall clock.
     pub(crate) clock_step: i64,
-    /// One bit for each running machine that it can exchange messages with.
+    /// One bit for each running machine that it can exchange messages with, at the usual latency.
     pub(crate) links: u128,
+    /// One bit for each that it reaches more slowly.
+    pub(crate) slow_links: u128,
+    /// The least and the most that those links add to a round trip.
+    pub(crate) lag: (u64, u64),
+    /// Whether a fault touches it whose effect the other fields cannot describe. It then counts as dead.
+    pub(crate) is_charged: bool,
 }
 
 impl Machine {
     /// The `sync` of a disk that has failed or hangs: longer than any timeout.
     pub(crate) const NO_SYNC: u64 = 60 * SECOND;
+
+    /// Returns the state without the links to other machines.
+    fn alone(self, node: usize) -> Self {
+        Self { links: self.links & 1 << node, slow_links: 0, lag: (0, 0), ..self }
+    }
 }
 
 /// The hardware and settings of a run, and the current state of its machines.
@@ -66,15 +80,23 @@ pub(super) struct Conditions {
     pub(super) claims_since: u64,
     /// The time of the last change of `machines`.
     pub(super) since: u64,
+    /// The time of the last change of each machine itself, and of each of its links.
+    pub(super) changed_at: Vec<u64>,
+    linked_at: Vec<Vec<u64>>,
     /// The time of the last change of any partition's replicas.
     pub(super) replicas_since: u64,
     /// The machines whose disk has been slow, and those whose disk has been full.
     pub(super) were_slow: BTreeSet<usize>,
     pub(super) were_full: BTreeSet<usize>,
+    /// The machines whose wall clock has stepped.
+    pub(super) had_wrong_clock: BTreeSet<usize>,
     /// The machines that get an old copy of their disk in this run.
     pub(super) restored: BTreeSet<usize>,
     /// Whether a disk has been full, a process has stopped or a link has been cut.
     pub(super) had_other_fault: bool,
+    /// Whether a link has been slow, and whether a machine has been charged with a fault.
+    pub(super) had_slow_link: bool,
+    pub(super) had_charge: bool,
 }
 
 impl Conditions {
@@ -98,22 +120,62 @@ impl Conditions {
             claims_since: 0,
             compares_disks: false,
             since: 0,
+            changed_at: Vec::new(),
+            linked_at: Vec::new(),
             replicas_since: 0,
             were_slow: BTreeSet::new(),
             were_full: BTreeSet::new(),
+            had_wrong_clock: BTreeSet::new(),
             restored: plan.faults.iter().filter_map(restored).collect(),
             had_other_fault: false,
+            had_slow_link: false,
+            had_charge: false,
         })
     }
 
-    /// Adds the current state of the machines to the record of past faults.
-    pub(super) fn record_faults(&mut self) {
+    /// Returns the longest write or round trip among the slow members that can still work, or 0 if there is none.
+    pub(super) fn slow_step(&self) -> u64 {
+        let usable = (0..self.machines.len()).filter(|&node| self.is_up(node) && self.is_usable(node));
+        let step = |node: usize| {
+            let machine = &self.machines[node];
+            machine.lag.1.max(if self.is_fast(node) { 0 } else { machine.sync })
+        };
+        usable.map(step).max().unwrap_or(0)
+    }
+
+    /// Records a new state of the machines.
+    pub(super) fn change(&mut self, at: u64, machines: Vec<Machine>) {
+        let count = machines.len();
+        self.changed_at.resize(count, at);
+        self.linked_at.resize(count, vec![at; count]);
+        for (node, (before, after)) in self.machines.iter().zip(&machines).enumerate() {
+            if before.alone(node) != after.alone(node) {
+                self.changed_at[node] = at;
+            }
+            let changed = (0..count).filter(|peer| (before.links ^ after.links) >> peer & 1 == 1);
+            changed.for_each(|peer| self.linked_at[node][peer] = at);
+        }
+        (self.machines, self.since) = (machines, at);
+
+        self.had_slow_link |= self.machines.iter().any(|it| it.slow_links != 0);
+        self.had_charge |= self.machines.iter().any(|it| it.is_charged);
         let up: Vec<usize> = (0..self.machines.len()).filter(|&node| self.is_up(node)).collect();
         let slow: Vec<usize> = up.iter().copied().filter(|&node| !self.is_fast(node)).collect();
         self.were_slow.extend(slow);
         self.were_full.extend(up.iter().filter(|&&node| self.machines[node].is_full));
+        self.had_wrong_clock.extend(up.iter().filter(|&&node| self.machines[node].clock_step != 0));
         self.had_other_fault |=
             self.machines.iter().any(|it| it.process != Some(0) || it.is_full) || self.cut_links(&up) > 0;
+    }
+
+    /// Returns whether a node or link that counts as dead has always been so. Only then is it sure to do nothing.
+    pub(super) fn is_exact(&self) -> bool {
+        !self.had_slow_link && !self.had_charge
+    }
+
+    /// Returns whether both nodes, and the link between them, have been as they are for long enough before `at`.
+    pub(super) fn are_steady(&self, a: usize, b: usize, at: u64) -> bool {
+        at >= self.changed_at[a].max(self.changed_at[b]).max(self.linked_at[a][b]) + RETURN_TIME
     }
 
     pub(super) fn region(&self, node: usize) -> usize {
@@ -130,13 +192,40 @@ impl Conditions {
 
     /// Returns whether a disk has failed, hangs, or is so slow that nodes with fast disks must do without it.
     pub(super) fn is_bad(&self, node: usize) -> bool {
-        self.machines[node].sync > self.timeouts.request / 4 + FAST_SYNC_MAX
+        self.machines[node].sync > SLOW_WRITE_DEFAULT.as_micros().min(self.timeouts.request / 4) + FAST_SYNC_MAX
+    }
+
+    /// Returns whether a node has noticed that its disk completes no write at all.
+    pub(super) fn is_broken(&self, node: usize) -> bool {
+        self.machines[node].sync == Machine::NO_SYNC && self.machines[node].has_met_slow_disk
+    }
+
+    /// Returns whether a node's disk and links, however slow, leave time for one write within the request timeout.
+    pub(super) fn is_usable(&self, node: usize) -> bool {
+        // A write may wait for the batch in flight.
+        2 * self.machines[node].sync + FAST_SYNC_MAX < self.timeouts.request
+            && self.machines[node].lag.1 + self.round_trip < self.timeouts.request
+    }
+
+    /// Returns whether `node` must know the process of `peer`. Accepting a new one takes a write.
+    pub(super) fn has_accepted(&self, node: usize, peer: usize) -> bool {
+        node == peer || self.machines[peer].process == Some(0) || self.is_usable(node)
+    }
+
+    /// Returns whether a node has a link that is slow, but not so slow that its peers must notice.
+    pub(super) fn has_mild_lag(&self, node: usize) -> bool {
+        let limit = match self.layout.regions() {
+            1 => self.timeouts.request / 4,
+            _ => (self.timeouts.request / 2).max(4 * self.round_trip),
+        };
+        self.machines[node].slow_links != 0 && self.machines[node].lag.0 <= limit
     }
 
     /// Returns whether `observer` must know that the disk of `node` is bad, once the conditions are stable.
     pub(super) fn avoids(&self, observer: usize, node: usize) -> bool {
         let are_members = [observer, node].iter().all(|&it| self.claims[it] == Service::Full);
         self.is_bad(node)
+            && self.machines[node].has_met_slow_disk
             && self.is_fast(observer)
             && self.are_linked(observer, node)
             && are_members
@@ -155,6 +244,11 @@ impl Conditions {
     /// Returns whether both nodes run, and are the same or have a working link.
     pub(super) fn are_linked(&self, a: usize, b: usize) -> bool {
         self.machines[a].links >> b & 1 == 1
+    }
+
+    /// Like [`Self::are_linked`], also if the link is slow.
+    pub(super) fn are_connected(&self, a: usize, b: usize) -> bool {
+        (self.machines[a].links | self.machines[a].slow_links) >> b & 1 == 1
     }
 
     pub(super) fn round_trip_between(&self, a: usize, b: usize) -> u64 {
@@ -195,7 +289,8 @@ impl Conditions {
         }
         let confirms = |peer: usize| {
             let is_known = self.machines[peer].has_original_disk || self.claims[peer] == Service::Full;
-            self.are_linked(node, peer) && self.is_fast(peer) && is_known
+            let is_steady = self.are_steady(node, peer, self.since + stable_for);
+            self.are_linked(node, peer) && self.is_fast(peer) && is_known && is_steady
         };
         let region = || members(cluster).filter(|&peer| self.region(peer) == self.region(node));
         claim.max(if 2 * members(cluster).filter(|&peer| confirms(peer)).count() > cluster.members_len() {

@@ -1,7 +1,7 @@
 //! Costs of a run without faults: a large value crosses to each region once, and local requests stay local.
 
 use super::conditions::{Conditions, index};
-use super::requests::Request;
+use super::requests::{PHASES_MAX, Request};
 use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 use quorate_node::cluster::ClusterState;
@@ -12,8 +12,6 @@ use std::collections::BTreeMap;
 
 /// The size from which a message is taken to carry a large value. Only lists of keys are that long without one.
 pub(crate) const LARGE_BYTES_MIN: u64 = 32 << 10;
-/// The most round trips and syncs of a request at a local level: a query, a forward, a dot and a store.
-const LOCAL_PHASES_MAX: u64 = 4;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Costs {
@@ -84,7 +82,7 @@ impl Costs {
     ) -> CheckResult {
         let (what, limit) = if request.need.is_local() && request.transfer_time == 0 {
             let write_time = 2 * conditions.machines[request.via].sync;
-            ("a request at a local level", LOCAL_PHASES_MAX * (conditions.local_round_trip + write_time) + write_time)
+            ("a request at a local level", PHASES_MAX * (conditions.local_round_trip + write_time) + write_time)
         } else if self.must_hold_lease(conditions, cluster, request, info) {
             ("a chain read under steady load", 0)
         } else {

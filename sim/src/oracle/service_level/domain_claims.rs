@@ -55,13 +55,13 @@ impl DomainClaims {
     }
 }
 
-fn can_commit(cluster: &ClusterState, nodes: &BTreeSet<NodeId>) -> bool {
+pub(super) fn can_commit(cluster: &ClusterState, nodes: &BTreeSet<NodeId>) -> bool {
     let votes = nodes.iter().filter_map(|node| cluster.as_voter(*node)).filter(|it| cluster.voters().contains(it));
     2 * votes.count() > cluster.voters().len()
 }
 
 /// Returns each prefix, partition and default quorum that `nodes` can serve.
-fn served(
+pub(super) fn served(
     conditions: &Conditions,
     cluster: &ClusterState,
     nodes: &BTreeSet<NodeId>,

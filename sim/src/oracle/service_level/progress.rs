@@ -19,6 +19,8 @@ const HINT_OVERHEAD_BYTES: u64 = 32;
 /// Three batches of the slowest disk. A replay waits for twice its last acknowledgement's time before it starts again.
 const SLOW_ACK_TIME_MAX: u64 = 6 * SECOND;
 
+/// The writes and round trips of a slow member that a piece of work may take in addition.
+const SLOW_STEPS: u64 = 48;
 const REBUILD_ROUND_TRIPS: u64 = 30;
 /// The share of a link's bandwidth that a transfer must reach, as a divisor. A receiver gives it a quarter of its time.
 const BANDWIDTH_DIVISOR: u64 = 8;
@@ -29,11 +31,12 @@ const SLOW_BACKOFF_TIMEOUTS: u64 = 100;
 
 /// Work that the cluster must complete on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Work {
+pub(super) enum Work {
     Hints { holder: usize, target: usize },
     Rebuild { node: usize, partition: PartitionRef },
     DeadReplica { node: usize, partition: PartitionRef },
     LeavingReplica { node: usize, partition: PartitionRef },
+    DeadChainMember { node: usize, partition: PartitionRef },
     DeadVoter { node: usize },
     CrowdedVoters,
     CrowdedReplica { node: usize, partition: PartitionRef },
@@ -44,6 +47,8 @@ enum Work {
 pub(super) struct Progress {
     /// The time since which each piece of work has been outstanding and possible.
     outstanding: BTreeMap<Work, u64>,
+    /// Whether some of it needs a slow member.
+    has_slow_work: bool,
     /// The bytes of all writes so far.
     pub(super) bytes: u64,
     /// The quota that the hints for all those writes would take.
@@ -61,6 +66,40 @@ impl Progress {
         cluster: &ClusterState,
         hints: &[(usize, usize)],
     ) -> CheckResult {
+        let mut work =
+            if conditions.is_exact() { self.work_of_fast_members(at, conditions, cluster, hints) } else { Vec::new() };
+        let fast_work = work.len();
+        if !conditions.had_charge {
+            work.extend(self.work_with_slow_members(conditions, cluster));
+        }
+
+        // The target of hints drops records of another epoch, which are sent again after a timeout.
+        let earliest = |work: &Work| {
+            conditions.since.max(if let Work::Hints { .. } = work { conditions.replicas_since } else { 0 })
+        };
+        let since = |work: &Work| self.outstanding.get(work).map_or(at, |&since| since.max(earliest(work)));
+        self.outstanding = work.iter().map(|work| (*work, since(work))).collect();
+        self.has_slow_work = work.len() > fast_work;
+        let overdue = work.iter().enumerate().filter_map(|(number, &work)| {
+            let (waited, is_slow) = (at - self.outstanding[&work], number >= fast_work);
+            let allowance = if is_slow { SLOW_STEPS * conditions.slow_step() } else { 0 };
+            let late_by = waited.checked_sub(self.bound(conditions, work) + allowance + 1)?;
+            Some((late_by < self.comparison_delay(conditions, work), work, is_slow, waited))
+        });
+        // One that is excused must not hide another.
+        overdue.min().map_or(Ok(()), |(is_excused, work, is_slow, waited)| {
+            let guarantee = if is_slow { Guarantee::SlowMemberUsed } else { work.guarantee() };
+            report(guarantee, work, waited).excused_by(Exemption::AwaitedComparison, is_excused)
+        })
+    }
+
+    fn work_of_fast_members(
+        &self,
+        at: u64,
+        conditions: &Conditions,
+        cluster: &ClusterState,
+        hints: &[(usize, usize)],
+    ) -> Vec<Work> {
         let stable_for = at - conditions.since;
         let is_ready = |node| conditions.role(node, cluster, stable_for) == Service::Full && conditions.is_fast(node);
 
@@ -88,25 +127,15 @@ impl Progress {
                 work.extend(crowded_replica(conditions, cluster, &nodes, partition));
             }
         }
-        // The target of hints drops records of another epoch, which are sent again after a timeout.
-        let earliest = |work: &Work| {
-            conditions.since.max(if let Work::Hints { .. } = work { conditions.replicas_since } else { 0 })
-        };
-        let since = |work: &Work| self.outstanding.get(work).map_or(at, |&since| since.max(earliest(work)));
-        self.outstanding = work.iter().map(|work| (*work, since(work))).collect();
-        let overdue = self.outstanding.iter().filter_map(|(&work, since)| {
-            let late_by = (at - since).checked_sub(self.bound(conditions, work) + 1)?;
-            Some((late_by < self.comparison_delay(conditions, work), work, at - since))
-        });
-        // One that is excused must not hide another.
-        overdue.min().map_or(Ok(()), |(is_excused, work, waited)| {
-            report(work, waited).excused_by(Exemption::AwaitedComparison, is_excused)
-        })
+        work
     }
 
     /// Returns the guarantees that have a deadline running.
     pub(super) fn awaited(&self) -> impl Iterator<Item = Guarantee> {
-        self.outstanding.keys().map(|work| work.guarantee())
+        self.outstanding
+            .keys()
+            .map(|work| work.guarantee())
+            .chain(self.has_slow_work.then_some(Guarantee::SlowMemberUsed))
     }
 
     pub(super) fn on_write(&mut self, key_bytes: u64, value_bytes: u64) {
@@ -138,7 +167,7 @@ impl Progress {
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,
             Work::LeavingReplica { .. } | Work::CrowdedReplica { .. } => rebuild,
             Work::DeadVoter { .. } => VOTER_SILENCE + LOG_SETTLE_TIME,
-            Work::CrowdedVoters | Work::ScatteredChain { .. } => LOG_SETTLE_TIME,
+            Work::CrowdedVoters | Work::ScatteredChain { .. } | Work::DeadChainMember { .. } => LOG_SETTLE_TIME,
         }
     }
 
@@ -165,8 +194,8 @@ impl Progress {
         }
     }
 
-    /// Returns a partition's only replica that is down, if another member of its region can take it.
-    fn dead_replica(
+    /// Returns a partition's only replica that is down or has a broken disk, if another member of its region can take it.
+    pub(super) fn dead_replica(
         &self,
         conditions: &Conditions,
         cluster: &ClusterState,
@@ -176,12 +205,16 @@ impl Progress {
         let is_enabled = self.down_after > 0 && cluster.version() >= REGIONAL_VERSION;
         let replicas = cluster.replicas(partition.group, partition.id);
         let mut holders = replicas.old_replicas().map(|slot| index(slot.node));
-        let node = holders.find(|&node| is_enabled && !conditions.is_up(node))?;
+        let node = holders.find(|&node| is_enabled && (!conditions.is_up(node) || conditions.is_broken(node)))?;
         let is_local = |peer: &usize| conditions.region(*peer) == conditions.region(node);
         let peers = || nodes.iter().copied().filter(is_local);
         let is_region_up = 2 * peers().count() > members(cluster).filter(is_local).count();
-        let has_spare = peers()
-            .any(|peer| !conditions.is_full(peer) && replicas.old_replicas().all(|slot| index(slot.node) != peer));
+        let is_regional = cluster.keyspaces_of(partition.group).any(|keyspace| !keyspace.regions.is_empty());
+        let set: Vec<usize> = replicas.old_replicas().map(|slot| index(slot.node)).collect();
+        let counted: Vec<usize> = set.iter().copied().filter(|other| !is_regional || is_local(other)).collect();
+        let has_spare = peers().any(|peer| {
+            !conditions.is_full(peer) && !set.contains(&peer) && !conditions.layout.gains_majority(&counted, node, peer)
+        });
         // That includes the target, for which a move waits while it is down.
         let mut others = replicas.replicas().filter(|slot| index(slot.node) != node);
         let are_others_ready = others.all(|slot| slot.counted && nodes.contains(&index(slot.node)));
@@ -220,7 +253,7 @@ fn rebuild_work(
 }
 
 /// Returns the replica of a leaving member, if all members are among `nodes` and one with space can take it.
-fn leaving_replica(
+pub(super) fn leaving_replica(
     conditions: &Conditions,
     cluster: &ClusterState,
     nodes: &[usize],
@@ -280,7 +313,8 @@ fn voter_work(conditions: &Conditions, cluster: &ClusterState, nodes: &[usize]) 
     let is_spare = |node: &usize| !voters.contains(node) && !cluster.is_leaving(node_id_at(*node));
     let spares: Vec<usize> = nodes.iter().copied().filter(is_spare).collect();
 
-    let has_successor = |voter: usize| spares.iter().any(|&spare| conditions.region(spare) == conditions.region(voter));
+    let has_successor =
+        |voter: usize| spares.iter().any(|&spare| !conditions.layout.gains_majority(&voters, voter, spare));
     let dead = voters.iter().filter(|&&voter| !conditions.is_up(voter) && has_successor(voter));
     // A swap first adds a voter, and must not depend on it.
     let can_swap = 2 * voters.iter().filter(|voter| nodes.contains(voter)).count() > voters.len() + 1;
@@ -293,6 +327,7 @@ impl Work {
         match self {
             Self::Hints { .. } => Guarantee::HintDeadline,
             Self::Rebuild { .. } | Self::DeadReplica { .. } | Self::LeavingReplica { .. } => Guarantee::RebuildDeadline,
+            Self::DeadChainMember { .. } => Guarantee::SlowMemberUsed,
             Self::ScatteredChain { .. } => Guarantee::ChainPlacement,
             Self::DeadVoter { .. } | Self::CrowdedVoters => Guarantee::VoterPlacement,
             Self::CrowdedReplica { .. } => Guarantee::ReplicaSpread,
@@ -300,7 +335,7 @@ impl Work {
     }
 }
 
-fn report(work: Work, waited: u64) -> CheckResult {
+fn report(guarantee: Guarantee, work: Work, waited: u64) -> CheckResult {
     let name = |PartitionRef { group, id }: PartitionRef| format!("{group} {id}");
     let problem = match work {
         Work::Hints { holder, target } => {
@@ -314,11 +349,14 @@ fn report(work: Work, waited: u64) -> CheckResult {
             format!("{} has not moved off the leaving {}", name(partition), node_id_at(node))
         }
         Work::ScatteredChain { partition } => format!("the chain of {} still enters a region twice", name(partition)),
+        Work::DeadChainMember { node, partition } => {
+            format!("the chain of {} still has the dead {}", name(partition), node_id_at(node))
+        }
         Work::DeadVoter { node } => format!("the dead {} is still a voter", node_id_at(node)),
         Work::CrowdedVoters => "the voters still do not have the best spread".to_owned(),
         Work::CrowdedReplica { node, partition } => {
             format!("{} has not moved off {} to a less crowded domain", name(partition), node_id_at(node))
         }
     };
-    fail_check(work.guarantee(), format!("{problem}, although nothing has stood in the way for {waited} µs"))
+    fail_check(guarantee, format!("{problem}, although nothing has stood in the way for {waited} µs"))
 }

@@ -1,26 +1,35 @@
 //! Decides whether a request must succeed, must fail, or may do either.
+//!
+//! A request that its coordinator can serve with a steady quorum has no settling time: what happens to other nodes, even
+//! while it is open, does not lift its duty. One that depends on a single delegate or on a chain must wait until the store
+//! has noticed the last change.
 
-use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, SECOND, index, members};
-use crate::exemption::Exemption;
+use super::clock_history::ClockHistory;
+use super::conditions::{Conditions, FAST_SYNC_MAX, QUORUM_SETTLE_TIME, SECOND, index, members};
+use crate::exemption::{Exemption, ExemptionSet};
 use crate::keys::KeyInfo;
 use quorate_node::Service;
-use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas};
+use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas, Stage};
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use quorate_traces::Level;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
-/// The time for which the last reading of an unreachable peer's clock still counts.
-const READING_TTL: u64 = 10 * SECOND;
+/// The time after a change from which a forwarded write must succeed.
+const FORWARD_SETTLE_TIME: u64 = 4 * SECOND;
+
+/// The most round trips and syncs of a quorum request: a query, a forward, a dot and a store.
+pub(super) const PHASES_MAX: u64 = 4;
 
 /// The exemptions that can lift the duty to serve a request.
-pub(super) const EXEMPTIONS: [Exemption; 6] = [
+pub(super) const EXEMPTIONS: [Exemption; 8] = [
     Exemption::Settling,
     Exemption::SlowHardware,
     Exemption::FullReplicas,
     Exemption::WrongClock,
     Exemption::CutLinks,
     Exemption::UnconfirmedVoter,
+    Exemption::StalledDelegate,
+    Exemption::MildSlowness,
 ];
 
 /// A request that has reached its coordinator.
@@ -33,6 +42,7 @@ pub(super) struct Request {
     pub(super) level: Level,
     pub(super) is_read: bool,
     pub(super) is_delete: bool,
+    pub(super) has_ttl: bool,
     pub(super) at: u64,
     /// The time that its value, and those queued before it, take to cross the slowest link.
     pub(super) transfer_time: u64,
@@ -48,61 +58,44 @@ pub(super) enum Duty {
     RefuseLevel,
 }
 
-/// What is known about the steps of wall clocks since the start of the run.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct ClockHistory {
-    /// The nodes whose clock was further off than a region can vouch for: by how much at most, and when that ended.
-    far_off: BTreeMap<usize, (u64, Option<u64>)>,
-    /// Whether any wall clock has stepped.
-    has_stepped: bool,
-}
-
-impl ClockHistory {
-    pub(super) fn record(&mut self, conditions: &Conditions) {
-        for (node, machine) in conditions.machines.iter().enumerate() {
-            let error = machine.clock_step.unsigned_abs();
-            self.has_stepped |= error > 0;
-            if error > conditions.timeouts.drift_max / 2 {
-                let known = self.far_off.entry(node).or_default();
-                *known = (known.0.max(error), None);
-            } else if let Some((_, ended_at)) = self.far_off.get_mut(&node) {
-                ended_at.get_or_insert(conditions.since);
-            }
-        }
-    }
-
-    /// Returns the nodes whose clock is far off, or whose timestamps from such a time may still lie ahead.
-    fn far_off_at(&self, at: u64) -> impl Iterator<Item = usize> {
-        let current = self
-            .far_off
-            .iter()
-            .filter(move |(_, (error, ended_at))| ended_at.is_none_or(|end| at < end + error + READING_TTL));
-        current.map(|(node, _)| *node)
-    }
-}
-
 /// One request, under one configuration.
+#[derive(Clone, Copy)]
 pub(super) struct Assessment<'a> {
     pub(super) conditions: &'a Conditions,
     pub(super) clocks: &'a ClockHistory,
     pub(super) cluster: &'a ClusterState,
     pub(super) request: &'a Request,
     pub(super) info: &'a KeyInfo,
-    /// The exemption to do without, in order to find out whether it alone has excused a failure.
-    pub(super) without: Option<Exemption>,
+    /// Whether the coordinator has the latest configuration of the key's partition.
+    pub(super) is_current: bool,
+    /// The exemptions to do without, in order to find out whether they alone have excused a failure.
+    pub(super) without: ExemptionSet,
+    /// Whether to ask for service by fast nodes alone, whose latency has a bound.
+    pub(super) is_prompt: bool,
+}
+
+/// What a replica does with a forwarded write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delegate {
+    Serves,
+    Declines,
+    MayStall,
 }
 
 impl Assessment<'_> {
     pub(super) fn duty(&self) -> Option<Duty> {
         let Self { conditions, request, info, .. } = *self;
         if info.is_chained() {
-            return (self.has_settled(LOG_SETTLE_TIME) && self.is_chain_available()).then_some(Duty::Serve);
+            return self.is_chain_available().then_some(Duty::Serve);
         }
-        if self.has_settled(QUORUM_SETTLE_TIME) && self.is_quorum_available() {
+        if self.is_quorum_available() {
             return Some(Duty::Serve);
         }
         // Fallback replicas may serve a request for which its own replicas are too few.
         if info.keyspace.sloppy {
+            return self.has_enough_fallbacks().then_some(Duty::Serve);
+        }
+        if !conditions.is_exact() {
             return None;
         }
         let component = conditions.component(request.via);
@@ -121,12 +114,17 @@ impl Assessment<'_> {
         (is_checked && !self.has_quorum(|slot| is_full(index(slot.node)))).then_some(Duty::RefuseLevel)
     }
 
-    fn ignores(&self, exemption: Exemption) -> bool {
-        self.without == Some(exemption)
+    pub(super) fn ignores(&self, exemption: Exemption) -> bool {
+        self.without.contains(exemption)
     }
 
-    fn has_settled(&self, time: u64) -> bool {
+    pub(super) fn has_settled(&self, time: u64) -> bool {
         self.stable_for() >= time || self.ignores(Exemption::Settling)
+    }
+
+    fn are_steady(&self, a: usize, b: usize) -> bool {
+        let is_steady = self.conditions.are_steady(a, b, self.request.at) || self.ignores(Exemption::Settling);
+        is_steady && self.conditions.are_linked(a, b)
     }
 
     /// Returns whether the request may fail on full disks. A delete of some siblings sends the remaining ones, and a read
@@ -151,19 +149,19 @@ impl Assessment<'_> {
         !(request.is_delete || request.is_read && (info.is_chained() || is_one || can_ask_refusers()))
     }
 
-    fn has_space(&self, node: usize) -> bool {
+    pub(super) fn has_space(&self, node: usize) -> bool {
         !self.conditions.is_full(node) || !self.needs_space() || self.ignores(Exemption::FullReplicas)
     }
 
-    fn stable_for(&self) -> u64 {
+    pub(super) fn stable_for(&self) -> u64 {
         self.request.at.saturating_sub(self.conditions.since)
     }
 
-    fn role(&self, node: usize) -> Service {
+    pub(super) fn role(&self, node: usize) -> Service {
         self.conditions.role(node, self.cluster, self.stable_for())
     }
 
-    fn replicas(&self) -> Replicas<'_> {
+    pub(super) fn replicas(&self) -> Replicas<'_> {
         self.cluster.replicas(self.info.partition.group, self.info.partition.id)
     }
 
@@ -179,38 +177,123 @@ impl Assessment<'_> {
     fn is_quorum_available(&self) -> bool {
         let Self { conditions, request, info, .. } = *self;
         let via = request.via;
-        if !self.takes_part(via) || self.uses_clock() && !self.is_clock_trusted(via) {
+        // A node stores a change of the replicas before it acts on it.
+        if !self.are_steady(via, via) || !self.is_allowed(via) || !conditions.is_fast(via) && !self.is_current {
             return false;
         }
-        // Any replica that it can reach may be chosen to assign the dot of a sibling, and then coordinates the write.
-        let may_assign_dot = |slot: &ReplicaSlot| {
-            info.versions == Versions::Home
-                && !request.is_read
-                && conditions.are_linked(via, index(slot.node))
-                && !conditions.avoids(via, index(slot.node))
-                && (self.is_local(index(slot.node)) || !request.need.is_local())
+        if request.is_read {
+            return self.has_quorum_from(via, 0) && (self.takes_part(via) || self.only_wrong_clock() == Some(via));
+        }
+
+        let is_replica = self.replicas().old_replicas().any(|slot| index(slot.node) == via && slot.counted);
+        let is_avoided = |peer: usize| peer == via || !conditions.are_linked(via, peer) || conditions.avoids(peer, via);
+        let must_forward = info.versions == Versions::Home && !is_replica
+            || self.uses_clock() && self.only_wrong_clock() == Some(via)
+            || conditions.is_bad(via) && members(self.cluster).all(is_avoided);
+        // It goes on forwarding for a while after its disk has recovered.
+        let may_forward = conditions.were_slow.contains(&via)
+            && (!conditions.is_fast(via) || request.at < conditions.changed_at[via] + QUORUM_SETTLE_TIME);
+
+        if !must_forward && !self.can_coordinate(via, 0) {
+            return false;
+        }
+        !(must_forward || may_forward) || self.has_settled(FORWARD_SETTLE_TIME) && self.has_delegate()
+    }
+
+    /// Returns whether a forwarded write finds a replica that serves it, and can meet none that holds on to it.
+    fn has_delegate(&self) -> bool {
+        let Self { conditions, request, .. } = *self;
+        let via = request.via;
+        let may_be_chosen = |node: &usize| {
+            let is_reached = conditions.are_linked(via, *node) && !conditions.avoids(via, *node)
+                || conditions.are_connected(via, *node) && conditions.has_mild_lag(*node)
+                || conditions.machines[*node].is_charged;
+            *node != via && is_reached && (self.is_local(*node) || !request.need.is_local())
         };
-        let assigners: Vec<ReplicaSlot> = self.replicas().replicas().filter(may_assign_dot).collect();
-        // One that does not serve the level declines, after the coordinator has introduced itself.
-        let declining = assigners.iter().filter(|slot| !self.takes_part(index(slot.node))).count();
-        let delay = declining as u64 * (2 * conditions.timeouts.resend + 3 * conditions.round_trip);
-        let has_quorum_from = |coordinator: usize| {
-            self.has_quorum(|slot| {
-                let node = index(slot.node);
-                conditions.are_linked(coordinator, node)
-                    && self.answers_in_time(node, delay)
-                    && self.is_counted(slot)
-                    && self.has_space(node)
-            })
+        let candidates: Vec<usize> =
+            self.replicas().replicas().map(|slot| index(slot.node)).filter(may_be_chosen).collect();
+
+        // One declines after the coordinator has introduced itself.
+        let declining = candidates.iter().filter(|node| self.delegate(**node, 0) == Delegate::Declines).count() as u64;
+        let delay = declining * (2 * conditions.timeouts.resend + 3 * conditions.round_trip);
+        let roles: Vec<Delegate> = candidates.iter().map(|node| self.delegate(*node, delay)).collect();
+        // The coordinator checks the quorum itself before it forwards, and a register write asks one.
+        let has_own_quorum = match self.info.is_register || request.is_delete {
+            true => self.has_quorum_from(via, 0),
+            false => self.has_quorum(|slot| conditions.are_linked(via, index(slot.node)) && self.is_counted(slot)),
         };
-        let is_ready = |slot: &ReplicaSlot| {
+        has_own_quorum
+            && roles.contains(&Delegate::Serves)
+            && (!roles.contains(&Delegate::MayStall) || self.ignores(Exemption::StalledDelegate))
+            && (!self.is_prompt || declining == 0)
+    }
+
+    fn delegate(&self, node: usize, delay: u64) -> Delegate {
+        let Self { conditions, request, .. } = *self;
+        let via = request.via;
+        let is_reached = |slot: ReplicaSlot| {
+            conditions.are_connected(node, index(slot.node)) || conditions.machines[index(slot.node)].is_charged
+        };
+        let is_in_sync = self.replicas().replicas().any(|slot| index(slot.node) == node && self.is_counted(slot));
+
+        if !conditions.are_linked(via, node) {
+            Delegate::MayStall
+        } else if self.can_coordinate(node, delay + conditions.round_trip_between(via, node))
+            && conditions.has_accepted(via, node)
+            && is_in_sync
+        {
+            Delegate::Serves
+        } else if conditions.is_fast(node)
+            && (!self.is_allowed(node)
+                || !self.has_quorum(is_reached)
+                || self.uses_clock() && self.only_wrong_clock() == Some(node))
+        {
+            Delegate::Declines
+        } else {
+            Delegate::MayStall
+        }
+    }
+
+    /// Returns whether a node can give a write its version, and store it on a quorum.
+    fn can_coordinate(&self, node: usize, delay: u64) -> bool {
+        let Self { conditions, info, .. } = *self;
+        // An old disk that no peer could detect assigns some dots again, and those writes fail.
+        let may_reuse_dots = conditions.restored.contains(&node) && !conditions.machines[node].has_original_disk;
+        // It may first have to renew its timestamp bound, after a renewal that began too early for it.
+        let delay = delay + 4 * conditions.machines[node].sync;
+        self.takes_part(node)
+            && (!self.uses_clock() || self.is_clock_trusted(node))
+            && (info.versions != Versions::Home
+                || !may_reuse_dots && self.has_space(node) && self.answers_in_time(node, node, delay))
+            && self.has_quorum_from(node, delay)
+    }
+
+    fn has_quorum_from(&self, coordinator: usize, delay: u64) -> bool {
+        self.has_quorum(|slot| {
             let node = index(slot.node);
-            // An old disk that no peer could detect assigns some dots again, and those writes fail.
-            let may_reuse_dots = conditions.restored.contains(&node) && !conditions.machines[node].has_original_disk;
-            self.answers_in_time(node, delay)
-                && (!self.takes_part(node) || !may_reuse_dots && self.is_clock_trusted(node) && has_quorum_from(node))
-        };
-        has_quorum_from(via) && assigners.iter().all(is_ready) && (assigners.is_empty() || declining < assigners.len())
+            self.are_steady(coordinator, node)
+                && self.conditions.has_accepted(coordinator, node)
+                && self.answers_in_time(coordinator, node, delay)
+                && self.is_counted(slot)
+                && self.has_space(node)
+        })
+    }
+
+    /// Returns whether healthy members can stand in for the replicas that an `lww` request at the default level lacks.
+    fn has_enough_fallbacks(&self) -> bool {
+        let Self { conditions, request, info, cluster, .. } = *self;
+        let Need::Homes(needed) = request.need else { return false };
+        let reached = || members(cluster).filter(|&node| conditions.are_linked(request.via, node));
+        let is_sound = |node: usize| conditions.is_healthy(node) && self.answers_in_time(request.via, node, 0);
+        (request.level, info.versions) == (Level::Keyspace, Versions::Clock)
+            && self.has_settled(FORWARD_SETTLE_TIME)
+            && conditions.is_exact()
+            && self.are_all_clocks_right()
+            && self.is_clock_trusted(request.via)
+            && self.replicas().stage() == Stage::Settled
+            && self.replicas().replicas().all(|slot| slot.counted)
+            && reached().all(|node| is_sound(node) && conditions.machines[node].process == Some(0))
+            && reached().count() >= usize::from(needed)
     }
 
     /// Returns whether the replicas that `counts` accepts satisfy the level, in both sets of a move.
@@ -235,27 +318,23 @@ impl Assessment<'_> {
         is_enough(&self.replicas().old_replicas().collect::<Vec<_>>()) && (new.is_empty() || is_enough(&new))
     }
 
-    /// Returns whether the role and the clock of a node let it coordinate or answer the request.
-    fn takes_part(&self, node: usize) -> bool {
+    /// Returns whether the role of a node lets it coordinate or answer the request.
+    fn is_allowed(&self, node: usize) -> bool {
         let Request { via, need, is_read, .. } = *self.request;
         let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne))
             && !self.info.is_register
             && !matches!(self.request.level, Level::Quorum | Level::All);
-        let is_allowed = match self.role(node).min(self.role(via)) {
+        match self.role(node).min(self.role(via)) {
             Service::Full => true,
             Service::Region => (is_one || need.is_local()) && self.is_local(node),
             Service::LocalReads => is_one && is_read && node == via,
             Service::None => false,
-        };
-        // A replica refuses timestamps far ahead of its clock, even those of a read repair.
-        is_allowed && (self.info.is_register || self.has_sane_clocks(node))
+        }
     }
 
-    /// Returns whether neither the clock of `node` nor most others are far off.
-    fn has_sane_clocks(&self, node: usize) -> bool {
-        let far_off = || self.clocks.far_off_at(self.request.at);
-        far_off().all(|other| other != node) && 2 * far_off().count() < self.cluster.members_len()
-            || self.ignores(Exemption::WrongClock)
+    /// Returns whether its clock does too. A replica refuses timestamps far ahead of its clock, even those of a read repair.
+    fn takes_part(&self, node: usize) -> bool {
+        self.is_allowed(node) && (self.info.is_register || self.has_sane_clocks(node))
     }
 
     fn is_counted(&self, slot: ReplicaSlot) -> bool {
@@ -266,94 +345,34 @@ impl Assessment<'_> {
     }
 
     /// Returns whether a replica's link and disk leave time for every phase, for one resend, and for `delay`.
-    fn answers_in_time(&self, node: usize, delay: u64) -> bool {
+    fn answers_in_time(&self, coordinator: usize, node: usize, delay: u64) -> bool {
         let Self { conditions, request, info, .. } = *self;
         if self.ignores(Exemption::SlowHardware) {
             return true;
         }
         // A node stores a change of the replicas before it acts on it, which a slow disk leaves no time for.
         let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
-        if is_changing && !(conditions.is_fast(node) && conditions.is_fast(request.via)) {
+        if (is_changing || self.is_prompt) && !(conditions.is_fast(node) && conditions.is_fast(coordinator)) {
             return false;
         }
         // A batch waits for the one in flight.
         let write_time = |node: usize| 2 * conditions.machines[node].sync;
         // A read may query, fetch and repair. A register or sibling write may be preceded by a query and a forward.
         let phases = if info.versions == Versions::Clock && !request.is_read { 1 } else { 3 };
-        let phase = conditions.round_trip_between(request.via, node) + write_time(node) + request.transfer_time;
-        // The coordinator may first have to renew its timestamp bound, after a renewal that began too early for it.
-        phases * phase + 2 * write_time(request.via) + conditions.timeouts.resend + delay <= conditions.timeouts.request
+        let phase = conditions.round_trip_between(coordinator, node) + write_time(node) + request.transfer_time;
+        phases * phase + conditions.timeouts.resend + delay <= conditions.timeouts.request
     }
 
-    fn is_clock_trusted(&self, node: usize) -> bool {
-        let Self { conditions, cluster, clocks, .. } = *self;
-        if !clocks.has_stepped || self.ignores(Exemption::WrongClock) {
-            return true;
-        }
-        let step = |node: usize| conditions.machines[node].clock_step;
-        let agrees = |peer: &usize| conditions.are_linked(node, *peer) && step(*peer) == step(node);
-        if 2 * members(cluster).filter(agrees).count() > cluster.members_len() {
-            return true;
-        }
-        // The last reading of an unreachable peer may be from before a common step.
-        let is_stale =
-            |peer: usize| step(node) != 0 && !conditions.are_linked(node, peer) && self.stable_for() <= READING_TTL;
-        let may_disagree = |&peer: &usize| step(peer) != step(node) || is_stale(peer);
-        let may_be_overruled = 2 * members(cluster).filter(may_disagree).count() > cluster.members_len();
-        let region = || members(cluster).filter(|&peer| conditions.region(peer) == conditions.region(node));
-        let agreeing = region().filter(agrees).count();
-        let has_regional_majority = agreeing > 1 && 2 * agreeing > region().count();
-        let is_heard_by_others = conditions.component(node).iter().any(|&peer| step(peer) != step(node));
-        if may_be_overruled && (is_heard_by_others || self.stable_for() <= READING_TTL) {
-            false
-        } else if conditions.machines[node].process == Some(0) {
-            // Only a first process is sure to have had the agreement of a majority before the step.
-            step(node) == 0 || has_regional_majority
-        } else {
-            self.role(node) == Service::Region && has_regional_majority
-        }
-    }
-
-    /// Returns the nodes around the coordinator that can serve in a chain, if they can remove the others from it.
-    fn chain_quorum(&self) -> Option<Vec<usize>> {
-        let Self { conditions, cluster, request, .. } = *self;
-        let is_unconfirmed = |node: usize| node != request.via && conditions.machines[node].has_original_disk;
-        let can_vote = |node: usize| {
-            (!conditions.is_bad(node) || self.ignores(Exemption::SlowHardware))
-                && (self.role(node) == Service::Full
-                    || is_unconfirmed(node) && self.ignores(Exemption::UnconfirmedVoter))
+    /// Returns the time that fast nodes may take for the request: its phases, and one hedge or resend.
+    pub(super) fn prompt_time(&self) -> u64 {
+        let Self { conditions, request, info, .. } = *self;
+        let round_trip = if request.need.is_local() { conditions.local_round_trip } else { conditions.round_trip };
+        let sync =
+            conditions.machines.iter().map(|it| it.sync).filter(|sync| *sync <= FAST_SYNC_MAX).max().unwrap_or(0);
+        let work = match info.is_chained() {
+            true => self.chain_passes() * self.chain_hops() * (round_trip / 2 + 2 * sync),
+            false => PHASES_MAX * (round_trip + 2 * sync) + 4 * sync,
         };
-        let is_connected =
-            conditions.cut_links(&conditions.component(request.via)) <= 1 || self.ignores(Exemption::CutLinks);
-        conditions.voter_majority(request.via, cluster, can_vote).filter(|_| is_connected)
-    }
-
-    /// Returns whether enough serving members of the chain are reachable, and the others can be removed if they are not.
-    fn is_chain_available(&self) -> bool {
-        let Self { conditions, request, .. } = *self;
-        let Some(nodes) = self.chain_quorum() else { return false };
-        let serving = self.replicas().chain().serving;
-        let usable =
-            serving.iter().filter(|&&member| nodes.contains(&index(member)) && self.has_space(index(member))).count();
-        let minimum = self.replicas().old_replicas().count().min(conditions.chain_members_min.into());
-
-        // A bad disk delays nothing, because it leaves the chain, unless the chain needs it or the others are slow too.
-        let has_left = |node: usize| usable >= minimum && nodes.iter().all(|&other| conditions.avoids(other, node));
-        let members = self.replicas().replicas().map(|slot| index(slot.node)).chain([request.via]);
-        let slowest_sync = members
-            .filter(|&node| conditions.is_up(node) && !has_left(node))
-            .map(|node| conditions.machines[node].sync)
-            .max();
-        let hops = u64::from(self.info.replication_factor()) + 3;
-        let hop = conditions.round_trip / 2 + 2 * slowest_sync.unwrap_or(0) + request.transfer_time;
-
-        // A coordinator waits somewhat longer than one pass before it tries a relay.
-        let passes =
-            if serving.first().is_none_or(|&head| conditions.are_linked(request.via, index(head))) { 1 } else { 3 };
-        // After a change, neighbours exchange the configuration first, and an update that arrived too early is resent.
-        let is_changing = request.at < conditions.replicas_since + QUORUM_SETTLE_TIME;
-        let delay = u64::from(is_changing) * (hops * conditions.round_trip + 2 * conditions.timeouts.resend);
-        (passes * hops * hop + delay <= conditions.timeouts.request || self.ignores(Exemption::SlowHardware))
-            && usable >= if request.is_read { 1 } else { minimum }
+        work + conditions.timeouts.resend.max(2 * conditions.round_trip)
     }
 }

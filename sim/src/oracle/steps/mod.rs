@@ -271,7 +271,8 @@ impl Oracles {
         let known = &mut processes[view.index].faulty_disks;
         let mut faulty_disks = Vec::new();
         if !known.is_empty() || view.node.knows_faulty_disks() {
-            faulty_disks = std::mem::replace(known, view.node.write_limits().faulty_disks);
+            let limits = view.node.write_limits();
+            faulty_disks = std::mem::replace(known, [limits.faulty_disks, limits.broken_disks].concat());
             faulty_disks.extend_from_slice(known);
         }
         let topics = topics::of_step(input, effects);
@@ -380,6 +381,15 @@ impl<'a> Check<'a> {
     /// Returns whether the node takes a member's disk for faulty. `peers.rs` checks that view itself.
     fn knows_faulty_disk(&self, member: NodeId) -> bool {
         self.faulty_disks.contains(&member)
+    }
+
+    /// Returns whether a domain would get a majority of `set` that it lacks, if `to` took the place of `from`.
+    fn gains_majority(&self, set: impl Iterator<Item = NodeId>, from: NodeId, to: NodeId) -> bool {
+        let path = |node: NodeId| {
+            let member = self.cluster.members().find(|member| member.id == node);
+            member.map_or([""; 3], |member| [&member.region, &member.zone, &member.rack])
+        };
+        crate::layout::gains_majority(&set.map(path).collect::<Vec<_>>(), &path(from), &path(to))
     }
 
     /// Checks one rule. `problem` continues a sentence that starts with the node's name.

@@ -109,6 +109,14 @@ impl Decision<'_, '_> {
             return Some("the keyspace has a count for each region");
         }
 
+        let is_automatic = self.restores.is_abandoned(check, source) && !is_draining(cluster, source);
+        let holders = self.replicas.old_replicas().map(|slot| slot.node);
+        let counted = holders.filter(|node| !has_regional_counts || cluster.region(*node) == cluster.region(source));
+        // A member that has just returned may give up a replica for the sake of the balance.
+        if is_automatic && self.peers.is_silent(source) && check.gains_majority(counted, source, target) {
+            return Some("the restore gives a failure domain the majority");
+        }
+
         let is_in_sync = !self.replicas.needs_rebuild(source);
         let is_given_up = !is_in_sync && (is_draining(cluster, source) || self.peers.was_full(source));
         if self.peers.is_silent(source) && !is_given_up {

@@ -1,13 +1,13 @@
 //! Raft timing oracles: heartbeats, election timeouts and read leases. Times are in microseconds.
 
 use super::raft::Voters;
-use super::topics::{CONFIGURATION, IDENTITY, RAFT, TICK, Topics};
+use super::topics::{CONFIGURATION, DISK, IDENTITY, RAFT, ROUND_TRIP, TICK, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::{Liveness, MembersAlone, VotesWait};
-use quorate_node::Effect;
 use quorate_node::io::effect::Notice;
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::id::{EntryId, Epoch, NodeId};
+use quorate_node::io::message::{Body, ConfigLogMessage, DiskHealth, DiskMessage};
+use quorate_node::types::id::{EntryId, Epoch, NodeId, Term};
+use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -29,8 +29,13 @@ pub(super) struct RaftTimingOracle {
 struct Peer {
     sent_at: u64,
     replied_at: u64,
+    /// The term of its last reply that the node has accepted.
+    replied_in: Term,
     /// The send time of the latest heartbeat that the peer has acknowledged.
     acknowledged: Option<u64>,
+    /// The longest round trip and slow write that a new leader may wait for.
+    round_trip: u64,
+    write_time: u64,
 }
 
 /// Follows the read leases of all nodes, in real time.
@@ -43,7 +48,7 @@ pub(super) struct LeaseOracle {
 }
 
 impl Subscriber for RaftTimingOracle {
-    const TOPICS: Topics = CONFIGURATION | IDENTITY | RAFT | TICK;
+    const TOPICS: Topics = CONFIGURATION | DISK | IDENTITY | RAFT | ROUND_TRIP | TICK;
 }
 
 impl RaftTimingOracle {
@@ -51,6 +56,11 @@ impl RaftTimingOracle {
         let now = check.now();
         if let Some((from, Body::ConfigLog(message))) = check.received() {
             let peer = self.peers.entry(from).or_default();
+            if let ConfigLogMessage::Heard { term, .. } | ConfigLogMessage::Appended { term, .. } = message
+                && check.is_admitted_message()
+            {
+                peer.replied_in = *term;
+            }
             match message {
                 ConfigLogMessage::Heard { sent, .. } => {
                     (peer.replied_at, peer.acknowledged) = (now, peer.acknowledged.max(Some(sent.as_micros())));
@@ -60,6 +70,7 @@ impl RaftTimingOracle {
                 _ => self.postponed_at = now,
             }
         }
+        self.record_slowness(check);
         for effect in check.effects {
             match effect {
                 Effect::Notice(Notice::ConfigLog(_)) => (self.changed_at, self.is_transferring) = (now, false),
@@ -70,6 +81,22 @@ impl RaftTimingOracle {
         }
         if check.has_run_timers() {
             self.check_timeouts(check);
+        }
+    }
+
+    fn record_slowness(&mut self, check: &Check<'_>) {
+        let timeout = check.view.config.request_timeout.as_micros();
+        if let Some(&Input::PeerWallClock { peer, within, .. }) = check.input
+            && 4 * within.as_micros() > timeout
+        {
+            let known = &mut self.peers.entry(peer).or_default().round_trip;
+            *known = within.as_micros().max(*known);
+        }
+        if let Some((peer, Body::Disk(DiskMessage::Space { health: Some(DiskHealth::Slow(time)), .. }))) =
+            check.received()
+        {
+            let known = &mut self.peers.entry(peer).or_default().write_time;
+            *known = time.as_micros().min(timeout).max(*known);
         }
     }
 
@@ -114,7 +141,12 @@ impl RaftTimingOracle {
         check.require(Liveness, None, self.voters.able.iter().all(is_informed), || {
             "leads, but has sent a voter nothing for half an election timeout".to_owned()
         });
-        let has_replied = |voter| voter == check.id || age(self.peer(voter).replied_at) <= 3 * timeout;
+        let has_replied = |voter| {
+            let Peer { replied_at, replied_in, round_trip, write_time, .. } = self.peer(voter);
+            // Only the first reply of a slow voter comes later than those of others.
+            let is_first = replied_in != check.view.node.leader().0 || replied_at <= self.changed_at;
+            voter == check.id || age(replied_at) <= 3 * timeout + if is_first { round_trip + 4 * write_time } else { 0 }
+        };
         check.require(Liveness, None, self.voters.is_majority(has_replied), || {
             "still leads, although no majority has replied for three election timeouts".to_owned()
         });

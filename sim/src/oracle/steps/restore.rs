@@ -1,14 +1,15 @@
 //! Restore oracle: decides when the target of a move may do without the replica that it replaces.
 //!
-//! It must have seen that member down for `down_after`, every other replica must be in sync, and no keyspace of the
+//! It must have seen that member down, or its disk broken, for `down_after`, every other replica must be in sync, and no keyspace of the
 //! group may acknowledge a write from one replica by default. Only then do the other oracles excuse what that member
 //! alone held.
 
-use super::topics::{MEMBER_STATE, TICK, Topics};
+use super::topics::{DISK, MEMBER_STATE, TICK, Topics};
 use super::{Check, Subscriber};
 use quorate_node::Input;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot};
 use quorate_node::io::effect::{MembershipNotice, Notice};
+use quorate_node::io::message::{Body, DiskHealth, DiskMessage};
 use quorate_node::types::id::{Epoch, NodeId, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,6 +20,8 @@ pub(in crate::oracle) struct RestoreOracle {
     down_after: u64,
     /// When each process declared each member down, by its own clock.
     down_since: BTreeMap<(NodeId, NodeId), u64>,
+    /// Likewise, since when each member has reported a disk that completes no write in time.
+    broken_since: BTreeMap<(NodeId, NodeId), u64>,
     /// The source that a move was allowed to skip at some time, by partition and generation of the target.
     skipped: BTreeMap<(PartitionRef, Epoch), SkippedSource>,
 }
@@ -32,7 +35,7 @@ pub(in crate::oracle) struct SkippedSource {
 }
 
 impl Subscriber for RestoreOracle {
-    const TOPICS: Topics = MEMBER_STATE | TICK;
+    const TOPICS: Topics = DISK | MEMBER_STATE | TICK;
 }
 
 impl RestoreOracle {
@@ -42,6 +45,7 @@ impl RestoreOracle {
 
     pub(super) fn on_started(&mut self, check: &Check<'_>) {
         self.down_since.retain(|(by, _), _| *by != check.id);
+        self.broken_since.retain(|(by, _), _| *by != check.id);
     }
 
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
@@ -60,8 +64,17 @@ impl RestoreOracle {
             }
         }
 
+        if let Some((peer, &Body::Disk(DiskMessage::Space { health: Some(health), .. }))) = check.received() {
+            match health {
+                DiskHealth::Slow(time) | DiskHealth::Normal(time) if time < check.view.config.request_timeout => {
+                    self.broken_since.retain(|pair, _| *pair != (check.id, peer) || !check.is_admitted_message())
+                }
+                _ => drop(self.broken_since.entry((check.id, peer)).or_insert(check.now())),
+            }
+        }
+
         // A target proposes the end of its move when a timer is due.
-        if !matches!(check.input, Some(Input::Tick)) || self.down_since.is_empty() {
+        if !matches!(check.input, Some(Input::Tick)) || self.down_since.is_empty() && self.broken_since.is_empty() {
             return;
         }
         for partition in check.cluster.each_partition().filter(|it| !check.cluster.is_chain(it.group)) {
@@ -74,9 +87,11 @@ impl RestoreOracle {
         }
     }
 
-    /// Returns whether the node has seen a member down for `down_after`.
+    /// Returns whether the node has seen a member down, or its disk broken, for `down_after`.
     pub(super) fn is_abandoned(&self, check: &Check<'_>, member: NodeId) -> bool {
-        self.down_since.get(&(check.id, member)).is_some_and(|since| check.now() >= since + self.down_after)
+        let mut outages =
+            [&self.down_since, &self.broken_since].into_iter().filter_map(|it| it.get(&(check.id, member)));
+        outages.any(|since| check.now() >= since + self.down_after)
     }
 
     /// Returns the source that the node may do without now, if it is the target of a move.

@@ -1,5 +1,5 @@
 //! Voter restraint oracle: a leader gives up a voter that the cluster needs only after a long silence, and only if its
-//! successor would not give another region the majority.
+//! successor would not give a region, zone or rack the majority.
 
 use super::peers::Peers;
 use super::topics::{FACT, RAFT, Topics};
@@ -57,15 +57,12 @@ impl VoterRestraintOracle {
 
         let cluster = check.cluster;
         let voters = || cluster.voters().iter().map(|voter| voter.node);
-        let share = |node: NodeId| voters().filter(|voter| cluster.region(*voter) == cluster.region(node)).count();
         let is_successor = |node: NodeId| {
             let is_spare = !cluster.is_leaving(node) && !peers.is_silent(node) && voters().all(|voter| voter != node);
-            // With two regions, one of them has the majority in any case.
-            let gains_majority = 2 * (share(node) + 1) > voters().count() && share(node) >= share(removed);
-            is_spare && (cluster.region(node) == cluster.region(removed) || !gains_majority)
+            is_spare && !check.gains_majority(voters(), removed, node)
         };
         check.require_always(VoterRestraint, cluster.members().any(|member| is_successor(member.id)), || {
-            format!("removes the voter {removed}, which has no successor, or only one whose region gains the majority")
+            format!("removes the voter {removed}, which has no successor, or only one whose domain gains the majority")
         });
     }
 }

@@ -343,8 +343,9 @@ impl Clients {
             hosts.report_conditions(cx);
             let bytes = self.ops[op as usize].value.as_ref().map_or(0, |value| value.0.len() as u64);
             let need = self.required_replicas(cx, op);
-            let level = self.ops[op as usize].level;
-            let event = ServiceEvent::Arrived { call: call as usize, node: node as usize, need, level, bytes, cluster };
+            let (level, has_ttl) = (self.ops[op as usize].level, self.ops[op as usize].lasts.is_some());
+            let (call, node) = (call as usize, node as usize);
+            let event = ServiceEvent::Arrived { call, node, need, level, bytes, has_ttl, cluster };
             cx.observe(Observation::Service { at: cx.now, event });
         }
         Some(Input::Client { call: self.id_of(call), request: request.into() })

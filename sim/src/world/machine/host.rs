@@ -60,6 +60,8 @@ pub(crate) struct Host {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Whether damage was injected into the disk. If so, the node may recover less than it had, and may be fenced.
     pub(crate) is_disk_damaged: bool,
+    /// Whether the disk was replaced by an empty one after its last damage.
+    pub(crate) is_disk_new: bool,
     /// Whether bit rot may look like a torn WAL tail, because it hit a commit marker or there was none.
     pub(crate) may_hide_rot: bool,
     /// The durable WAL position when the last process died. Zero once the files were truncated or replaced.
@@ -85,6 +87,8 @@ pub(crate) struct Host {
     pub(crate) gc_delay: Duration,
     /// See [`Node::set_down_after`].
     pub(crate) down_after: Duration,
+    /// See [`Node::set_slow_write`]. Runs that scale their timeouts have none.
+    pub(crate) slow_write: Option<Duration>,
     /// See [`Node::set_chain_members_min`].
     pub(crate) chain_members_min: u8,
     /// See [`Node::set_chain_clients_max`].
@@ -238,8 +242,10 @@ impl Host {
             down_after_stop: 0,
             pending_crash: None,
             is_disk_damaged: false,
+            is_disk_new: false,
             gc_delay: Duration::from_micros(gc_delay.unwrap_or(0)),
             down_after: Duration::ZERO,
+            slow_write: None,
             may_hide_rot: false,
             synced: LogPosition::ZERO,
             rows_at_crash: None,
@@ -342,6 +348,7 @@ impl Host {
         let mut node = node.with_disk_version(self.versions.disk);
         node.set_gc_delay(self.gc_delay);
         node.set_down_after(self.down_after);
+        self.slow_write.into_iter().for_each(|limit| node.set_slow_write(limit));
         node.set_chain_members_min(self.chain_members_min);
         node.set_chain_clients_max(self.chain_clients_max);
         if self.has_partial_reads {
@@ -387,6 +394,18 @@ impl Host {
     /// Returns the time at which a disk operation that is issued `now` begins.
     pub(crate) fn disk_ready_at(&self, now: u64) -> u64 {
         now.max(self.disk_hung_until)
+    }
+
+    pub(crate) fn mark_disk_damaged(&mut self) {
+        (self.is_disk_damaged, self.is_disk_new) = (true, false);
+    }
+
+    /// Returns whether its replicas may lack data although `cluster` has them in sync. Those of a new disk are rebuilt
+    /// before they count again.
+    pub(crate) fn may_lack_data(&self, cluster: &ClusterState) -> bool {
+        let sender = self.running().and_then(|running| running.node.sender());
+        let admitted = cluster.admitted_incarnation(self.id).map(|it| it.incarnation);
+        self.is_disk_damaged && !(self.is_disk_new && sender.is_some_and(|it| Some(it.incarnation) == admitted))
     }
 
     /// Returns whether each input takes time to process.

@@ -12,7 +12,7 @@ use crate::world::event::Event;
 use crate::world::load::Load;
 use crate::world::network::Network;
 use crate::world::rollback_detection::RollbackDetection;
-use quorate_node::types::config::{BootstrapConfig, Config};
+use quorate_node::types::config::{BootstrapConfig, Config, SLOW_WRITE_DEFAULT};
 use quorate_node::types::dedup::ClientsMax;
 use quorate_node::types::id::{Epoch, NodeId, Term};
 use quorate_node::types::row::{Row, RowKind, RowRange};
@@ -115,6 +115,7 @@ impl Hosts {
             all: (0..nodes)
                 .map(|node| Host {
                     down_after,
+                    slow_write: steps.realistic.map(|_| SLOW_WRITE_DEFAULT),
                     chain_members_min,
                     chain_clients_max,
                     value_bytes_max: steps.value_limit(NodeId(node + 1)),

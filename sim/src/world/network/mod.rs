@@ -145,8 +145,12 @@ impl Network {
     pub(crate) fn round_trip(&self, a: u32, b: u32) -> Option<u64> {
         self.region_bandwidth?;
         let latency = SplitMix(self.seed ^ u64::from(self.link(a, b))).latency(&self.plan.latency);
-        let extra = self.impairments.extra_latency(self.link(a, b)) + self.impairments.extra_latency(self.link(b, a));
-        Some(2 * (latency + self.penalty(a, b)) + extra)
+        Some(2 * (latency + self.penalty(a, b)) + self.extra_round_trip(a, b))
+    }
+
+    /// Returns what faults add to the round trip between two nodes.
+    pub(crate) fn extra_round_trip(&self, a: u32, b: u32) -> u64 {
+        self.impairments.extra_latency(self.link(a, b)) + self.impairments.extra_latency(self.link(b, a))
     }
 
     /// Returns the extra latency between the racks and regions of two nodes.

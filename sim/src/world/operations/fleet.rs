@@ -82,6 +82,9 @@ impl Fleet {
         let mut own = NodeReport::new(node.standing().into(), state.epoch());
         own.pending_voters = node.pending_voters();
         own.serving_peers = serving_peers(hosts, &state, at).collect();
+        let limits = node.write_limits();
+        (own.is_disk_broken, own.is_slow) = (limits.broken_disks.contains(&me), limits.is_degraded(me));
+        own.rebalances = hosts.config.moves_max > 0;
         own.leader = node.leader().1.map(|leader| self.name(leader));
         (own.supported_version, own.disk_version) = (versions.build, versions.disk);
         let mut survey = Survey::default();

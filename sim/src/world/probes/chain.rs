@@ -50,7 +50,8 @@ impl Hosts {
         let chains =
             cluster.each_partition().take_while(|_| minimum > 1).filter(|partition| cluster.is_chain(partition.group));
         let mut members = chains.map(|chain| cluster.replicas(chain.group, chain.id).chain().serving);
-        let lost = members.find(|serving| serving.iter().all(|member| self.all[member.0 as usize - 1].is_disk_damaged));
+        let lost =
+            members.find(|serving| serving.iter().all(|member| self.all[member.0 as usize - 1].may_lack_data(cluster)));
         let has_damage = || cx.plan.faults.iter().any(|record| record.fault.kind().can_lose_durable_data());
         lost.filter(|_| has_damage()).is_some_and(|serving| {
             cx.is_exempt(if serving.len() < minimum { Exemption::LastChainMember } else { Exemption::LostHolders })

@@ -136,6 +136,9 @@ saved_node! {
         damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)>,
         last_request_at: Option<crate::types::time::Instant>,
         chain_clients_max: crate::types::dedup::ClientsMax,
+        slow_write: Option<crate::types::time::Duration>,
+        broken_disks: state::outages::Outages,
+        is_disk_avoided: bool,
     }
 }
 

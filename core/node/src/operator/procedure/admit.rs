@@ -1,10 +1,14 @@
 //! `add` and `replace`: admits a node that asks to join, and waits until its replicas are in sync.
+//!
+//! `add` also waits for the moves that have not begun. It does without those that only the operator can unblock, since
+//! the next step may be what does: a cluster of three can remove a lost member only once it has a fourth.
 
 use super::{Outcome, Poll, Stopwatch};
 use crate::operator::instruction::{Instruction, check_identity};
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
-use crate::operator::survey::{Condition, Link, MemberReport};
+use crate::operator::survey::{Condition, Link, MemberReport, Survey};
+use crate::types::id::Epoch;
 use crate::types::time::Duration;
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
@@ -22,6 +26,11 @@ pub(super) struct Admission {
     asking: Stopwatch,
     conflicting: Stopwatch,
     up_without_report: Stopwatch,
+    /// The number of replicas that the member has yet to get, and the epoch for which it was planned.
+    missing_share: Option<(Epoch, u64)>,
+    blocked: Stopwatch,
+    /// What has kept the member from getting its share, once the command is done.
+    pub(super) blocked_by: Option<Obstacle>,
 }
 
 impl Admission {
@@ -50,9 +59,14 @@ impl Admission {
                 return match member.out_of_sync() {
                     _ if member.is_leaving => Err(Refusal::Leaving(self.name.clone())),
                     // A minority cannot know whether the others have removed the member since.
-                    0 if survey.is_current() && Obstacle::no_majority(survey).is_none() => Ok(Outcome::Done),
-                    0 => poll.wait_for_metadata(Some(0)),
-                    remaining => poll.wait(Some(remaining), Obstacle::to_rebuilds(survey, Some(&self.name))),
+                    0 if survey.is_current() && Obstacle::no_majority(survey).is_none() => {
+                        self.await_share(poll, member)
+                    }
+                    0 => poll.wait_for_metadata(Some(self.missing_share(survey, member))),
+                    moving => {
+                        let remaining = moving.max(self.missing_share(survey, member));
+                        poll.wait(Some(remaining), Obstacle::to_rebuilds(survey, Some(&self.name)))
+                    }
                 };
             }
             None if self.may_replace => self.readmit(poll, member)?,
@@ -63,6 +77,34 @@ impl Admission {
         let is_unreachable = member.link == Link::Down || member.link == Link::Up && member.is_partitioned;
         let no_report = lacks_report.then(|| Obstacle::NoReport(self.name.clone()));
         poll.wait(None, Obstacle::no_majority(survey).or_else(|| is_unreachable.then(unreachable)).or(no_report))
+    }
+
+    fn await_share(&mut self, poll: &mut Poll<'_>, member: &MemberReport) -> Result<Outcome, Refusal> {
+        let (survey, missing) = (poll.survey, self.missing_share(poll.survey, member));
+        let is_slow = member.node.as_ref().is_some_and(|node| node.is_slow);
+        let obstacle = Obstacle::to_moves(survey).or_else(|| is_slow.then(|| Obstacle::Slow(self.name.clone())));
+
+        let is_blocked = self.blocked.has_lasted(obstacle.is_some(), poll.now, poll.timeouts.detection);
+        if missing == 0 || is_blocked || survey.is_paused() {
+            self.blocked_by = obstacle.filter(|_| missing > 0);
+            return Ok(Outcome::Done);
+        }
+        poll.wait(Some(missing), obstacle)
+    }
+
+    /// Returns how many replicas a new member would still get if all members were up. Planning that is slow.
+    fn missing_share(&mut self, survey: &Survey, member: &MemberReport) -> u64 {
+        let rebalances = survey.members.iter().flat_map(|member| &member.node).all(|node| node.rebalances);
+        let Some(state) = survey.state.as_ref().filter(|_| rebalances && !self.may_replace) else { return 0 };
+        if self.missing_share.is_none_or(|(epoch, _)| epoch != state.epoch()) {
+            let (now, later) = state.remaining_moves().members.get(&member.id).copied().unwrap_or_default();
+            let missing = later.saturating_sub(now) as u64;
+            // Some moves still go on.
+            if self.missing_share.replace((state.epoch(), missing)).is_some_and(|(_, before)| before != missing) {
+                self.blocked = Stopwatch::default();
+            }
+        }
+        self.missing_share.map_or(0, |(_, missing)| missing)
     }
 
     fn admit_newcomer(&mut self, poll: &mut Poll<'_>) -> Result<Outcome, Refusal> {

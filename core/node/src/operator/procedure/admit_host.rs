@@ -6,6 +6,7 @@
 use super::admit::Admission;
 use super::{Outcome, Poll, Stopwatch};
 use crate::operator::host::host_of;
+use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -18,6 +19,7 @@ pub(super) struct HostAdmission {
     seen: BTreeSet<String>,
     unfinished: BTreeMap<String, Admission>,
     without_newcomers: Stopwatch,
+    pub(super) blocked_by: Option<Obstacle>,
 }
 
 impl HostAdmission {
@@ -45,12 +47,13 @@ impl HostAdmission {
 
         while let Some((name, admission)) = self.unfinished.iter_mut().min_by_key(|(name, _)| is_member(name)) {
             let Outcome::Waiting(mut progress) = admission.poll(poll)? else {
+                self.blocked_by = self.blocked_by.take().or(admission.blocked_by.take());
                 let name = name.clone();
                 self.unfinished.remove(&name);
                 continue;
             };
             let out_of_sync = survey.members_on(&self.host).map(|member| member.out_of_sync()).sum();
-            progress.remaining = progress.remaining.and(Some(out_of_sync));
+            progress.remaining = progress.remaining.map(|own| own.max(out_of_sync));
             return Ok(Outcome::Waiting(progress));
         }
 

@@ -145,6 +145,15 @@ impl Procedure {
         result.unwrap_or_else(Outcome::Refused)
     }
 
+    /// Returns what keeps a new member from getting its share of the replicas, once `add` is done without it.
+    pub fn share_blocked_by(&self) -> Option<&Obstacle> {
+        match &self.task {
+            Task::Admit(admission) => admission.blocked_by.as_ref(),
+            Task::AdmitHost(admission) => admission.blocked_by.as_ref(),
+            Task::Remove(_) | Task::Recover(_) | Task::Upgrade(_) | Task::Amend(_) | Task::RemoveHost(_) => None,
+        }
+    }
+
     /// Records the answer to an order. An order without an answer is repeated like an accepted one.
     pub fn on_reply(&mut self, order: &Order, reply: Reply) {
         self.delivery.on_reply(order, reply);

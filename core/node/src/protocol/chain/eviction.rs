@@ -9,8 +9,8 @@
 //! other cannot both succeed, and the minority side of a network partition cannot exclude any member.
 
 use super::Chain;
-use super::faulty_disk::must_leave;
 use super::full_disk::is_full;
+use super::half_failed::{has_wrong_head_clock, must_leave, must_not_blame};
 use super::link::{Link, LinkState};
 use super::members_min::{can_spare_member, is_short};
 use super::rejoin::Backoff;
@@ -129,45 +129,14 @@ impl Chain {
             }
             return link.is_join_durable().then_some(ClusterStep::UseNew);
         }
-        let exclude = |node| if *joins == Some(node) { ClusterStep::Abort } else { ClusterStep::Out { node } };
-        let has_others = serving.len() > 1;
         if link.failing_since.is_some_and(|since| now >= since + timeout || is_full(cx))
             || cx.shared.damaged_partitions.contains_key(&partition)
+            || has_wrong_head_clock(cx, partition, link)
         {
-            return has_others.then_some(ClusterStep::Out { node: me });
+            return (serving.len() > 1).then_some(ClusterStep::Out { node: me });
         }
-        if cx.shared.has_faulty_disk()
-            && serving.iter().any(|node| *node != me && cx.shared.reachability.is_healthy(*node))
-        {
-            // Its own disk may be why the others seem slow or silent, and the chain must not be left with that disk.
-            return None;
-        }
-        if let Some(member) = link.members.all().find(|member| must_leave(cx, partition, *member)) {
-            return Some(exclude(member));
-        }
-        // A stopped process stays connected, so check for silence as well as unreachability.
-        let has_failed = |node: &NodeId| {
-            self.unreachable_since.get(node).is_some_and(|since| now >= *since + timeout)
-                || self.has_stayed_silent(cx, *node, Duration::ZERO)
-        };
-        if serving.iter().find(|node| !has_failed(node)) == Some(&me)
-            && let Some(failed) = link.members.all().find(has_failed)
-        {
-            return Some(exclude(failed));
-        }
-        // A member that has lost several others is more likely to be the faulty one.
-        if let Some(failed) = link.members.all().find(|node| self.has_stayed_silent(cx, *node, timeout))
-            && (has_version_3(cx) || !cx.shared.accepted_peers.contains_key(&failed))
-            && link.members.all().filter(has_failed).count() == 1
-        {
-            return Some(exclude(failed));
-        }
-        // The successor does not respond, although it may be connected.
-        let is_waiting = link.stored > link.committed && link.stage != LinkState::Verifying;
-        let next = link.members.successor(me).filter(|_| is_waiting);
-        if let Some(next) = next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_member(cx, partition))
-        {
-            return Some(exclude(next));
+        if let Some(node) = self.member_to_exclude(cx, partition, link, timeout) {
+            return Some(if *joins == Some(node) { ClusterStep::Abort } else { ClusterStep::Out { node } });
         }
         if link.flow.is_reordering {
             let is_drained = link.stage == LinkState::Open && link.committed == link.last_sequence();
@@ -186,6 +155,45 @@ impl Chain {
         }
         let others = replicas.old_replicas().map(|replica| replica.node).filter(|replica| *replica != node);
         Some(ClusterStep::WriteBoth { replicas: others.chain([node]).collect() })
+    }
+
+    /// Returns another member whose exclusion this serving one should propose.
+    fn member_to_exclude(
+        &self,
+        cx: &Context<'_>,
+        partition: PartitionRef,
+        link: &Link,
+        timeout: Duration,
+    ) -> Option<NodeId> {
+        let (now, me, serving) = (cx.instant(), cx.shared.me, &link.members.serving);
+        if must_not_blame(cx.shared, serving) {
+            return None;
+        }
+        if let Some(member) = link.members.all().find(|member| must_leave(cx, partition, *member)) {
+            return Some(member);
+        }
+        // A stopped process stays connected, so check for silence as well as unreachability.
+        let has_failed = |node: &NodeId| {
+            self.unreachable_since.get(node).is_some_and(|since| now >= *since + timeout)
+                || self.has_stayed_silent(cx, *node, Duration::ZERO)
+        };
+        let is_judge = |node: &&NodeId| !has_failed(node) && (**node == me || !cx.shared.is_degraded(**node));
+        if serving.iter().find(is_judge) == Some(&me)
+            && let Some(failed) = link.members.all().find(has_failed)
+        {
+            return Some(failed);
+        }
+        // A member that has lost several others is more likely to be the faulty one.
+        if let Some(failed) = link.members.all().find(|node| self.has_stayed_silent(cx, *node, timeout))
+            && (has_version_3(cx) || !cx.shared.accepted_peers.contains_key(&failed))
+            && link.members.all().filter(has_failed).count() == 1
+        {
+            return Some(failed);
+        }
+        // The successor does not respond, although it may be connected.
+        let is_waiting = link.stored > link.committed && link.stage != LinkState::Verifying;
+        let next = link.members.successor(me).filter(|_| is_waiting);
+        next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_member(cx, partition))
     }
 }
 

@@ -1,16 +1,15 @@
-//! Chains with a member whose disk is faulty (`protocol/disk_health.rs`).
+//! Chain requests of a node whose disk is faulty (`protocol/disk_health.rs`).
 //!
-//! The other members exclude it, whatever its position. It cannot store that change, and so would send its own clients'
+//! The other members exclude it (`half_failed.rs`). It may be unable to store that change, and so would send its own clients'
 //! requests to a chain that no longer exists. A coordinator needs no durable state, so it routes them by the newer
 //! configurations that its peers send, which it keeps in memory.
 
-use super::members_min::can_spare_member;
 use super::{Chain, chain_id};
 use crate::cluster::{ChainMembers, PartitionConfig};
-use crate::io::message::{Body, ChainId, ChainMessage, DiskHealth};
+use crate::io::message::{Body, ChainId, ChainMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
-use crate::types::id::{NodeId, PartitionRef};
+use crate::types::id::PartitionRef;
 
 impl Chain {
     /// Handles a possible change of the faulty disks.
@@ -18,7 +17,7 @@ impl Chain {
         if !cx.shared.has_faulty_disk() {
             cx.shared.unstored_chains.clear();
         }
-        if cx.shared.faulty_disks.members().next().is_some() {
+        if !cx.shared.faulty_disks.is_empty() {
             self.schedule_check_if_needed(cx);
         }
     }
@@ -52,13 +51,4 @@ pub(super) fn route(cx: &Context<'_>, partition: PartitionRef) -> (ChainId, Chai
 pub(super) fn ask_for_newer(cx: &mut Context<'_>, of: ChainId, members: &ChainMembers) {
     let me = cx.shared.me;
     members.all().filter(|node| *node != me).for_each(|node| cx.send(node, Body::Chain(ChainMessage::Behind { of })));
-}
-
-/// Returns whether another member must leave a chain because of its disk. Slow writes are better than none, so one
-/// that the chain needs stays for as long as a write can succeed.
-pub(super) fn must_leave(cx: &Context<'_>, partition: PartitionRef, member: NodeId) -> bool {
-    let disks = &cx.shared.faulty_disks;
-    let is_usable =
-        || matches!(disks.report_of(member), Some(DiskHealth::Slow(time)) if time < cx.shared.config.request_timeout);
-    disks.contains(member) && member != cx.shared.me && (can_spare_member(cx, partition) || !is_usable())
 }

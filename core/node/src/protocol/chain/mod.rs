@@ -35,7 +35,8 @@
 //! | page_write | a joiner's write of one page |
 //! | resume | a joiner's cursor, and the rows that it keeps |
 //! | full_disk | reads and deletions on members without space |
-//! | faulty_disk | members whose disk has failed, hangs or is slow |
+//! | half_failed | members that must leave for their disk, link or clock |
+//! | faulty_disk | requests of a node that cannot store the chain's configuration |
 //! | members_min | the fewest members that acknowledge a write |
 //! | mod | shared state, and the dispatch of messages and storage completions |
 //!
@@ -56,6 +57,7 @@ mod expiry;
 mod faulty_disk;
 mod fetch;
 mod full_disk;
+mod half_failed;
 mod head;
 mod join;
 mod link;
@@ -324,6 +326,9 @@ impl Chain {
             ChainMessage::Append { update, .. } => self.on_append(cx, partition_ref, from, *update),
             ChainMessage::Committed { up_to, .. } => self.on_committed(cx, partition_ref, from, up_to),
             ChainMessage::Ready { up_to, stored, .. } => self.on_ready(cx, partition_ref, from, (up_to, stored)),
+            // The last member decides on a readmission, and cannot see a slow link between two others.
+            ChainMessage::Confirm { round: PROBE_ROUND, .. }
+                if half_failed::is_kept_out_by_link(cx, partition_ref, from) => {}
             ChainMessage::Confirm { of: chain, round } => {
                 self.on_head_suspected(cx, partition_ref, from);
                 cx.send(from, Body::Chain(ChainMessage::Confirmed { of: chain, round }));
@@ -464,8 +469,7 @@ impl Chain {
     }
 
     fn needs_check(&self, cx: &Context<'_>) -> bool {
-        let has_failed =
-            |node: NodeId| !cx.shared.reachability.is_reachable(node) || cx.shared.faulty_disks.contains(node);
+        let has_failed = |node: NodeId| !cx.shared.reachability.is_reachable(node) || cx.shared.is_degraded(node);
         let has_failed_member = |link: &Link| link.members.all().any(has_failed) && link.members.all().count() > 1;
         !self.requests.is_empty()
             || self.has_recent_reads(cx)
@@ -473,6 +477,8 @@ impl Chain {
             || !self.rejoin_requests.is_empty()
             || self.has_silent_peers()
             || self.links.values().any(|link| link.has_work() || has_failed_member(link))
+            || cx.shared.reported_trust == Some(false)
+                && self.links.iter().any(|(partition, link)| half_failed::has_wrong_head_clock(cx, *partition, link))
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {

@@ -120,6 +120,7 @@ impl Chain {
     /// Returns whether requests should avoid the direct link to a peer.
     pub(super) fn is_suspected(&self, cx: &Context<'_>, peer: NodeId) -> bool {
         !cx.shared.reachability.is_reachable(peer)
+            || peer != cx.shared.me && cx.shared.is_link_slow(peer)
             || has_version_3(cx) && self.contacts.get(&peer).is_some_and(|contact| contact.is_suspected)
     }
 

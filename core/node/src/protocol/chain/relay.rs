@@ -19,8 +19,9 @@ use alloc::vec::Vec;
 const RELAYS_MAX: usize = 3;
 
 impl Chain {
-    /// Picks a relay to `target`. Nodes in the region of either end come first, since they add no detour. Among those,
-    /// serving members do, since the chain excludes any that is cut off.
+    /// Picks a relay to `target`. Nodes in the region of either end come first, since they add no detour, unless the
+    /// link between the two regions seems to be cut. Among those, serving members do, since the chain excludes any that is
+    /// cut off.
     pub(super) fn pick_relay(
         &self,
         cx: &Context<'_>,
@@ -36,10 +37,18 @@ impl Chain {
         let others = others.filter(|node| ![cx.shared.me, target].contains(node));
         let mut relays: Vec<NodeId> = others.filter(|node| cx.shared.reachability.is_healthy(*node)).collect();
         let region = |node: NodeId| cx.shared.cluster.region(node);
+        let reaches_region = relays.iter().any(|node| region(*node) == region(target));
+        let has_neighbours = cx.shared.cluster.members().any(|it| it.id != target && region(it.id) == region(target));
+        let is_region_cut = region(target) != region(cx.shared.me) && has_neighbours && !reaches_region;
         relays.sort_by_key(|&node| {
             let is_detour = region(node) != region(cx.shared.me) && region(node) != region(target);
 
-            (self.is_suspected(cx, node), is_detour, !serving.contains(&node), cx.shared.round_trips.to(node))
+            (
+                self.is_suspected(cx, node),
+                is_detour != is_region_cut,
+                !serving.contains(&node),
+                cx.shared.round_trips.to(node),
+            )
         });
         relays.truncate(RELAYS_MAX);
         // The first try goes through a relay only if the direct link is suspected already.

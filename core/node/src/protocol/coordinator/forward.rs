@@ -2,7 +2,7 @@
 //! the *delegate*.
 //!
 //! A node cannot assign a version if its disk is faulty, rejects a lease extension or takes half of the request's timeout for it,
-//! or if its restart hold lasts longer than that timeout. The write would then fail although any replica could assign
+//! if its wall clock is untrusted, or if its restart hold lasts longer than that timeout. The write would then fail although any replica could assign
 //! one. A node that can assign versions never forwards. With three replicas, forwarding adds a second round trip to an
 //! `lww` write, and a third round trip and two messages (twelve instead of ten) to a register write; and while the
 //! delegate is silent, no other node may be asked.
@@ -90,6 +90,7 @@ impl Coordinator {
         if let Some(delegate) = self.choose_delegate(cx, pending)
             && cx.shared.reachability.is_reachable(delegate.replica)
             && cx.shared.faulty_disks.is_better_than_local(delegate.replica)
+            && (cx.shared.has_broken_disk() || !cx.shared.is_link_slow(delegate.replica))
         {
             sometimes!(cx, "forward: a node with a faulty disk forwards a write");
             self.forward_to(cx, pending, delegate);
@@ -103,6 +104,25 @@ impl Coordinator {
         let need = pending.need.at_least();
         self.fail(cx, pending, Unavailable::TooManyRefusals { have: 0, need });
         true
+    }
+
+    /// Forwards a write that needs a timestamp. Without a reachable delegate, it fails with `reason`.
+    pub(super) fn avoid_untrusted_clock(
+        &mut self,
+        cx: &mut Context<'_>,
+        pending: &mut PendingRequest,
+        reason: Unavailable,
+    ) {
+        match self.choose_delegate(cx, pending) {
+            Some(delegate) if cx.shared.reachability.is_reachable(delegate.replica) => {
+                sometimes!(cx, "forward: a node with an untrusted clock forwards a write");
+                self.forward_to(cx, pending, delegate);
+            }
+            Some(_) | None => {
+                sometimes!(cx, "coordinator: a write is rejected because the local wall clock is untrusted");
+                self.fail(cx, pending, reason);
+            }
+        }
     }
 
     /// Returns a node that is in sync, has an accepted boot, and has not declined before. There is none for a write that
@@ -127,13 +147,13 @@ impl Coordinator {
                 let &(incarnation, boot) = cx.shared.accepted_peers.get(&node)?;
                 Some(Delegate { replica: node, incarnation, boot, origin: pending.request })
             });
-        // Prefer a responsive delegate with a working disk, since no other may be tried while it is silent; then one with
+        // Prefer a responsive delegate with a fast disk and link, since no other may be tried while it is silent; then one with
         // space; then the local region.
         let rank = |&Delegate { replica, .. }: &Delegate| {
-            let NodeState { reachability, faulty_disks, full_disks, one_way_peers, .. } = &*cx.shared;
-            let is_unusable = !reachability.is_reachable(replica) || faulty_disks.contains(replica);
+            let NodeState { reachability, broken_disks, full_disks, one_way_peers, .. } = &*cx.shared;
             (
-                is_unusable,
+                !reachability.is_reachable(replica) || broken_disks.contains(replica),
+                cx.shared.is_degraded(replica),
                 reachability.suspicion(replica),
                 one_way_peers.contains(replica),
                 full_disks.contains(replica),

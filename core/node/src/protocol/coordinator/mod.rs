@@ -173,7 +173,7 @@ impl Coordinator {
             RetryAction::Attempted(attempt) => Some(attempt),
             RetryAction::Handled => return,
         };
-        if let Err(reason) = quorum_check::check_replicas(cx, &admitted, attempt.is_some()) {
+        if let Err(reason) = quorum_check::check_replicas(cx, call, &admitted, attempt.is_some()) {
             return self.respond(cx, call, admission::rejection(Outcome::Unavailable(reason), attempted));
         }
 
@@ -316,6 +316,10 @@ impl Coordinator {
         }
         if let ReplicaReply::Refused { refusal: ReplicaRefusal::StaleEpoch { config }, .. } = reply {
             sometimes!(cx, "coordinator: a replica has a newer epoch");
+            // The request would wait until this node has stored that configuration.
+            if cx.shared.has_broken_disk() {
+                self.with_request(request, |this, pending| this.on_reply(cx, pending, from, reply));
+            }
             return EpochMismatch::ReplicaAhead(Box::new(config.clone()));
         }
 

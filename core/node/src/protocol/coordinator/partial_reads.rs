@@ -58,7 +58,7 @@ impl PartialReads {
     /// Ranks a replica, or returns `None` if no read should depend on it. Peers within a factor of two rank alike, so that
     /// the order of each partition's replicas spreads the load.
     fn cost(&self, cx: &Context<'_>, node: NodeId) -> Option<u32> {
-        if cx.shared.faulty_disks.contains(node) {
+        if cx.shared.is_degraded(node) {
             return None;
         }
         if node == cx.shared.me {

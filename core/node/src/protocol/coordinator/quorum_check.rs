@@ -1,7 +1,7 @@
 //! Fails an admitted request at once if its replicas are known to be too few, so that it waits for no timeout.
 
 use super::admission::Admitted;
-use super::{RequestKind, full_disks, sloppy};
+use super::{Caller, RequestKind, full_disks, sloppy};
 use crate::io::effect::Unavailable;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
@@ -9,7 +9,12 @@ use crate::types::id::PartitionRef;
 use crate::types::keyspace::Need;
 
 /// Checks that enough replicas are in sync, are reachable and have space for a request to be worth sending.
-pub(super) fn check_replicas(cx: &mut Context<'_>, admitted: &Admitted, is_retry: bool) -> Result<(), Unavailable> {
+pub(super) fn check_replicas(
+    cx: &mut Context<'_>,
+    caller: Caller,
+    admitted: &Admitted,
+    is_retry: bool,
+) -> Result<(), Unavailable> {
     let &Admitted { need, scaling, .. } = admitted;
     // A retry needs no space on the replicas that its first attempt has reached.
     if !is_retry && full_disks::lacks_space(cx, admitted) {
@@ -17,7 +22,7 @@ pub(super) fn check_replicas(cx: &mut Context<'_>, admitted: &Admitted, is_retry
     }
 
     let partition = PartitionRef::new(admitted.group, admitted.partition);
-    let NodeState { cluster, reachability, me, .. } = &mut *cx.shared;
+    let NodeState { cluster, reachability, one_way_peers, accepted_peers, me, .. } = &mut *cx.shared;
     let replicas = cluster.replicas(partition.group, partition.id);
     if let Need::Homes(need) = need
         && !replicas.can_reach_quorum_by_size(|size| scaling.needed(need, size))
@@ -33,7 +38,15 @@ pub(super) fn check_replicas(cx: &mut Context<'_>, admitted: &Admitted, is_retry
             .scaled_tally(partition, (need, scaling), *me, is_read)
             .expect("admission has checked that the level is possible")
     };
-    if let Err((have, required)) = reachability.check_quorum_reachable(partition, tally, cx.now.monotonic)
+    let is_connected = |peer| accepted_peers.contains_key(&peer) && !one_way_peers.contains(peer);
+    let reachable = match caller {
+        Caller::Client(_) => reachability.check_quorum_reachable(partition, tally, is_connected, cx.now.monotonic),
+        // As a probe, a forwarded write would end indeterminate. Once it is declined, another replica can take it.
+        Caller::Node { .. } => {
+            reachability.check_quorum_connected(tally(), is_connected, &one_way_peers.disconnected, cx.now.monotonic)
+        }
+    };
+    if let Err((have, required)) = reachable
         && !(admitted.is_sloppy && sloppy::is_quorum_reachable(cx, partition, (need, scaling), is_read))
     {
         return Err(Unavailable::Silent { have, need: required });

@@ -73,7 +73,9 @@ pub(super) fn reply_timeout(cx: &Context<'_>, nodes: impl Iterator<Item = NodeId
         let transfer = if is_remote(cx, node) { remote_transfer_time(bytes) } else { Duration::ZERO };
         cx.shared.round_trips.timeout(node, Duration::ZERO) + transfer
     };
-    nodes.filter(|node| cx.shared.reachability.is_reachable(*node)).map(timeout).fold(minimum, Duration::max)
+    // A slow link must not delay the resends to the other nodes, or the fallbacks.
+    let is_awaited = |node: &NodeId| cx.shared.reachability.is_reachable(*node) && !cx.shared.is_link_slow(*node);
+    nodes.filter(is_awaited).map(timeout).fold(minimum, Duration::max)
 }
 
 /// Returns whether any peer may need longer than `resend_interval`.

@@ -34,7 +34,7 @@ fn add_fallbacks(cx: &Context<'_>, partition: PartitionRef, tally: &mut Tally, d
             let distance = |node: &NodeId| [replica, me].map(|other| cluster.region(*node) != cluster.region(other));
             candidates.sort_by_key(distance);
         }
-        candidates.sort_by_key(|node| cx.shared.faulty_disks.contains(*node));
+        candidates.sort_by_key(|node| cx.shared.is_degraded(*node));
         let chosen = candidates.iter().position(|&node| tally.add_fallback(node, replica));
         if let Some(chosen) = chosen {
             // The candidates that were skipped are already targets.
@@ -82,7 +82,10 @@ pub(super) fn fallbacks_if_isolated(
     let local_region = cluster.region(cx.shared.me);
     let is_relevant = |node: NodeId| !pending.need.is_local() || cluster.region(node) == local_region;
     let mut replicas = cluster.replicas(pending.group, pending.partition).replicas();
-    let is_usable = |node: NodeId| reachability.is_reachable(node) && !cx.shared.faulty_disks.contains(node);
+    let is_usable = |node: NodeId| {
+        let is_late = cx.shared.is_link_slow(node) && cx.shared.is_link_too_slow(node);
+        reachability.is_reachable(node) && !cx.shared.faulty_disks.contains(node) && !is_late
+    };
     let is_isolated =
         pending.is_sloppy && !replicas.any(|replica| is_relevant(replica.node) && is_usable(replica.node));
     let nodes = if is_isolated { cluster.fallbacks(pending.group, pending.partition) } else { Vec::new() };
@@ -124,7 +127,7 @@ impl Coordinator {
         // There may be too few fallbacks for all, so the replicas that may only be late come last.
         unanswered.sort_by_key(|&replica| {
             let has_refused = tally.unanswered().all(|target| target.node != replica);
-            !has_refused && !cx.shared.faulty_disks.contains(replica) && cx.shared.reachability.is_reachable(replica)
+            !has_refused && !cx.shared.is_degraded(replica) && cx.shared.reachability.is_reachable(replica)
         });
         let is_any_added = is_sloppy && add_fallbacks(cx, partition, tally, &unanswered);
         sometimes!(cx, is_any_added, "sloppy: fallbacks replace replicas that time out or refuse");

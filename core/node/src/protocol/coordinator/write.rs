@@ -92,8 +92,7 @@ impl Coordinator {
         let deadline = pending.deadline;
         let at = match (cx.wall_clock_trust(), cx.shared.timestamps.held_until(cx.instant())) {
             (Trust::Untrusted(ahead_micros), _) => {
-                sometimes!(cx, "coordinator: a write is rejected because the local wall clock is untrusted");
-                self.fail(cx, pending, Unavailable::ClockDoubted { ahead_micros });
+                self.avoid_untrusted_clock(cx, pending, Unavailable::ClockDoubted { ahead_micros });
                 return false;
             }
             (Trust::AwaitingPeers { until }, _) => {
@@ -237,6 +236,8 @@ impl Coordinator {
         if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.kind
             && *stored != sent
             && write.future_bound < Some(newest.hlc)
+            // Another write may have overtaken this one since it got its version.
+            && Hlc::of_wall_clock(cx.wall_clock_for_timestamps()).later_by(cx.shared.config.clock_drift_max) < newest.hlc
         {
             // Readers would see the future version, so this write would not be the key's current value.
             sometimes!(cx, "coordinator: a write is hidden by a future version");

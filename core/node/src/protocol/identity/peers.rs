@@ -321,6 +321,7 @@ impl Identity {
             return;
         }
         cx.shared.faulty_disks.on_restarted(peer);
+        cx.shared.broken_disks.on_alive(peer);
         if before.is_some() {
             // The peer has restarted, so it has forgotten that it accepted this node.
             sometimes!(cx, "identity: accepted peer has restarted");

@@ -3,12 +3,11 @@
 //! Aborting a move discards all that was copied, so from cluster version 2 on a target gets time to restart. The state
 //! is volatile: a new leader starts the grace period again.
 
-use crate::cluster::{Change, ClusterVersion, Step};
+use crate::cluster::{Change, ClusterVersion, Impaired, Step};
 use crate::state::context::Context;
 use crate::types::id::{Epoch, NodeId};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// The grace period in request timeouts: a minute with the server's defaults.
@@ -59,11 +58,14 @@ impl BalanceCheck {
         let down = cluster.move_targets().filter(|node| cluster.version() > ClusterVersion::INITIAL && !is_up(*node));
         let awaited: BTreeMap<_, _> = down.map(|node| (node, self.down_since(node).unwrap_or(now))).collect();
         let may_return = |node| awaited.get(&node).is_some_and(|since| now < *since + grace);
-        let abandoned: Vec<NodeId> = cx.abandoned_members().collect();
-        let full: Vec<NodeId> = cx.shared.full_disks.members().collect();
-        let change =
-            cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &abandoned, &full);
-        let change = change.or_else(|| cluster.plan_chain_order(is_up));
+        let members = cluster.members().map(|member| member.id);
+        let impaired = Impaired {
+            abandoned: cx.abandoned_members().collect(),
+            full: cx.shared.full_disks.members().collect(),
+            slow: members.filter(|node| cx.shared.is_degraded(*node) && is_up(*node)).collect(),
+        };
+        let change = cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &impaired);
+        let change = change.or_else(|| cluster.plan_chain_order(|node| is_up(node) && !impaired.slow.contains(&node)));
         // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
         let may_wait = change.as_ref().is_some_and(|change| !cluster.excluded_by(change).is_empty());
         let (epoch, until) = (cluster.epoch(), if may_wait { now } else { now + config.request_timeout });

@@ -5,7 +5,6 @@
 //! with a higher term. A voter grants no vote while it is in contact with a leader, nor right after a restart, when it
 //! may have forgotten such contact.
 
-use super::slow_disks::election_write_time;
 use super::{Raft, Role};
 use crate::io::message::ConfigLogMessage;
 use crate::io::storage_op::Vote;
@@ -70,7 +69,7 @@ impl Raft {
         let shortest = cx.shared.config.election_timeout.as_micros();
         let wait = match is_pre_vote {
             true => Duration::from_micros(shortest / 4),
-            false => Duration::from_micros(shortest / 2) + election_write_time(cx),
+            false => Duration::from_micros(shortest / 2) + self.election_delay(cx),
         };
         self.set_random_deadline(cx, wait);
         self.become_follower(None);
@@ -129,8 +128,8 @@ impl Raft {
         sometimes!(cx, can_vote && !is_granted, "election: a candidate's log is behind a voter's");
         if is_granted && !is_pre_vote {
             // A late request must not postpone the timeout of a leader that is already known.
-            let writes = if self.known_leader().is_none() { election_write_time(cx) } else { Duration::ZERO };
-            self.set_random_deadline(cx, shortest + writes);
+            let delay = if self.known_leader().is_none() { self.election_delay(cx) } else { Duration::ZERO };
+            self.set_random_deadline(cx, shortest + delay);
             self.set_vote(Vote { term: requested_term, given_to: Some(from) });
         }
         let term = self.term();

@@ -6,6 +6,7 @@
 
 use super::balance_check::BalanceCheck;
 use super::leases::LeaseGrants;
+use super::slow_members::reply_delay;
 use super::{Raft, Role};
 use crate::cluster::{Change, Entry, Voter};
 use crate::io::effect::ConfigLogNotice;
@@ -105,12 +106,14 @@ impl Raft {
         }
         let (now, shortest) = (cx.instant(), cx.shared.config.election_timeout);
         let others = self.other_voters(cx);
-        let timeout = shortest + shortest;
-        let responsive: Vec<NodeId> = others
-            .iter()
-            .copied()
-            .filter(|&node| self.progress_of(cx, node).is_some_and(|progress| now < progress.last_contact + timeout))
-            .collect();
+        let is_responsive = |node: &NodeId| {
+            self.progress_of(cx, *node).is_some_and(|progress| {
+                // Later replies follow each other at the interval of the heartbeats, however late they are.
+                let delay = if progress.has_responded { Duration::ZERO } else { reply_delay(cx.shared, *node) };
+                now < progress.last_contact + shortest + shortest + delay
+            })
+        };
+        let responsive: Vec<NodeId> = others.iter().copied().filter(is_responsive).collect();
         let me = cx.shared.me;
         if !self.is_majority(cx.shared, |node| node == me || responsive.contains(&node)) && self.is_voter(cx.shared, me)
         {
@@ -278,7 +281,7 @@ impl Raft {
         }
     }
 
-    /// Returns whether the leader considers a member to be up, for planning changes.
+    /// Returns whether the leader considers a member to be up, for planning changes. It may be slow.
     fn is_up(&self, cx: &Context<'_>, node: NodeId) -> bool {
         let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
         let (now, timeout) = (cx.instant(), cx.shared.config.election_timeout + cx.shared.config.election_timeout);
@@ -287,7 +290,7 @@ impl Raft {
         let is_recent = |progress: &Progress| progress.has_responded && now < progress.last_contact + timeout;
         let is_responsive = !is_voter || voters.get(&node).is_some_and(is_recent);
         let (accepted, reachability) = (&cx.shared.accepted_peers, &cx.shared.reachability);
-        let is_healthy = reachability.is_healthy(node) && !cx.shared.faulty_disks.contains(node);
+        let is_healthy = reachability.is_healthy(node) && !cx.shared.broken_disks.contains(node);
         node == cx.shared.me || accepted.contains_key(&node) && is_healthy && is_responsive
     }
 
@@ -300,7 +303,7 @@ impl Raft {
     }
 
     /// Returns whether `new` leaves out a voter that has the latest entry, and has no majority with that entry. A voter
-    /// with a slow disk does not count as up, but its vote may still be needed.
+    /// whose disk hangs does not count as up, but its vote may still be needed.
     fn removes_needed_voter(&self, cx: &Context<'_>, new: &[Voter]) -> bool {
         let Role::Leader(LeaderState { voters, .. }) = &self.role else { return false };
         let cluster = &cx.shared.cluster;
@@ -329,7 +332,14 @@ impl Raft {
             let is_safe = !cx.shared.lease_guard.is_unsafe_leader(**node, cx.instant());
             is_safe && state.matched >= last && !cx.shared.cluster.is_leaving(**node) && self.is_up(cx, **node)
         };
-        let candidates: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();
+        let mut candidates: Vec<NodeId> = voters.iter().filter(can_lead).map(|(node, _)| *node).collect();
+        // A slow voter would step down again, unless this node is leaving and no other is left.
+        let is_fast = |node: &NodeId| !cx.shared.is_degraded(*node);
+        if !cx.shared.cluster.is_leaving(cx.shared.me)
+            || voters.keys().any(|node| is_fast(node) && self.is_up(cx, *node))
+        {
+            candidates.retain(is_fast);
+        }
         if candidates.is_empty() {
             return false;
         }
@@ -363,8 +373,9 @@ impl Raft {
         let voters_max = if may_grow { usize::from(cx.shared.config.voters_max) } else { 1 };
         let epoch = cx.shared.cluster.epoch();
         let (cluster, is_up) = (&cx.shared.cluster, |node| self.is_up_to_date(cx, node));
+        let is_slow = |node| node != me && cx.shared.is_degraded(node);
         let replacement = || cluster.without_dead_voter(|node| self.is_dead_voter(cx, node), is_up);
-        let next_voters = cluster.next_voters(voters_max, me, is_up).or_else(replacement);
+        let next_voters = cluster.next_voters_avoiding(voters_max, me, is_up, is_slow).or_else(replacement);
         if let Some(all) = next_voters.filter(|all| !self.removes_needed_voter(cx, all)) {
             sometimes!(cx, "leader: a voter is added or removed");
             return self.append(cx, epoch, Change::Voters(all));

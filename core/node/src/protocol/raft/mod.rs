@@ -13,7 +13,7 @@
 //! | leases | read leases for chain members |
 //! | catch_up | fetching committed entries and snapshots |
 //! | recovery | forced recovery, and the move to its history |
-//! | slow_disks | elections and leadership on slow and faulty disks |
+//! | slow_members | elections and leadership with slow disks and links |
 //! | mod | shared state and message dispatch |
 //!
 //! A message that depends on a vote, a new term or acknowledged entries is sent only after they are durable. Until then
@@ -39,7 +39,7 @@ mod leader;
 mod leases;
 mod log;
 mod recovery;
-mod slow_disks;
+mod slow_members;
 
 use crate::cluster::{Change, Entry, Voter};
 use crate::io::message::{Body, ConfigLogMessage};
@@ -112,7 +112,7 @@ impl Raft {
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: ConfigLogMessage) {
-        if !Self::is_enabled(cx) {
+        if !Self::is_enabled(cx) || self.ignores_slow_sender(cx, from, &message) {
             return;
         }
         match message {

@@ -314,16 +314,17 @@ impl Stream {
     }
 }
 
-/// Returns the reachable in-sync replicas; only those of this node's region, if it has any.
-fn sources(
-    NodeState { cluster, reachability, me, .. }: &NodeState,
-    PartitionRef { group, id: partition }: PartitionRef,
-) -> Vec<NodeId> {
+/// Returns the reachable in-sync replicas; only those of this node's region, if it has any, and the fast ones among those.
+fn sources(shared: &NodeState, PartitionRef { group, id: partition }: PartitionRef) -> Vec<NodeId> {
+    let NodeState { cluster, reachability, me, .. } = shared;
     let in_sync = cluster.replicas(group, partition).old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
-    let (near, far): (Vec<_>, Vec<_>) = in_sync
-        .filter(|node| reachability.is_reachable(*node))
-        .partition(|node| cluster.region(*node) == cluster.region(*me));
-    if near.is_empty() { far } else { near }
+    // A member with a broken disk cannot store the epoch of the move.
+    let mut sources: Vec<NodeId> =
+        in_sync.filter(|node| reachability.is_reachable(*node) && !shared.broken_disks.contains(*node)).collect();
+    let rank = |node: &NodeId| (cluster.region(*node) != cluster.region(*me), shared.is_degraded(*node));
+    let best = sources.iter().map(rank).min();
+    sources.retain(|node| Some(rank(node)) == best);
+    sources
 }
 
 /// Returns whether a replica is reachable that is in sync only for its region. It serves a rebuild, but no stream.

@@ -34,7 +34,7 @@ pub(crate) struct Selection {
     pub(crate) own_cluster: Option<OwnCluster>,
     /// Fail where this exemption would excuse the store; see `quorate sim list`
     #[arg(long, value_delimiter = ',', value_parser = Exemption::parse_strict, value_name = "NAME")]
-    pub(crate) strict: Vec<Exemption>,
+    pub(crate) strict: Vec<String>,
 }
 
 /// A value of `--scenario`. [`Scenario`] is a released enum and cannot gain variants.
@@ -219,7 +219,7 @@ impl Selection {
             Some(cluster) => cluster.deployment.generate(seed, &self.options()),
             None => self.scenario.generator()(seed, &self.options()),
         };
-        plan.directives.extend(self.strict.iter().map(|it| WorkloadStep::Strict(it.name().to_owned()).into()));
+        plan.directives.extend(self.strict.iter().map(|name| WorkloadStep::Strict(name.clone()).into()));
         plan
     }
 
@@ -249,7 +249,7 @@ impl Selection {
             ("--faults", (self.faults.argument != "all").then(|| self.faults.argument.clone())),
         ];
         let flags = flags.into_iter().chain(self.set.iter().map(|setting| ("--set", Some(setting.to_string()))));
-        let flags = flags.chain(self.strict.iter().map(|exemption| ("--strict", Some(exemption.name().to_owned()))));
+        let flags = flags.chain(self.strict.iter().map(|name| ("--strict", Some(name.clone()))));
         flags.filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect()
     }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate_sim::Property;
 use quorate_sim::internal::{
-    ExemptionClass, Guarantee, coverage_counts, exemption_counts, guarantee_counts, pair_counts,
+    ExemptionClass, Guarantee, RequestCounts, coverage_counts, exemption_counts, guarantee_counts, pair_counts,
+    request_counts,
 };
 use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
@@ -126,6 +127,7 @@ pub(super) fn text(run: &SweepArgs, verbose: bool, results: &SweepResults<'_>) -
     let more = if verbose { "" } else { " (-v for details)" };
     line(wrap(&[coverage(summary) + more]));
     line(wrap(&[properties(summary)]));
+    line(wrap(&[deadlines(summary)]));
     if let Some(excused) = excused_weaknesses(summary) {
         line(wrap(&[excused]));
     }
@@ -173,6 +175,14 @@ fn properties(summary: &Summary) -> String {
     };
     let violated: Vec<String> = violated.iter().map(describe).collect();
     [violated, vec![format!("{hold} properties hold{}{unchecked}", lying_disk_caveat(summary))]].concat().join(", ")
+}
+
+fn deadlines(summary: &Summary) -> String {
+    let RequestCounts { all, with_deadline } = request_counts(&summary.audit);
+    match (100 * with_deadline).checked_div(all) {
+        Some(percent) => format!("{percent}% of {} requests had a deadline", grouped(all)),
+        None => "no request had a deadline".to_owned(),
+    }
 }
 
 /// Lists the weaknesses of the store and the gaps of the model that some seed has met.
@@ -323,7 +333,7 @@ fn object(run: &SweepArgs, results: &SweepResults<'_>) -> Value {
         "diverged": diverged.iter().map(|seed| format!("{seed:#x}")).collect::<Vec<_>>(),
         "uncovered": uncovered, "checked": checked,
         "guarantees": guarantees,
-        "exemptions": exemptions,
+        "exemptions": exemptions, "requests": request_counts(&summary.audit),
         "broken": count_violations(summary), "faults": faults, "marks": summary.audit.coverage_points(),
         "coverage_seeds": coverage_counts(&summary.audit).collect::<BTreeMap<_, _>>(),
         "situations": summary.audit.situations(),

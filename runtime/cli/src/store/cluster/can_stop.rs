@@ -3,10 +3,14 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_node::operator::{Survey, failures_across_cut_links, host_of};
+use quorate_node::types::id::NodeId;
+use quorate_server::internal::status::MemberStatus;
+use quorate_server::observe::metrics::NodeState;
 use serde_json::json;
 
 use super::host::parse_host;
-use super::query::{ControlArgs, POLL_INTERVAL};
+use super::query::{AdminClient, ControlArgs, POLL_INTERVAL};
 use crate::shared::console::{Console, Format};
 use crate::shared::exit::{CommandResult, Exit, Failure};
 use crate::shared::units;
@@ -14,8 +18,8 @@ use crate::shared::units;
 /// Check whether one node or host can be stopped without losing a quorum
 ///
 /// Asks the node in --admin or --config whether, without it, every keyspace can be read and written at its own levels,
-/// and a majority of the Raft voters remains. It needs no admin right. It reserves nothing, so stop one node or host
-/// at a time.
+/// and a majority of the Raft voters remains. It needs no admin right; with that right, it also notices a cut link
+/// between the other members. It reserves nothing, so stop one node or host at a time.
 ///
 /// Exits with 0 if stopping is safe, with 75 if it is not, and with 69 if the node does not respond.
 #[derive(Args, Debug)]
@@ -40,6 +44,8 @@ impl CanStop {
         let (client, began, mut has_waited) = (self.control.admins.client()?, Instant::now(), false);
         loop {
             let (is_safe, reason) = client.ask_to_stop(self.host.as_deref()).await?;
+            let objection = if is_safe { self.objection_of_others(client).await } else { None };
+            let (is_safe, reason) = objection.map_or((is_safe, reason), |reason| (false, reason));
             if is_safe || began.elapsed() >= self.within.unwrap_or_default() {
                 let output = match console.format {
                     Format::Text => format!("{}  {reason}\n", if is_safe { "SAFE" } else { "NOT SAFE" }),
@@ -54,5 +60,23 @@ impl CanStop {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns what would fail across a cut link between other members, as far as their reports can be read.
+    async fn objection_of_others(&self, client: &AdminClient) -> Option<String> {
+        let mut reports = client.fetch_reports().await.ok()?;
+        reports.sort_by_key(|report| !client.admin.contains(&report.source));
+        let asked = reports.first()?;
+        let details = asked.status.own_details().filter(|node| node.node_state() == Some(NodeState::Ready))?;
+        let minimum = details.settings.get("cluster.chain_members_min").and_then(|it| it.parse().ok()).unwrap_or(1);
+
+        let is_stopping = |member: &&MemberStatus| match &self.host {
+            Some(host) => host_of(&member.peer) == host,
+            None => member.name == asked.status.seen_by,
+        };
+        let stopping: Vec<NodeId> = asked.members().iter().filter(is_stopping).map(|it| NodeId(it.id)).collect();
+        let state = client.fetch_metadata(&asked.source).await?;
+        let surveys: Vec<Survey> = reports.iter().map(|report| report.survey.clone()).collect();
+        failures_across_cut_links(&state, &stopping, &surveys, minimum)
     }
 }

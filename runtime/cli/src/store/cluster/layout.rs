@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_node::types::keyspace::Mode;
 use quorate_server::internal::status::{DomainStatus, KeyspaceStatus, MemberStatus, PendingKeyspace, StatusDocument};
 
 use super::replica_status::abbreviate_list;
@@ -37,9 +38,14 @@ pub(super) fn lines(status: &StatusDocument) -> Vec<String> {
 
 fn keyspace(KeyspaceStatus { prefix, mode, n, r, w, is_sloppy, regions, level, .. }: &KeyspaceStatus) -> String {
     let regions: String = regions.iter().map(|(region, replicas)| format!(" {region}={replicas}")).collect();
-    let levels = level.clone().unwrap_or_else(|| format!("r={r} w={w}"));
+    let levels = match level {
+        // A chain reads from one member and writes to all.
+        _ if mode == Mode::Chain.rules().name => String::new(),
+        Some(level) => format!(" {level}"),
+        None => format!(" r={r} w={w}"),
+    };
     let sloppy = if *is_sloppy { " sloppy" } else { "" };
-    format!("\"{prefix}\" {mode} n={n}{regions} {levels}{sloppy}")
+    format!("\"{prefix}\" {mode} n={n}{regions}{levels}{sloppy}")
 }
 
 fn critical_domain(DomainStatus { kind, name, members, keyspaces, loses_voter_majority }: &DomainStatus) -> String {

@@ -1,5 +1,6 @@
 //! Runs one of the core's operator procedures against real nodes.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use quorate_node::cluster::{AmendmentError, ClusterVersion, Metadata};
@@ -55,7 +56,7 @@ pub(super) async fn run_measured(
     let (started, timeouts) = (Instant::now(), Timeouts::default());
     let survivor = if let Command::Recover(survivor) = &command { Some(survivor.clone()) } else { None };
     let mut procedure = Procedure::new(command, timeouts);
-    let mut accepted = Vec::new();
+    let (mut accepted, mut warned) = (Vec::new(), BTreeSet::new());
     let (is_done, remaining) = loop {
         let now = time::Instant::from_micros(started.elapsed().as_micros() as u64);
         let progress = match procedure.poll(now, &report.survey) {
@@ -68,6 +69,11 @@ pub(super) async fn run_measured(
         waiting.update(remaining, progress.obstacle.map(|obstacle| describe(&obstacle, &report.survey)));
         if started.elapsed() >= within {
             break (false, remaining);
+        }
+        for warning in progress.orders.iter().flat_map(|order| admission_warnings(&report, &order.instruction)) {
+            if warned.insert(warning.clone()) {
+                waiting.warn(&warning);
+            }
         }
         let mut submit = async |to: &str, instruction: &Instruction| {
             let reply = send(orders, &report, to, instruction).await?;
@@ -92,8 +98,18 @@ pub(super) async fn run_measured(
         tokio::time::sleep(Duration::from_micros(timeouts.poll.as_micros())).await;
         report = orders.admins.client()?.survey(Some(&report)).await?;
     };
+    if let Some(obstacle) = procedure.share_blocked_by() {
+        waiting.warn(&format!("not all data has moved to the new member yet: {obstacle}"));
+    }
     let obstacle = waiting.end().filter(|_| !is_done);
     Ok(Ending { is_done, remaining, obstacle, accepted, report, took: started.elapsed() })
+}
+
+/// Returns the warnings about the failure domains of the node that an instruction admits.
+fn admission_warnings(report: &Report, instruction: &Instruction) -> Vec<String> {
+    let Instruction::AdmitNew(name) = instruction else { return Vec::new() };
+    let newcomers = report.status.newcomers.iter().filter(|newcomer| newcomer.name == *name);
+    newcomers.flat_map(|newcomer| &newcomer.warnings).map(|warning| format!("{name} {warning}")).collect()
 }
 
 /// Returns the members that must set their data aside before a recovery can admit them: a fenced node does not ask.

@@ -11,6 +11,7 @@ use anyhow::Context;
 use clap::Args;
 use clap::builder::ArgPredicate;
 use futures::future::join_all;
+use quorate_node::cluster::ClusterState;
 use serde_json::Value;
 
 use super::report::{Report, merge};
@@ -200,14 +201,19 @@ impl AdminClient {
         let state = match known.filter(|state| state.epoch() == report.survey.epoch) {
             _ if !report.survey.is_from_member() => None,
             Some(state) => Some(state),
-            // Release 0.1.0 has no such route. A procedure that needs the metadata says so.
-            None => self.get(&report.source, "/v1/metadata").await.ok().and_then(|body| read_metadata(&body)),
+            // A procedure that needs the metadata says so.
+            None => self.fetch_metadata(&report.source).await,
         };
         // A node that has restarted since its report may have an older state.
         if let Some(state) = state.filter(|state| state.epoch() >= report.survey.epoch) {
             report.survey.set_state(state);
         }
         Ok(report)
+    }
+
+    /// Returns `None` also for release 0.1.0, which has no such route.
+    pub(super) async fn fetch_metadata(&self, address: &str) -> Option<ClusterState> {
+        read_metadata(&self.get(address, "/v1/metadata").await.ok()?)
     }
 
     /// Fetches a JSON document from the first node that returns it.

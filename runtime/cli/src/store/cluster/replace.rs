@@ -36,14 +36,15 @@ pub(crate) struct Replace {
     place: AdmitArgs,
 }
 
-/// Admit a new node, and wait until it is a member
+/// Admit a new node, and wait until it holds its share of the data
 ///
 /// Start the node first, with an empty data directory and the file from `quorate config join`; it then asks to be
 /// admitted. As a member it serves clients, and partitions move to it until it holds its share; `quorate cluster
 /// members` shows the progress.
 ///
-/// Exits with 0 when it is a member, and with 75 on timeout. It is safe to run again. It never gives the place of a
-/// member to another node: that takes `quorate cluster replace`.
+/// Exits with 0 when it has its share, and with 75 on timeout. If the remaining moves need an operator, for example
+/// because another member is down, it warns of that and exits with 0. It is safe to run again. It never gives the place
+/// of a member to another node: that takes `quorate cluster replace`.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
     /// Name of the node, as in its configuration and in `quorate cluster status`

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_console::format::{format_duration, format_elapsed, grouped, size};
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::operator::{Advice, Survey, advice};
+use quorate_node::types::config::Member;
 use quorate_server::internal::ClusterIdentity;
 use quorate_server::internal::status::{Availability, MemberStatus, NodeDetails, RequestStats, StatusDocument};
 use quorate_server::observe::health::Verdict;
@@ -172,6 +173,9 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
         let problems = member.node.iter().flat_map(|node| node.problems.iter().chain(&node.notes));
         lines.extend(problems.chain(&member.note).map(|problem| format!("{}  {problem}", member.name)));
     }
+    for newcomer in &report.status.newcomers {
+        lines.extend(newcomer.warnings.iter().map(|warning| format!("{}  {warning}", newcomer.name)));
+    }
     lines.extend(settings::differences(report.members()));
     lines.extend(settings::single_disk_risk(&report.status));
     lines.extend(report.members().iter().filter_map(member_note));
@@ -228,7 +232,13 @@ fn table(members: &[MemberStatus]) -> Vec<String> {
     ];
     let mut rows: Vec<Vec<String>> = vec![headers.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(row));
-    table_lines(&rows, 3)
+
+    let has_regions = members.iter().any(|member| !["", Member::REGION].contains(&member.region.as_str()));
+    if has_regions {
+        let cells = ["REGION"].into_iter().chain(members.iter().map(|member| member.region.as_str()));
+        rows.iter_mut().zip(cells).for_each(|(row, cell)| row.insert(2, cell.to_owned()));
+    }
+    table_lines(&rows, 3 + usize::from(has_regions))
 }
 
 fn row(member: &MemberStatus) -> Vec<String> {

@@ -83,6 +83,9 @@ fn read_node(entry: &NodeDetails, epoch: Epoch) -> Option<NodeReport> {
     node.serving_peers = entry.serving_peers.iter().copied().map(NodeId).collect();
     node.rebuilding = entry.rebuilding;
     node.is_disk_full = entry.problems.iter().any(|problem| problem.starts_with(AlarmKind::DiskFull.label()));
+    (node.is_disk_broken, node.is_slow) = (entry.is_disk_broken, entry.is_slow);
+    // No setting of a server turns the rebalancer off.
+    node.rebalances = true;
     node.uptime = Duration::from_micros(entry.uptime_us);
     node.supported_version = read_version(entry.supported_version);
     node.disk_version = read_version(entry.disk_version);

@@ -38,6 +38,10 @@ impl<'a> Waiting<'a> {
         self.progress.print_above(|| self.console.note(printable(line)));
     }
 
+    pub(super) fn warn(&self, line: &str) {
+        self.progress.print_above(|| self.console.print_diagnostic("warning", printable(line)));
+    }
+
     /// Removes the indicator, and returns the last obstacle.
     pub(super) fn end(self) -> Option<String> {
         self.progress.end();

@@ -83,8 +83,10 @@ const showVerdict = report => {
   setText(byId("summary"), report.summary);
   setText(byId("cluster"), report.cluster);
   setText(byId("seen"), `epoch ${report.epoch}, as seen by ${report.seen_by}`);
-  const alarmItems = children(byId("alarms"), "li", own.troubles.length);
-  own.troubles.forEach((alarm, line) => setText(alarmItems[line], `${report.seen_by}: ${alarm}`));
+  const notes = report.members.filter(member => member.note).map(member => `${member.name} ${member.note}`);
+  const alarms = [...own.troubles.map(alarm => `${report.seen_by}: ${alarm}`), ...notes];
+  const alarmItems = children(byId("alarms"), "li", alarms.length);
+  alarms.forEach((alarm, line) => setText(alarmItems[line], alarm));
   document.title = `${ICONS[verdict]} ${report.cluster}: ${report.summary}`;
 };
 
@@ -95,13 +97,14 @@ const showMembers = report => {
     return [
       member.node || !isUp || !member.admin ? member.name : { text: member.name, link: `http://${member.admin}/ui/` },
       { text: state, kind: isUp ? "ok" : "fail" },
+      member.region,
       member.node ? "this node" : time(member.round_trip_us),
       member.node ? "–" : size(member.queued_bytes),
       grouped(member.partitions),
       member.client,
     ];
   });
-  table("members", ["Name", "State", "Round trip", "Send queue", "Partitions", "Client address"], rows);
+  table("members", ["Name", "State", "Region", "Round trip", "Send queue", "Partitions", "Client address"], rows);
 };
 
 const showLoad = node => {
@@ -157,8 +160,13 @@ const showTables = report => {
   const refused = Object.entries(report.members.find(member => member.node).node.refused_commands);
   byId("refusals").hidden = !refused.length;
   table("refused", ["Command", "Times"], refused.map(([name, count]) => [name.toUpperCase(), grouped(count)]));
-  const quorums = ({ mode, r, w }) => mode === "chain" ? ["one member", "all members"] : [`${r}`, `${w}`];
-  const keyspaces = report.keyspaces.map(keyspace => [keyspace.prefix || "(default)", keyspace.mode, `${keyspace.n}`, ...quorums(keyspace)]);
+  const quorums = ({ mode, r, w, level, sloppy }) =>
+    mode === "chain" ? ["one member", "all members"] : [r, w].map(count => `${level ?? count}${sloppy ? ", sloppy" : ""}`);
+  const replicas = ({ n, regions }) => {
+    const counts = Object.entries(regions).map(([region, count]) => `${region} ${count}`);
+    return counts.length ? `${n} (${counts.join(", ")})` : `${n}`;
+  };
+  const keyspaces = report.keyspaces.map(keyspace => [keyspace.prefix || "(default)", keyspace.mode, replicas(keyspace), ...quorums(keyspace)]);
   table("keyspaces", ["Key prefix", "Mode", "Replicas (N)", "Read quorum (R)", "Write quorum (W)"], keyspaces);
   const log = report.log.toReversed().map(line => [line.time.slice(11, 19), { text: line.level, kind: line.level }, line.event, line.text]);
   table("log", ["Time (UTC)", "Level", "Event", "Message"], log);

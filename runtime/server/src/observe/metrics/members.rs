@@ -2,8 +2,8 @@
 
 use super::labels::{HealthLabel, PeerLabel, PeerStateLabels, StateLabel};
 use super::{Metrics, NodeState};
-use crate::observe::bad_disks::BadDisks;
 use crate::observe::health::{Health, PartitionHealth, ReplicationStatus, Verdict};
+use crate::observe::impairments::Impairments;
 use crate::peer::{PeerLinkStats, PeerState};
 use quorate_node::cluster::availability::KeyspaceHealth;
 use std::sync::PoisonError;
@@ -64,12 +64,12 @@ impl Metrics {
         *self.keyspace_health.lock().unwrap_or_else(PoisonError::into_inner) = keyspaces;
     }
 
-    pub(crate) fn set_bad_disks(&self, disks: BadDisks) {
-        *self.bad_disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
+    pub(crate) fn set_impairments(&self, impairments: Impairments) {
+        *self.impairments.lock().unwrap_or_else(PoisonError::into_inner) = impairments;
     }
 
-    pub(crate) fn bad_disks(&self) -> BadDisks {
-        self.bad_disks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn impairments(&self) -> Impairments {
+        self.impairments.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn keyspace_health(&self) -> Vec<KeyspaceHealth> {
@@ -100,7 +100,7 @@ impl Metrics {
             },
             NodeState::Ready | NodeState::Draining => {
                 let (verdict, text) = health.summary_with(&self.keyspace_health(), Instant::now());
-                let note = self.bad_disks().note();
+                let note = self.impairments().note();
                 (if note.is_empty() { verdict } else { verdict.max(Verdict::Degraded) }, text + &note)
             }
         }

@@ -37,9 +37,9 @@ pub use labels::{
 use members::NotServing;
 pub use replicas::ReplicaStats;
 
-use crate::observe::bad_disks::BadDisks;
 use crate::observe::epoch_history::EpochHistory;
 use crate::observe::health::{Health, ReplicationStatus};
+use crate::observe::impairments::Impairments;
 use crate::observe::load::Load;
 use crate::security::SecurityMetrics;
 use labels::{
@@ -118,7 +118,7 @@ macro_rules! metrics {
             pub epochs: EpochHistory,
             health: Mutex<Health>,
             keyspace_health: Mutex<Vec<KeyspaceHealth>>,
-            bad_disks: Mutex<BadDisks>,
+            impairments: Mutex<Impairments>,
             copies: Mutex<ReplicationStatus>,
             clock_doubt: Mutex<Option<String>>,
             refusal_counts: Mutex<BTreeMap<&'static str, u64>>,
@@ -154,7 +154,7 @@ macro_rules! metrics {
                     epochs: EpochHistory::default(),
                     health: Mutex::default(),
                     keyspace_health: Mutex::default(),
-                    bad_disks: Mutex::default(),
+                    impairments: Mutex::default(),
                     copies: Mutex::default(),
                     clock_doubt: Mutex::new(None),
                     refusal_counts: Mutex::default(),
