@@ -31,9 +31,13 @@ pub(crate) fn plan_relays(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeI
             regions.entry(region).or_default().push(target.node);
         }
     }
-    relays.extend(
-        regions.into_values().filter(|replicas| replicas.len() > 1).map(|mut replicas| (replicas.remove(0), replicas)),
-    );
+    for mut replicas in regions.into_values().filter(|replicas| replicas.len() > 1) {
+        // A slow relay would hold up the others until the resend, which waits for its round trip.
+        let round_trip = |node: &NodeId| cx.shared.round_trips.to(*node);
+        let limit = replicas.iter().map(round_trip).min().unwrap_or_default() + cx.shared.config.resend_interval;
+        let relay = replicas.iter().position(|node| round_trip(node) < limit).unwrap_or(0);
+        relays.insert(replicas.remove(relay), replicas);
+    }
     sometimes!(cx, !relays.is_empty(), "relay: a write is sent once to a remote region");
     relays
 }
