@@ -44,6 +44,10 @@ impl ChainStateOracle {
             Some((_, Body::Chain(ChainMessage::Fetch { of, after: None, .. }))) => {
                 self.clients_at_fetch.entry(*of).or_insert_with(|| client_rows(check, table_of(*of)).count());
             }
+            // The updates that a former member has seen may never have committed.
+            Some((_, Body::Chain(ChainMessage::Rows { of, after: None, .. }))) => {
+                self.client_updates.retain(|row, _| row.range != table_of(*of));
+            }
             Some((_, Body::Scan(ScanMessage::Request(request)))) if !self.scans.contains_key(&request.id) => {
                 // A node that has many pages in progress drops the next request.
                 let has_capacity = self.scans.values().filter(|deadline| check.now() <= **deadline).count() < SCANS_MAX;

@@ -26,9 +26,9 @@ pub(super) struct OldValueOracle {
     reads: BTreeMap<RequestId, (Epoch, Summary)>,
     /// The epoch in which hint replay last read each key.
     replay_reads: BTreeMap<usize, Epoch>,
-    /// The latest dot that the node has assigned to each key, and its epoch. The version may be from an earlier one.
+    /// The epoch in which the node's own replica last read each key.
     #[serde(default)]
-    dots: BTreeMap<usize, (Version, Epoch)>,
+    own_reads: BTreeMap<Row, Epoch>,
 }
 
 impl Subscriber for OldValueOracle {
@@ -62,7 +62,11 @@ impl OldValueOracle {
                     let keys = check.keys_in(PartitionRef::new(range.group, range.partition)).filter(is_read);
                     self.replay_reads.extend(keys.map(|key| (key, epoch)));
                 }
-                StoreOp::Apply { steps } => steps.iter().for_each(|step| self.on_write(check, step)),
+                StoreOp::Read { row } if owner == Owner::Replica && row.range.kind == RowKind::Data => {
+                    let epoch = check.cluster.partition_epoch(row.range.group, row.range.partition);
+                    self.own_reads.insert(row.clone(), epoch);
+                }
+                StoreOp::Apply { steps } => steps.iter().for_each(|step| check_screening(check, step)),
                 StoreOp::Read { .. }
                 | StoreOp::Scan { .. }
                 | StoreOp::ReadMetadata { .. }
@@ -70,14 +74,6 @@ impl OldValueOracle {
             }
         }
         check.sent().for_each(|(_, body)| self.on_sent(check, body));
-    }
-
-    fn on_write(&mut self, check: &Check<'_>, step: &Step) {
-        check_screening(check, step);
-        if let Step::AssignDot { row, put } = step {
-            let epoch = check.cluster.partition_epoch(row.range.group, row.range.partition);
-            self.dots.insert(check.keys.index_of(&row.key), (put.version, epoch));
-        }
     }
 
     fn on_version_chosen(&mut self, check: &Check<'_>, request: RequestId, key: usize, version: Version) {
@@ -132,8 +128,10 @@ impl OldValueOracle {
             let is_replica = check.replicas(key).is_some_and(|all| all.replica_on(check.id).is_some());
             is_replica || seen.newest() >= old
         });
-        let is_own_copy = self.dots.get(&key) == Some(&(record.summary().newest(), round.epoch));
-        check.require(OldValues, key, is_read || is_own_copy, || {
+        // Nor is the query of the only replica.
+        let is_read_alone = check.replicas(key).is_some_and(|all| all.replicas().all(|it| it.node == check.id))
+            && self.own_reads.get(&check.keys[key].row()) == Some(&round.epoch);
+        check.require(OldValues, key, is_read || is_read_alone, || {
             format!("stores the old value {old} in epoch {}, in which it has not read it", round.epoch)
         });
     }

@@ -20,7 +20,7 @@ use quorate_node::types::time::Duration;
 use quorate_node::types::version::Hlc;
 use quorate_node::{Effects, IdentityStatus};
 use quorate_traces::internal::PlanSteps;
-use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, TriggerPlan};
+use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, Shape, TriggerPlan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -108,6 +108,8 @@ impl Hosts {
         // GC needs the Raft log.
         let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
         let down_after = Duration::from_micros(steps.down_after());
+        // A node measures a slow disk until it recovers, so a run whose disks are always slow would never become idle.
+        let slow_write = SLOW_WRITE_DEFAULT.max(Duration::from_micros(2 * longest_batch(shape)));
         let chain_members_min = steps.chain_members_min.unwrap_or(1);
         let chain_clients_max = steps.chain_clients_max.map_or_else(ClientsMax::default, |it| ClientsMax(it.into()));
 
@@ -115,7 +117,7 @@ impl Hosts {
             all: (0..nodes)
                 .map(|node| Host {
                     down_after,
-                    slow_write: steps.realistic.map(|_| SLOW_WRITE_DEFAULT),
+                    slow_write: steps.realistic.map(|_| slow_write),
                     chain_members_min,
                     chain_clients_max,
                     value_bytes_max: steps.value_limit(NodeId(node + 1)),
@@ -462,4 +464,13 @@ impl Hosts {
             host.rng = Stream::new(seed, Purpose::Disk, index as u64);
         }
     }
+}
+
+/// Returns the longest time that a disk without a fault takes to write and sync one batch.
+pub(crate) fn longest_batch(shape: &Shape) -> u64 {
+    let longest = |latency: Latency| match latency {
+        Latency::Uniform { max, .. } | Latency::HeavyTail { max, .. } => max,
+        Latency::Exponential { min, mean } => min + 20 * mean,
+    };
+    longest(shape.disk.write) + longest(shape.disk.sync)
 }

@@ -3,10 +3,10 @@
 use crate::oracle::{Machine, Observation, ServiceEvent, StatusView};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
-use crate::world::machine::hosts::Hosts;
+use crate::world::machine::hosts::{Hosts, longest_batch};
 use quorate_node::Service;
 use quorate_node::types::id::NodeId;
-use quorate_traces::{Fault, FaultRecord, Latency};
+use quorate_traces::{Fault, FaultRecord};
 
 impl Hosts {
     /// Reports the state of every machine. Must follow each event that can change it.
@@ -14,10 +14,6 @@ impl Hosts {
         if !cx.oracles.has_service_level() {
             return;
         }
-        let longest = |latency: Latency| match latency {
-            Latency::Uniform { max, .. } | Latency::HeavyTail { max, .. } => max,
-            Latency::Exponential { min, mean } => min + 20 * mean,
-        };
         let shape = &cx.plan.shape;
         let charged = self.charged_machines(cx);
         let machine = |(node, host): (usize, &Host)| {
@@ -30,7 +26,7 @@ impl Hosts {
                 has_original_disk,
                 sync: match host.has_disk_failed() || host.disk_hung_until > cx.now {
                     true => Machine::NO_SYNC,
-                    false => longest(shape.disk.write) + longest(shape.disk.sync) + 2 * host.extra_disk_latency,
+                    false => longest_batch(shape) + 2 * host.extra_disk_latency,
                 },
                 has_met_slow_disk: host.has_met_slow_disk || host.has_disk_failed(),
                 is_full: host.disk.is_full(),
