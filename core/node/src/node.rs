@@ -215,6 +215,7 @@ impl Node {
             slow_write: None,
             broken_disks: Outages::default(),
             is_disk_avoided: false,
+            heartbeat_answers: BTreeMap::new(),
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);

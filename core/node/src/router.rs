@@ -148,7 +148,7 @@ impl Protocols {
             }
             Input::PeerWallClock { peer, within, wall: wall_clock } => {
                 cx.shared.round_trips.on_sample(peer, within.min(cx.shared.config.request_timeout));
-                cx.shared.reachability.on_heartbeat_answered(peer, cx.now.monotonic);
+                cx.shared.heartbeat_answers.insert(peer, cx.now.monotonic);
                 if cx.on_peer_wall_clock(peer, within, wall_clock) {
                     self.coordinator.retry_waiting_writes(cx, true);
                 }

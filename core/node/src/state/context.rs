@@ -114,6 +114,8 @@ pub(crate) struct NodeState {
     pub(crate) broken_disks: Outages,
     /// Whether the local disk is faulty, and clients are better served by other members.
     pub(crate) is_disk_avoided: bool,
+    /// The time at which each peer last answered a heartbeat of the transport.
+    pub(crate) heartbeat_answers: BTreeMap<NodeId, Instant>,
 }
 
 impl NodeState {

@@ -9,7 +9,7 @@
 //! view. A wrong view costs either a rejection that correctly says that nothing was done, or a timeout.
 //!
 //! State: the members that are silent, slow or down, and the last probe time of each partition (all empty while every
-//! member is reachable); and the times of the last message from any peer, and of each peer's last answer to a heartbeat.
+//! member is reachable); and the time of the last message from any peer.
 
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::types::id::{NodeId, PartitionRef};
@@ -21,8 +21,6 @@ use serde::{Deserialize, Serialize};
 /// Interval at which one request is sent to a partition although its replicas are unreachable. The delay is too short
 /// for a person to notice, and 100 partitions cost at most 1,000 messages per second.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long an answer to a heartbeat outweighs the failure detector. The transport delivers about one per second.
-const ANSWER_TTL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Reachability {
@@ -35,16 +33,9 @@ pub(crate) struct Reachability {
     /// The time of the last probe request to each partition with unreachable replicas.
     last_probe: BTreeMap<PartitionRef, Instant>,
     last_message_at: Instant,
-    /// The time at which each peer last answered a heartbeat of the transport.
-    #[serde(default)]
-    answered_at: BTreeMap<NodeId, Instant>,
 }
 
 impl Reachability {
-    pub(crate) fn on_heartbeat_answered(&mut self, peer: NodeId, now: Instant) {
-        self.answered_at.insert(peer, now);
-    }
-
     /// Records that the transport has lost contact with a member.
     pub(crate) fn mark_unreachable(&mut self, member: NodeId) {
         self.silent.insert(member);
@@ -125,7 +116,7 @@ impl Reachability {
             return Ok(());
         }
         let mut tally = tally();
-        if ack_all(&mut tally, |node| self.may_answer(node, &is_connected, now)) == Verdict::Reached {
+        if ack_all(&mut tally, |node| self.may_answer(node, &is_connected)) == Verdict::Reached {
             return Ok(());
         }
         let progress = tally.progress();
@@ -148,17 +139,15 @@ impl Reachability {
         mut tally: Tally,
         is_connected: impl Fn(NodeId) -> bool,
         disconnected: &BTreeSet<NodeId>,
-        now: Instant,
     ) -> Result<(), (u8, u8)> {
-        let may_answer = |node| self.may_answer(node, &is_connected, now) && !disconnected.contains(&node);
+        let may_answer = |node| self.may_answer(node, &is_connected) && !disconnected.contains(&node);
         let is_lacking = tally.missing().any(|node| !may_answer(node));
         if is_lacking && ack_all(&mut tally, may_answer) != Verdict::Reached { Err(tally.progress()) } else { Ok(()) }
     }
 
     /// A member that answers this node's heartbeats may have been declared down by others, which could not reach it.
-    fn may_answer(&self, member: NodeId, is_connected: impl Fn(NodeId) -> bool, now: Instant) -> bool {
-        let has_answered = || self.answered_at.get(&member).is_some_and(|at| now < *at + ANSWER_TTL);
-        self.is_reachable(member) || self.down.contains(&member) && is_connected(member) && has_answered()
+    fn may_answer(&self, member: NodeId, is_connected: impl Fn(NodeId) -> bool) -> bool {
+        self.is_reachable(member) || self.down.contains(&member) && is_connected(member)
     }
 }
 

@@ -55,7 +55,7 @@ fn wrong_clock_decides_no_expiry_and_is_not_shown() {
 
     for (ahead, problem) in [(3_600, "ahead of"), (-3_600, "behind")] {
         set_clock_offset(&cluster[0], ahead);
-        cluster[0].wait_for_reply_containing(&["SET", "probe", "v"], &[problem]);
+        cluster[0].wait_for_reply_containing(&["SET", "probe", "v", "EXAT", &at], &[problem]);
         let (mut wrong, mut right) = (cluster[0].resp(), cluster[1].resp());
         assert_near(&wrong.call(&["TIME"]), now);
         assert_near(&wrong.call(&["EXPIRETIME", "lww"]), expiry);
@@ -98,18 +98,17 @@ fn skewed_clock_is_reported_and_loses_no_write() {
         let skew_message = if ahead > 0 { "s ahead of most other members" } else { "s behind most other members" };
         keys.iter().for_each(|key| assert_eq!(cluster[1].call(&["SET", key, "before"]), Reply::ok()));
         set_clock_offset(&cluster[0], ahead);
-        cluster[0].wait_for_reply_containing(&["SET", "k0", "never"], &["TRYAGAIN this node's clock is", skew_message]);
         cluster[0].wait_for_reply_containing(
             &["INFO", "quorate"],
             &["cluster_state:degraded", "clock_state:this node", skew_message],
         );
         cluster[0].wait_for_log(skew_message);
         for (at, key) in keys.iter().enumerate() {
-            let via = at % 3;
-            let answer = cluster[via].call(&["SET", key, "during"]);
-            assert_eq!(answer.is_error(), via == 0, "{key}: {answer:?}");
-            let expected = if via == 0 { "before" } else { "during" };
-            (0..3).for_each(|node| assert_eq!(cluster[node].call(&["GET", key]), Reply::bulk(expected), "{key}"));
+            // The wrong node forwards its writes, so that no timestamp hides the next one.
+            for (via, value) in [(at % 3, "during"), ((at + 1) % 3, "later")] {
+                assert_eq!(cluster[via].call(&["SET", key, value]), Reply::ok(), "{key}");
+                (0..3).for_each(|node| assert_eq!(cluster[node].call(&["GET", key]), Reply::bulk(value), "{key}"));
+            }
         }
         assert_eq!(
             cluster[0].call(&["SET", "lin:k", "v"]),
@@ -130,7 +129,7 @@ fn values_written_by_a_skewed_majority_can_be_overwritten() {
     let Some(cluster) = start_with_fake_clocks(3) else { return eprintln!("skipped: no libfaketime") };
     let keys: Vec<String> = (0..20).map(|at| format!("k{at}")).collect();
     [0, 1].into_iter().for_each(|node| set_clock_offset(&cluster[node], 3_600));
-    cluster[2].wait_for_reply_containing(&["SET", "k0", "never"], &["s behind most other members"]);
+    cluster[2].wait_for_reply_containing(&["INFO", "quorate"], &["s behind most other members"]);
     for key in &keys {
         cluster[0].wait_for_reply(&["SET", key, "from the future"], &Reply::ok());
     }

@@ -139,6 +139,7 @@ saved_node! {
         slow_write: Option<crate::types::time::Duration>,
         broken_disks: state::outages::Outages,
         is_disk_avoided: bool,
+        heartbeat_answers: BTreeMap<NodeId, crate::types::time::Instant>,
     }
 }
 
