@@ -24,7 +24,7 @@ const ONE_IN: u64 = 6;
 const KEYS: u64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Story {
+enum FaultPattern {
     /// Many short faults, one after another.
     Series,
     /// One fault that lasts beyond every settling time.
@@ -43,19 +43,19 @@ enum Story {
     HostOutage,
 }
 
-/// Each story with its share of the runs.
-const STORIES: [(Story, usize); 8] = [
-    (Story::Series, 14),
-    (Story::Lasting, 18),
-    (Story::NeededVoter, 2),
-    (Story::NeededReplica, 2),
-    (Story::BrokenDisk, 2),
-    (Story::TwoDisks, 3),
-    (Story::CutLinks, 3),
-    (Story::HostOutage, 1),
+/// Each pattern with its share of the runs.
+const PATTERNS: [(FaultPattern, usize); 8] = [
+    (FaultPattern::Series, 14),
+    (FaultPattern::Lasting, 18),
+    (FaultPattern::NeededVoter, 2),
+    (FaultPattern::NeededReplica, 2),
+    (FaultPattern::BrokenDisk, 2),
+    (FaultPattern::TwoDisks, 3),
+    (FaultPattern::CutLinks, 3),
+    (FaultPattern::HostOutage, 1),
 ];
 
-impl Story {
+impl FaultPattern {
     /// Returns whether its runs have `down_after`.
     fn restores(self) -> bool {
         matches!(self, Self::NeededReplica | Self::BrokenDisk | Self::HostOutage)
@@ -68,13 +68,14 @@ pub(in crate::generate) fn is_half_failed(seed: u64) -> bool {
 
 pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let rng = &mut Stream::new(seed, Purpose::Realistic, 17);
-    let shares: Vec<Story> = STORIES.iter().flat_map(|&(story, share)| std::iter::repeat_n(story, share)).collect();
-    let story = rng.pick(&shares);
+    let shares: Vec<FaultPattern> =
+        PATTERNS.iter().flat_map(|&(pattern, share)| std::iter::repeat_n(pattern, share)).collect();
+    let pattern = rng.pick(&shares);
     let settings =
-        RealisticPlan { region_bandwidth: 12_500_000, down_after: if story.restores() { DOWN_AFTER } else { 0 } };
+        RealisticPlan { region_bandwidth: 12_500_000, down_after: if pattern.restores() { DOWN_AFTER } else { 0 } };
     let mut plan = Plan {
         scenario: REALISTIC.to_owned(),
-        shape: shape(seed, Theme::RegionCut, cluster(story, rng), options, rng),
+        shape: shape(seed, Theme::RegionCut, cluster(pattern, rng), options, rng),
         ops: Vec::new(),
         faults: Vec::new(),
         directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version3 { at: 0 }.into()],
@@ -82,30 +83,32 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
 
     let mut nodes: Vec<NodeId> = (1..=plan.shape.cluster.nodes).map(NodeId).collect();
     rng.shuffle(&mut nodes);
-    let edges = add_faults(story, &nodes, &mut plan, rng);
+    let transitions = add_faults(pattern, &nodes, &mut plan, rng);
     plan.faults.sort_by_key(|record| record.at);
-    add_ops(&edges, &nodes, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 18));
+    add_ops(&transitions, &nodes, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 18));
     sockets::generate(options, &mut plan);
     outages::add_steps(options, &mut plan);
     plan
 }
 
-fn cluster(story: Story, rng: &mut Stream) -> Cluster {
-    let (nodes, regions) = match story {
-        Story::Series | Story::Lasting => rng.pick(&[(3, 1), (3, 1), (3, 1), (4, 1), (5, 1), (5, 1), (3, 3), (6, 2)]),
-        Story::NeededVoter => (3, 1),
-        Story::NeededReplica | Story::BrokenDisk => (rng.pick(&[4, 5]), 1),
-        Story::TwoDisks => (rng.pick(&[3, 3, 5]), 1),
-        Story::CutLinks => rng.pick(&[(5, 1), (5, 1), (6, 3)]),
-        Story::HostOutage => (7, 1),
+fn cluster(pattern: FaultPattern, rng: &mut Stream) -> Cluster {
+    let (nodes, regions) = match pattern {
+        FaultPattern::Series | FaultPattern::Lasting => {
+            rng.pick(&[(3, 1), (3, 1), (3, 1), (4, 1), (5, 1), (5, 1), (3, 3), (6, 2)])
+        }
+        FaultPattern::NeededVoter => (3, 1),
+        FaultPattern::NeededReplica | FaultPattern::BrokenDisk => (rng.pick(&[4, 5]), 1),
+        FaultPattern::TwoDisks => (rng.pick(&[3, 3, 5]), 1),
+        FaultPattern::CutLinks => rng.pick(&[(5, 1), (5, 1), (6, 3)]),
+        FaultPattern::HostOutage => (7, 1),
     };
-    let racks = if story == Story::HostOutage { 3 } else { 1 };
+    let racks = if pattern == FaultPattern::HostOutage { 3 } else { 1 };
     let keyspace = |(prefix, mode, sloppy): (&str, Mode, bool)| {
         let linearizable = matches!(mode, Mode::Register | Mode::Chain);
         KeyspacePlan { prefix: prefix.to_owned(), mode, n: 3, r: 2, w: 2, sloppy, regions: Vec::new(), linearizable }
     };
     // `down_after` restores no replica of a sloppy keyspace.
-    let is_sloppy = nodes > 3 && !story.restores() && rng.one_in(3);
+    let is_sloppy = nodes > 3 && !pattern.restores() && rng.one_in(3);
     let modes = [
         ("lww/", Mode::Lww, is_sloppy),
         ("sib/", Mode::Siblings, false),
@@ -117,18 +120,18 @@ fn cluster(story: Story, rng: &mut Stream) -> Cluster {
 
 /// Adds the faults, mostly of the first of `nodes`, and sets the time at which they heal. Returns the times at which one
 /// begins or ends.
-fn add_faults(story: Story, nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream) -> Vec<u64> {
+fn add_faults(pattern: FaultPattern, nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream) -> Vec<u64> {
     let (one, other, regions) = (nodes[0], nodes[1], u64::from(plan.shape.cluster.regions));
-    let mut edges = Vec::new();
+    let mut transitions = Vec::new();
     let mut add = |at: u64, until: u64, faults: Vec<(u64, Fault)>| {
-        edges.extend([at, until]);
+        transitions.extend([at, until]);
         plan.faults.extend(faults.into_iter().map(|(at, fault)| FaultRecord { at, fault }));
         until
     };
     let span = |seconds: u64| (START, START + seconds * SECOND);
 
-    let heal_at = match story {
-        Story::Series => {
+    let heal_at = match pattern {
+        FaultPattern::Series => {
             let (mut at, mut victim) = (START, one);
             for _ in 0..5 {
                 let until = at + rng.between(300 * MS, 2 * SECOND);
@@ -140,17 +143,17 @@ fn add_faults(story: Story, nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream)
             }
             at
         }
-        Story::Lasting => {
+        FaultPattern::Lasting => {
             let (at, until) = span(if regions > 1 { 16 } else { 11 });
             add(at, until, fault_of_one(one, nodes, (at, until), rng)) + rng.pick(&[1, 1, 8]) * SECOND
         }
-        Story::NeededVoter => {
+        FaultPattern::NeededVoter => {
             let (at, until) = (START + 3 * SECOND, START + 52 * SECOND);
             let outages = [(START, crash(one, 4 * SECOND, rng)), (at, crash(other, until - at, rng))];
             let slowness = (at, usable_slowness(one, nodes, until, rng));
             add(at, until, outages.into_iter().chain([slowness]).collect())
         }
-        Story::NeededReplica => {
+        FaultPattern::NeededReplica => {
             let (at, until) = span(78);
             let mut faults = vec![(at, usable_slowness(one, nodes, until, rng))];
             match plan.shape.service.as_mut().filter(|_| rng.one_in(2)) {
@@ -159,11 +162,11 @@ fn add_faults(story: Story, nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream)
             }
             add(at, until, faults)
         }
-        Story::BrokenDisk => {
+        FaultPattern::BrokenDisk => {
             let (at, until) = span(60);
             add(at, until, vec![(at, broken_disk(one, (at, until), rng))])
         }
-        Story::TwoDisks => {
+        FaultPattern::TwoDisks => {
             let (at, until) = span(18);
             let disk = |n| {
                 if rng.one_in(4) {
@@ -174,7 +177,7 @@ fn add_faults(story: Story, nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream)
             };
             add(at, until, [one, other].map(disk).map(|fault| (at, fault)).into())
         }
-        Story::CutLinks => {
+        FaultPattern::CutLinks => {
             let (at, until) = span(if regions > 1 { 18 } else { 12 });
             let in_region = |region: u32| nodes.iter().copied().filter(|node| node.0 % 3 == region).collect();
             let (a, b) = if regions > 1 {
@@ -184,14 +187,14 @@ fn add_faults(story: Story, nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream)
             };
             add(at, until, vec![(at, Fault::Partition { a, b, until })])
         }
-        Story::HostOutage => {
+        FaultPattern::HostOutage => {
             let (at, until) = span(42);
             // These are the second host. The first has two voters too, and a spare member.
             add(at, until, [2, 5].map(|n| (at, crash(NodeId(n), until - at, rng))).into())
         }
     };
     plan.shape.phases.heal_at = heal_at;
-    edges
+    transitions
 }
 
 /// Returns a fault that touches one node, with what undoes it.
@@ -241,13 +244,13 @@ fn broken_disk(n: NodeId, (at, until): (u64, u64), rng: &mut Stream) -> Fault {
     }
 }
 
-/// Adds a steady load, and a burst around each of the `edges`. Few requests go through the first of `nodes`.
-fn add_ops(edges: &[u64], nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream) {
+/// Adds a steady load, and a burst around each of the `transitions`. Few requests go through the first of `nodes`.
+fn add_ops(transitions: &[u64], nodes: &[NodeId], plan: &mut Plan, rng: &mut Stream) {
     let (from, heal_at) = (START / 2, plan.shape.phases.heal_at);
     let mut times: Vec<u64> = (0..560).map(|_| rng.between(from, heal_at)).collect();
-    for edge in edges {
+    for transition in transitions {
         // Some of these are open when the fault begins or ends.
-        times.extend((0..20).map(|_| edge + rng.log_uniform(MS, 700 * MS) - 5 * MS));
+        times.extend((0..20).map(|_| transition + rng.log_uniform(MS, 700 * MS) - 5 * MS));
     }
 
     for (client, at) in (0..).zip(times.into_iter().filter(|at| *at < heal_at)) {
