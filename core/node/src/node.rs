@@ -56,10 +56,10 @@ use crate::state::window::StreamWindows;
 use crate::state::write_times::WriteTimes;
 use crate::types::chain_position::ChainPosition;
 use crate::types::config::{BootstrapConfig, Config};
-use crate::types::dedup::ClientsMax;
 use crate::types::id::{
     Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
 };
+use crate::types::limits::Limits;
 use crate::types::row::RowValue;
 use crate::types::time::{ClockStatus, Duration, Instant, Now};
 use crate::types::version::Hlc;
@@ -208,7 +208,7 @@ impl Node {
             link_queues: LinkQueues::default(),
             unstored_chains: BTreeMap::new(),
             chain_members_min: 1,
-            chain_clients_max: ClientsMax::default(),
+            limits: Limits::default(),
             straggler_deadlines: BTreeMap::new(),
             damaged_values: Default::default(),
             last_request_at: None,
@@ -216,6 +216,7 @@ impl Node {
             broken_disks: Outages::default(),
             is_disk_avoided: false,
             heartbeat_answers: BTreeMap::new(),
+            value_waits: Default::default(),
         };
         // The first tick, whenever it comes, starts this boot.
         shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
@@ -324,9 +325,9 @@ impl Node {
             node.protocols.identity.scan(&node.shared);
             node.protocols.repair.check_invariants(&node.shared);
             node.protocols.scan_coordinator.check_invariants(&node.shared);
-            node.protocols.scan_replica.check_invariants();
+            node.protocols.scan_replica.check_invariants(&node.shared.limits);
             node.protocols.gc.check_invariants();
-            node.protocols.streams.check_invariants();
+            node.protocols.streams.check_invariants(&node.shared.limits);
             node.shared.local_partitions.check_invariants(&node.shared.cluster, node.shared.me);
         }
     }
@@ -521,17 +522,17 @@ impl Node {
         }
     }
 
-    /// Makes chains track fewer clients, so that a short simulated run evicts some. All nodes need the same number.
-    pub fn set_chain_clients_max(&mut self, clients_max: ClientsMax) {
+    /// Lowers fixed limits, so that a short simulated run crosses them. It must precede the first input.
+    pub fn set_limits(&mut self, limits: Limits) {
         if let Role::Initialized(node) = &mut self.role {
-            node.shared.chain_clients_max = clients_max;
+            node.shared.limits = limits;
         }
     }
 
-    /// Returns the number of clients that each chain tracks.
-    pub fn chain_clients_max(&self) -> ClientsMax {
-        let Role::Initialized(node) = &self.role else { return ClientsMax::default() };
-        node.shared.chain_clients_max
+    /// Returns the fixed limits, unless the node has no identity.
+    pub fn limits(&self) -> Option<&Limits> {
+        let Role::Initialized(node) = &self.role else { return None };
+        Some(&node.shared.limits)
     }
 
     /// Lets most reads ask only as many replicas as they need. By default every read asks all, so that a recording of an
@@ -609,7 +610,7 @@ impl Node {
         }
     }
 
-    /// Returns the partitions that had lost rows when the disk was opened, and whose loss has not been written off yet.
+    /// Returns the partitions that have lost rows, and whose loss has not been written off yet.
     pub fn damaged_partitions(&self) -> impl Iterator<Item = PartitionRef> + '_ {
         let node = if let Role::Initialized(node) = &self.role { Some(node) } else { None };
         node.into_iter().flat_map(|node| node.shared.damaged_partitions.keys().copied())

@@ -126,6 +126,10 @@ impl Protocols {
                 self.chain.on_disk_health(cx);
             }
             Input::ValueDamaged { partition, key } => self.value_repair.on_damaged(cx, partition, key),
+            Input::RowsLost(lost) => {
+                let partitions = self.data_loss.on_rows_lost(cx, &lost);
+                self.chain.on_rows_lost(cx, &partitions);
+            }
             Input::ClientGone { call } => {
                 self.coordinator.on_client_gone(cx, call);
                 self.scan_coordinator.on_client_gone(call);
@@ -177,7 +181,10 @@ impl Protocols {
         } else if is_from_other_history(cx, &message) {
             self.on_other_history(cx, from, message);
         } else {
-            cx.shared.reachability.on_message(from, cx.now.monotonic);
+            // A node that asks to join is not the member whose id it has.
+            if !matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. })) {
+                cx.shared.reachability.on_message(from, cx.now.monotonic);
+            }
             if self.identity.admits(cx, from, &message) {
                 if message.epoch > cx.shared.cluster.epoch() {
                     self.config_log.on_peer_ahead(cx, from, message.epoch);
@@ -238,7 +245,7 @@ impl Protocols {
         shared.timers.update(Timer::Scan, self.scan_coordinator.deadline());
         shared.timers.update(Timer::Stream, self.streams.target.deadline());
         shared.timers.update(Timer::Gc, gc_deadline);
-        shared.timers.update(Timer::ValueRepair, self.value_repair.deadline());
+        shared.timers.update(Timer::ValueRepair, self.value_repair.deadline(shared));
         shared.timers.update(Timer::Backfill, self.backfill.deadline());
     }
 
@@ -328,6 +335,9 @@ impl Protocols {
     ) {
         cx.shared.last_request_at = Some(cx.instant());
         let Some(admitted) = Replica::on_message(cx, from, partition, request) else { return };
+        if let ReplicaRequest::Query { key, .. } = request {
+            cx.shared.on_key_requested(admitted.partition, key);
+        }
         match self.hints.fallback_steps(cx, admitted.partition, request) {
             Some(more) => self.replica.execute(cx, admitted, request, more),
             None => Replica::reject_hint_quota(cx, admitted, request),
@@ -429,7 +439,7 @@ impl Protocols {
         if let Some((last_applied, rows)) = self.config_log.take_snapshot() {
             self.configuration.catch_up(cx, last_applied, rows);
         }
-        while self.configuration.has_capacity()
+        while self.configuration.has_capacity(cx.shared)
             && let Some((id, entry)) = self.config_log.committed_entry(self.configuration.next_epoch(cx.shared))
         {
             self.configuration.on_committed(cx, id, entry.known, entry.change);
@@ -506,7 +516,10 @@ impl Protocols {
                 self.hints.on_stored(cx, token, outcome)
             }
             Owner::Backfill => {
-                self.backfill.on_stored(cx, &outcome);
+                // The backfill may have restored entries of the expiry index.
+                if let Some(indexed) = self.backfill.on_stored(cx, &outcome) {
+                    self.expiry.reload(cx, indexed);
+                }
                 // The backfill runs after every start and whenever a partition arrives, long before the next repair.
                 self.repair.load_missing_hashes(cx);
             }
@@ -526,8 +539,8 @@ impl Protocols {
             Owner::Cleanup => self.cleanup.on_stored(cx, token, outcome),
             Owner::Chain => self.chain.on_stored(cx, token, outcome),
             Owner::DataLoss => {
-                self.data_loss.on_stored(cx, token, &outcome);
-                self.backfill.on_written_off();
+                let written_off = self.data_loss.on_stored(cx, token, &outcome);
+                self.backfill.on_written_off(&written_off);
             }
             Owner::Host => unreachable!("the host must not deliver completions of its own storage operations"),
             Owner::Timestamps => {

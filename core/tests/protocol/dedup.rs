@@ -10,9 +10,10 @@ use quorate_node::io::message::{Body, ChainMessage};
 use quorate_node::io::storage_op::{Step, StoreOp};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::config::Config;
-use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, ClientsMax, RESULTS_MAX, Results};
+use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
 use quorate_node::types::id::{Boot, ClientId, ClusterId, Incarnation, OperationId};
 use quorate_node::types::keyspace::{Consistency, Mode};
+use quorate_node::types::limits::{Limit, Limits};
 use quorate_node::types::row::{RowKind, RowValue};
 use quorate_node::types::time::Duration;
 use quorate_node::wire;
@@ -138,7 +139,7 @@ fn retry_of_evicted_request_is_not_executed() {
 #[test]
 fn head_whose_table_lags_does_not_apply_what_an_earlier_head_has_refused() {
     let mut cluster = started();
-    cluster.hosts.values_mut().for_each(|host| host.node.set_chain_clients_max(ClientsMax(1)));
+    cluster.hosts.values_mut().for_each(|host| host.node.set_limits(Limits::with(&[(Limit::ChainClients, 1)])));
     let [head, next, tail] = cluster.replicas(KEY)[..] else { panic!("there are three replicas") };
     assert_eq!(ask(&mut cluster, tail, add(1, 1)), Outcome::Stored);
 

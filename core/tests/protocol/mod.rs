@@ -18,6 +18,7 @@ mod hints;
 mod histories;
 mod index;
 mod leases;
+mod lost_rows;
 mod metadata_reads;
 mod moves;
 mod one_partition;

@@ -5,7 +5,7 @@ use super::harness::{TestCluster, get, key, put, value, with_ttl};
 use quorate_node::Input;
 use quorate_node::io::effect::Outcome;
 use quorate_node::io::input::Lifetime;
-use quorate_node::types::id::{Epoch, GroupId, PartitionId, PartitionRef};
+use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef};
 use quorate_node::types::keyspace::Mode;
 use quorate_node::types::time::Duration;
 
@@ -113,4 +113,48 @@ fn chain_takes_writes_while_a_joiner_waits_for_a_damaged_value() {
 
     assert_eq!(call(&mut cluster, a, put(KEYS[0], "new")).outcome, Outcome::Stored);
     cluster.run_until(|cluster| cluster.is_settled(a));
+}
+
+/// Damages 40 values of a replica while it is cut off. Returns their keys, after the replica has tried each.
+fn damage_many_during_outage(cluster: &mut TestCluster, [a, b, c]: [u32; 3]) -> Vec<String> {
+    let keys: Vec<String> = (10..50).map(|number| format!("{{p64}}{number}")).collect();
+    keys.iter().for_each(|k| drop(call(cluster, a, put(k, k))));
+    cluster.run_for(A_WHILE);
+    cluster.partition(&[a], &[b, c]);
+    for peer in [b, c] {
+        cluster.handle(a, Input::PeerLost { peer: NodeId(peer) });
+    }
+    for k in &keys {
+        damage(cluster, a, k);
+        report(cluster, a, k);
+    }
+    cluster.run_for(A_WHILE);
+    assert_eq!(cluster.hosts[&a].node.damaged_values().count(), keys.len());
+    keys
+}
+
+#[test]
+fn values_that_waited_for_a_source_are_repaired_together_when_it_returns() {
+    for mode in [Mode::Lww, Mode::Siblings, Mode::Register] {
+        let (mut cluster, replicas @ [a, b, _]) = cluster_with_keys(mode);
+        damage_many_during_outage(&mut cluster, replicas);
+        cluster.heal();
+        cluster.handle(a, Input::PeerBack { peer: NodeId(b) });
+        cluster.run_for(Duration::from_secs(1));
+        assert!(is_repaired(&cluster, a), "{mode:?}");
+    }
+}
+
+#[test]
+fn requested_value_is_repaired_before_those_without_an_intact_copy() {
+    let (mut cluster, replicas @ [a, b, c]) = cluster_with_keys(Mode::Lww);
+    let keys = damage_many_during_outage(&mut cluster, replicas);
+    let (requested, others) = keys.split_last().unwrap();
+    others.iter().for_each(|k| [b, c].into_iter().for_each(|id| damage(&mut cluster, id, k)));
+    cluster.heal();
+    cluster.handle(a, Input::PeerBack { peer: NodeId(b) });
+
+    assert_eq!(&value(&call(&mut cluster, a, get(requested))), requested);
+    cluster.run_for(Duration::from_millis(100));
+    assert_eq!(cluster.hosts[&a].node.damaged_values().count(), others.len());
 }

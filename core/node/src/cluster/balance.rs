@@ -14,11 +14,9 @@ use crate::types::config::Member;
 use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
+use crate::types::limits::Limit;
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
-
-/// Maximum number of partitions in one change, so that the change fits in a log record.
-pub(crate) const PARTITIONS_PER_CHANGE_MAX: usize = 256;
 
 /// The members that the Raft leader treats differently from others that are up or down.
 #[derive(Default)]
@@ -218,7 +216,7 @@ impl ClusterState {
             };
             Some(PartitionChange { group, partition, step })
         });
-        let steps: Vec<PartitionChange> = stuck.take(PARTITIONS_PER_CHANGE_MAX).collect();
+        let steps: Vec<PartitionChange> = stuck.take(Limit::ChangePartitions.server_value()).collect();
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 

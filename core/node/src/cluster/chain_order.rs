@@ -11,10 +11,11 @@
 //! the voters lose their majority between the two steps. An exclusion cancels the reordering.
 
 use super::{
-    Change, ClusterState, ClusterVersion, Metadata, PARTITIONS_PER_CHANGE_MAX, PartitionChange, PartitionConfig,
-    ReplicaSlot, Replicas, Stage, Step,
+    Change, ClusterState, ClusterVersion, Metadata, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage,
+    Step,
 };
 use crate::types::id::{Epoch, NodeId, PartitionRef};
+use crate::types::limits::{Limit, Limits};
 use alloc::vec::Vec;
 
 impl Replicas<'_> {
@@ -28,7 +29,7 @@ impl Replicas<'_> {
 
 impl ClusterState {
     /// Returns the change that starts to reorder chains, if any need it and have no failed or returning member.
-    pub(crate) fn plan_chain_order(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+    pub(crate) fn plan_chain_order(&self, limits: &Limits, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
         if !self.has_regions() || self.is_rebalancing_paused() {
             return None;
         }
@@ -44,7 +45,7 @@ impl ClusterState {
             let is_stable = order.iter().all(|replica| replica.counted == is_up(replica.node));
             is_stable.then_some(PartitionChange { group, partition, step })
         });
-        let steps: Vec<PartitionChange> = steps.take(PARTITIONS_PER_CHANGE_MAX).collect();
+        let steps: Vec<PartitionChange> = limits.take(Limit::ChangePartitions, steps);
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 

@@ -72,6 +72,7 @@ impl ClusterState {
     }
 
     /// Returns a member and the kind of its domain, if a voter that is down stays one because of that domain's majority.
+    #[doc(hidden)]
     pub fn voter_kept_by(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<(&Member, DomainKind)> {
         self.voters()
             .iter()
@@ -80,6 +81,7 @@ impl ClusterState {
     }
 
     /// Like [`Self::voter_kept_by`], for any replica that `down_after` would restore.
+    #[doc(hidden)]
     pub fn replica_kept_by(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<(&Member, DomainKind)> {
         let is_local = |member: &&Member| self.region(member.id) == self.region(down);
         let targets: Vec<&Member> =

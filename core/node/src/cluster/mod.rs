@@ -45,7 +45,7 @@ mod voters;
 
 pub use amend::finalization_up_to;
 pub use amendment::{Amendment, AmendmentError};
-pub(crate) use balance::{Impaired, PARTITIONS_PER_CHANGE_MAX, sources_needed};
+pub(crate) use balance::{Impaired, sources_needed};
 pub use chain::ChainMembers;
 pub use change::{Change, ChangeError, PartitionChange, Step};
 pub use critical_domains::{CriticalDomain, DomainKind, critical_domains};

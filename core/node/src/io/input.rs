@@ -3,13 +3,14 @@
 use crate::cluster::{Change, ClusterVersion};
 use crate::io::message::Message;
 use crate::io::scan::ScanQuery;
-use crate::io::storage_op::StoreOutcome;
+use crate::io::storage_op::{LostRows, StoreOutcome};
 use crate::types::chain_update::Attempt;
 use crate::types::id::{CallId, Epoch, Key, LogPosition, NodeId, OperationId, PartitionRef, StoreToken};
 use crate::types::keyspace::Consistency;
 use crate::types::time::{Duration, WallTime};
 use crate::types::transaction::{self, ChainWrite, Transaction};
 use crate::types::version::{CausalContext, Version};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,8 @@ pub enum Input {
         /// Its key.
         key: Key,
     },
+    /// The store has given up unreadable rows. Report each loss once, and only when a restart would report it too.
+    RowsLost(Vec<LostRows>),
 }
 
 // See the same limit of `Effect`.

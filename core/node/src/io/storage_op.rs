@@ -151,7 +151,7 @@ pub struct Backfill {
     pub bytes_max: u32,
 }
 
-/// A range of rows that the disk found to be lost when it was opened. Both bounds are inclusive, and the range may
+/// A range of rows that the disk has found to be lost. Both bounds are inclusive, and the range may
 /// never have held any rows. Requests for a row in the range fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRows {

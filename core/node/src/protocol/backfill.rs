@@ -12,13 +12,12 @@ use crate::state::context::{Context, NodeState};
 use crate::storage::store::{header_scan, is_index_complete};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Owner, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Maximum bytes of rows per step. Other writes wait behind each step.
-const CHUNK_BYTES_MAX: u32 = 64 << 10;
 /// The pause between two steps for one partition.
 const PAUSE: Duration = Duration::from_millis(2);
 
@@ -59,7 +58,8 @@ impl IndexBackfill {
                 self.activity = Activity::Idle;
             }
             Activity::Paused(partition, until) if until <= cx.instant() => {
-                let bytes_max = cx.shared.config.hint_window_bytes.min(CHUNK_BYTES_MAX);
+                let bytes_max =
+                    cx.shared.config.hint_window_bytes.min(cx.shared.limits.get(Limit::BackfillBytes) as u32);
                 let step = Step::Backfill(Backfill { partition, seed: hash_seed(cx.shared, partition), bytes_max });
                 self.activity = Activity::InFlight(partition, cx.store(Owner::Backfill, StoreOp::step(step)));
             }
@@ -93,15 +93,17 @@ impl IndexBackfill {
         }
     }
 
-    pub(crate) fn on_written_off(&mut self) {
+    pub(crate) fn on_written_off(&mut self, partitions: &[PartitionRef]) {
         self.unchecked.append(&mut self.damaged);
+        self.on_partitions_added(partitions.to_vec());
     }
 
     pub(crate) fn awaits(&self, token: StoreToken) -> bool {
         matches!(self.activity, Activity::InFlight(_, own) if own == token)
     }
 
-    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, outcome: &StoreOutcome) {
+    /// Returns the partition if its index has just become complete.
+    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, outcome: &StoreOutcome) -> Option<PartitionRef> {
         let Activity::InFlight(partition, _) = self.activity else {
             unreachable!("one operation is in flight at a time")
         };
@@ -116,14 +118,15 @@ impl IndexBackfill {
             StoreOutcome::Applied { done, .. } => {
                 let has_more = matches!(done.first, StepOutcome::Cleared { resume: Some(_) });
                 sometimes!(cx, has_more, "backfill: a partition takes several steps");
-                has_more.then_some(PAUSE)
+                cx.shared.limits.record(Limit::BackfillBytes, has_more).then_some(PAUSE)
             }
-            // The rows stay unreadable until a restart reports them as lost.
+            // The write-off of those rows starts the backfill again.
             StoreOutcome::Failed { error: StoreError::Corrupt } => None,
             StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => Some(cx.shared.config.request_timeout),
             StoreOutcome::Found { .. } => unreachable!("the backfill issues no single-row reads"),
         };
         self.activity = next_step_in.map_or(Activity::Idle, |wait| Activity::Paused(partition, cx.instant() + wait));
+        (next_step_in.is_none() && matches!(outcome, StoreOutcome::Applied { .. })).then_some(partition)
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

@@ -21,15 +21,13 @@ use crate::state::context::{Context, NodeState};
 use crate::types::chain_update::update_range;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Owner, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::RowRange;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// The size of a paced chunk. The host applies it in one turn of its event loop.
-const CHUNK_BYTES: u32 = 128 << 10;
 
 /// The progress of cleanup on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -111,11 +109,11 @@ impl Cleanup {
         is_needed: impl Fn(PartitionRef) -> bool,
     ) {
         if let Deletion::Paused(partition, after) = &self.deletion {
-            self.clear(cx, *partition, Some(after.clone()));
+            self.clear(cx, *partition, Some(after.clone()), false);
         } else if !self.deletion.is_in_flight()
             && let Some(&partition) = self.to_clear.iter().find(|partition| !is_needed(**partition))
         {
-            self.clear(cx, partition, None);
+            self.clear(cx, partition, None, cx.shared.cluster.is_chain(partition.group));
         }
         self.schedule_check(cx);
     }
@@ -129,17 +127,23 @@ impl Cleanup {
         (has_handed_over && !holds_fallback_writes).then_some(Change::Remove { node })
     }
 
-    fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<Bytes>) {
+    /// Deletes the chunk of data rows that follows `after`, and, if `with_log`, a chunk of the chain's update log.
+    fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, after: Option<Bytes>, with_log: bool) {
         // Range deletions do not update the Merkle hashes, so the partition must be scanned again.
         cx.shared.merkle.invalidate(partition);
         let is_first = after.is_none();
         let is_paced = cx.shared.cluster.version() > ClusterVersion::INITIAL;
-        let chunk_bytes = if is_paced { CHUNK_BYTES } else { SCAN_BYTES_MAX };
+        let chunk_bytes =
+            if is_paced { cx.shared.limits.chunk_bytes(Limit::CleanupBytes, !is_first) } else { SCAN_BYTES_MAX };
         let clear = |range, after, bytes_max| Step::DeleteRange { range, after, bytes_max };
         let mut steps = NonEmpty::one(clear(RowRange::data(partition.group, partition.id), after, chunk_bytes));
-        if is_first && cx.shared.cluster.is_chain(partition.group) {
+        if with_log {
             // The update log describes the data rows, so it is deleted with them.
-            steps.more.push(clear(update_range(partition.group, partition.id), None, SCAN_BYTES_MAX));
+            steps.more.push(clear(
+                update_range(partition.group, partition.id),
+                None,
+                cx.shared.limits.get(Limit::ChainLogBytes) as u32,
+            ));
         }
         let token = cx.store(Owner::Cleanup, StoreOp::Apply { steps });
         self.deletion = if is_paced {
@@ -165,6 +169,12 @@ impl Cleanup {
                 sometimes!(cx, "cleanup: a partition moves back while it is being cleared");
                 cx.shared.merkle.invalidate(partition);
             }
+            // The update log is short, so the rest of it is deleted without a pause.
+            StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Cleared { resume }, more }, .. }
+                if matches!(more[..], [StepOutcome::Cleared { resume: Some(_) }]) =>
+            {
+                return self.clear(cx, partition, resume, true);
+            }
             StoreOutcome::Applied {
                 done: NonEmpty { first: StepOutcome::Cleared { resume: Some(after) }, .. },
                 ..
@@ -172,7 +182,7 @@ impl Cleanup {
                 // Cap the pause: a stalled disk has already been idle.
                 let pause = cx.shared.config.background_pause(busy).min(cx.shared.config.request_timeout);
                 if pause == Duration::ZERO {
-                    return self.clear(cx, partition, Some(after));
+                    return self.clear(cx, partition, Some(after), false);
                 }
                 self.deletion = Deletion::Paused(partition, after);
                 cx.shared.timers.set(CleanupTimer::Look, cx.instant() + pause);

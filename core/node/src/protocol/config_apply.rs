@@ -9,7 +9,7 @@
 //! A duplicate is ignored. A gap is rejected with a notice that names the expected epoch. A partition configuration
 //! received from a peer goes through the same queue, so a lagging node can learn that one partition and keep serving.
 //!
-//! State: a queue of at most [`QUEUE_MAX`] entries, and the entry being written. Both are lost in a crash; the host and
+//! State: a queue of at most 1,024 entries, and the entry being written. Both are lost in a crash; the host and
 //! the peers resend.
 //!
 //! The barrier follows Scylla's topology coordinator. See scylladb#26864, where requests from the old epoch kept
@@ -23,12 +23,10 @@ use crate::io::timers::ConfigurationTimer;
 use crate::state::context::{Context, NodeState, is_durable};
 use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, GroupId, NodeId, Owner, PartitionId, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of queued entries. Further entries are dropped; the sender sees that they were not applied.
-pub(crate) const QUEUE_MAX: usize = 1_024;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Configuration {
@@ -86,7 +84,7 @@ impl Configuration {
         if id.epoch < wanted {
             return sometimes!(cx, "configuration: a committed change is delivered twice");
         }
-        if id.epoch > wanted || !self.has_capacity() {
+        if id.epoch > wanted || !self.has_capacity(cx.shared) {
             return cx.notice(ConfigurationNotice::Gap { wanted });
         }
         self.queue.push_back(Entry::Committed { id, known, change });
@@ -103,8 +101,8 @@ impl Configuration {
     }
 
     /// Returns whether the queue can accept another change.
-    pub(crate) fn has_capacity(&self) -> bool {
-        self.queue.len() < QUEUE_MAX
+    pub(crate) fn has_capacity(&self, shared: &NodeState) -> bool {
+        !shared.limits.is_reached(Limit::QueuedChanges, self.queue.len())
     }
 
     /// Returns the epoch of the next expected change.
@@ -138,7 +136,7 @@ impl Configuration {
         }
         let is_duplicate = |entry: &Entry| matches!(entry, Entry::Learned { from: by, config: known } if *by == from && *known == config);
         let is_queued = self.persisting.iter().map(|pending| &pending.entry).chain(&self.queue).any(is_duplicate);
-        if is_queued || self.queue.len() >= QUEUE_MAX {
+        if is_queued || !self.has_capacity(cx.shared) {
             return sometimes!(cx, "configuration: a peer resends a partition configuration that is already queued");
         }
         self.queue.push_back(Entry::Learned { from, config });
@@ -293,7 +291,7 @@ impl Configuration {
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
         assert!(
-            self.queue.len() <= QUEUE_MAX + 2,
+            self.queue.len() <= shared.limits.get(Limit::QueuedChanges) + 2,
             "the queue may exceed its bound only by one failed write and one snapshot"
         );
         let will_progress = || self.persisting.is_some() || shared.timers.is_set(ConfigurationTimer::File);

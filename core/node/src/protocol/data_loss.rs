@@ -3,8 +3,8 @@
 //! A copy with missing rows must not be mistaken for a complete one. It is first marked out of sync; its remaining rows
 //! then become the starting point of a rebuild.
 //!
-//! From the moment it is opened, the store rejects access to any row in a lost range. For each affected partition the
-//! following steps run in order, each durable before the next:
+//! The store reports its lost ranges when it is opened, and later ones as it finds them. It rejects access to any row in
+//! them. For each affected partition the following steps run in order, each durable before the next:
 //!
 //! 1. The cluster commits that the local replica is out of sync and starts a new generation ([`ClusterStep::Out`]).
 //!    This waits while another replica is unreachable or out of sync, because an incomplete copy is better than none. A
@@ -16,8 +16,8 @@
 //!
 //! If no other replica exists, access to the lost range fails forever: an error is better than a wrong result.
 //!
-//! The store reports a loss only when it is opened. A replica that meets corrupt rows while it runs stays in sync for its
-//! other rows, unless a move replaces it: see [`yield_to_move`].
+//! A replica that meets corrupt rows stays in sync for its other rows until the store reports them as lost, unless a move
+//! replaces it: see [`yield_to_move`].
 //!
 //! State: the number of the newest loss, and the write-off in flight. The affected partitions are in [`NodeState`],
 //! because other protocols need them. After a restart the state is rebuilt from the ranges that the store still reports
@@ -26,7 +26,7 @@
 //! Source: riak_kv#679 shows what goes wrong when a node keeps its identity after losing data.
 
 use crate::cluster::Metadata;
-use crate::cluster::{Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, ReplicaSlot, Step as ClusterStep};
+use crate::cluster::{Change, PartitionChange, ReplicaSlot, Step as ClusterStep};
 use crate::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome, WrittenOff};
 use crate::io::timers::LossTimer;
 use crate::protocol::rebuild;
@@ -35,6 +35,7 @@ use crate::types::chain_update::{row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Owner, PartitionRef, StoreToken};
 use crate::types::keyspace::{Consistency, Keyspace, Need};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::version::Hlc;
@@ -45,7 +46,7 @@ use serde::{Deserialize, Serialize};
 /// The progress of data-loss handling on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DataLoss {
-    /// The newest loss that the disk reported when it was opened; `None` once no loss is left.
+    /// The newest loss that the disk has reported; `None` once no loss is left.
     newest_loss: Option<u32>,
     in_flight: Option<(StoreToken, WrittenOff)>,
 }
@@ -53,20 +54,36 @@ pub(crate) struct DataLoss {
 impl DataLoss {
     /// Determines which partitions the lost ranges affect.
     pub(crate) fn recover(shared: &mut NodeState, lost: &[LostRows]) -> Self {
-        if !lost.is_empty() {
-            let is_lost = |partition_ref: &PartitionRef| lost.iter().any(|rows| rows.overlaps((*partition_ref).into()));
-            let generation = |partition: PartitionRef| {
-                let replica = shared.cluster.replicas(partition.group, partition.id).replica_on(shared.me);
-                replica.map_or(Epoch(0), |replica| replica.life)
-            };
-            shared.damaged_partitions = shared
-                .cluster
-                .each_partition()
-                .filter(is_lost)
-                .map(|partition_ref| (partition_ref, generation(partition_ref)))
-                .collect();
+        let mut data_loss = Self::default();
+        data_loss.add(shared, lost);
+        data_loss
+    }
+
+    /// Handles rows that are lost while the node runs. Returns the affected partitions.
+    pub(crate) fn on_rows_lost(&mut self, cx: &mut Context<'_>, lost: &[LostRows]) -> Vec<PartitionRef> {
+        sometimes!(cx, "losses: a running node gives up unreadable rows");
+        let partitions = self.add(cx.shared, lost);
+        partitions.iter().for_each(|partition| cx.shared.merkle.invalidate(*partition));
+        // The write-off in flight does not cover these rows.
+        if let Some((_, written_off)) = &mut self.in_flight {
+            written_off.is_all = false;
+            written_off.partitions.retain(|partition| !partitions.contains(&(*partition).into()));
         }
-        Self { newest_loss: lost.iter().map(|rows| rows.number).max(), in_flight: None }
+        self.schedule_check(cx);
+        partitions
+    }
+
+    fn add(&mut self, shared: &mut NodeState, lost: &[LostRows]) -> Vec<PartitionRef> {
+        self.newest_loss = self.newest_loss.max(lost.iter().map(|rows| rows.number).max());
+        let is_lost = |partition: &PartitionRef| lost.iter().any(|rows| rows.overlaps((*partition).into()));
+        let partitions: Vec<PartitionRef> =
+            shared.cluster.each_partition().take_while(|_| !lost.is_empty()).filter(is_lost).collect();
+
+        for &partition in &partitions {
+            let replica = shared.cluster.replicas(partition.group, partition.id).replica_on(shared.me);
+            shared.damaged_partitions.insert(partition, replica.map_or(Epoch(0), |replica| replica.life));
+        }
+        partitions
     }
 
     pub(crate) fn has_losses(&self) -> bool {
@@ -89,7 +106,7 @@ impl DataLoss {
             let step = ClusterStep::Out { node: cx.shared.me };
             PartitionChange { group, partition, step }
         };
-        let steps: Vec<PartitionChange> = steps.take(PARTITIONS_PER_CHANGE_MAX).map(mark_out).collect();
+        let steps: Vec<PartitionChange> = cx.shared.limits.take(Limit::ChangePartitions, steps.map(mark_out));
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 
@@ -113,7 +130,7 @@ impl DataLoss {
             .iter()
             .filter(|(partition_ref, generation)| can_write_off(**partition_ref, **generation))
             .map(|(partition_ref, _)| (*partition_ref).into());
-        let partitions: Vec<_> = ready.take(PARTITIONS_PER_CHANGE_MAX).collect();
+        let partitions: Vec<_> = cx.shared.limits.take(Limit::ChangePartitions, ready);
         let is_all = partitions.len() == lost.len();
         (is_all || !partitions.is_empty()).then_some(WrittenOff { up_to, partitions, is_all })
     }
@@ -135,12 +152,18 @@ impl DataLoss {
         self.in_flight = Some((token, written_off));
     }
 
-    pub(crate) fn on_stored(&mut self, cx: &mut Context<'_>, token: StoreToken, outcome: &StoreOutcome) {
+    /// Returns the partitions that are readable again.
+    pub(crate) fn on_stored(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: StoreToken,
+        outcome: &StoreOutcome,
+    ) -> Vec<PartitionRef> {
         let (expected, written_off) = self.in_flight.take().expect("each storage operation completes exactly once");
         assert!(expected == token, "only one write-off is in flight at a time");
         if !is_durable(outcome) {
             // The disk is failing; the write-off is retried.
-            return;
+            return Vec::new();
         }
         sometimes!(
             cx,
@@ -152,7 +175,9 @@ impl DataLoss {
             true => (self.newest_loss, *lost) = (None, Default::default()),
             false => lost.retain(|partition_ref, _| !written_off.partitions.contains(&(*partition_ref).into())),
         }
-        written_off.partitions.into_iter().for_each(|partition_ref| cx.shared.merkle.invalidate(partition_ref.into()));
+        let partitions: Vec<PartitionRef> = written_off.partitions.into_iter().map(Into::into).collect();
+        partitions.iter().for_each(|partition| cx.shared.merkle.invalidate(*partition));
+        partitions
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {

@@ -28,9 +28,7 @@
 //! Source: riak_kv#679 shows what goes wrong when a rebuilt copy carries on as if it were the old one.
 
 use crate::cluster::Metadata;
-use crate::cluster::{
-    Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, ReplicaSlot, Replicas, Stage, Step, sources_needed,
-};
+use crate::cluster::{Change, PartitionChange, ReplicaSlot, Replicas, Stage, Step, sources_needed};
 use crate::io::message::{Body, HintMessage};
 use crate::io::timers::RebuildTimer;
 use crate::state::context::{Context, NodeState};
@@ -38,13 +36,11 @@ use crate::state::merkle::round_robin_ranges;
 use crate::state::stragglers::STRAGGLER_TIMEOUTS;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of partitions requested at once.
-const CONCURRENT_PARTITIONS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rebuild {
@@ -163,7 +159,10 @@ impl Rebuild {
             if completed_count < needed && pending_replica.may_skip_stragglers(cx, partition_ref) {
                 needed = completed_count;
             }
-            if all.len() >= needed && completed_count >= needed && completed.len() == PARTITIONS_PER_CHANGE_MAX {
+            if all.len() >= needed
+                && completed_count >= needed
+                && cx.shared.limits.is_reached(Limit::ChangePartitions, completed.len())
+            {
                 continue;
             }
             if all.len() >= needed && completed_count >= needed {
@@ -180,12 +179,12 @@ impl Rebuild {
             let is_stalled = all.len() < needed
                 || all.iter().any(|source| is_awaited(source) && !cx.shared.reachability.is_healthy(*source));
             if is_stalled
-                && completed_in_region.len() < PARTITIONS_PER_CHANGE_MAX
+                && completed_in_region.len() < cx.shared.limits.get(Limit::ChangePartitions)
                 && pending_replica.has_read_region(cx.shared, partition_ref)
             {
                 completed_in_region.push((partition_ref, pending_replica.generation));
             }
-            if active == CONCURRENT_PARTITIONS_MAX {
+            if cx.shared.limits.is_reached(Limit::RebuildPartitions, active) {
                 break;
             }
             (active, last) = (active + 1, Some(PartitionRef::new(group, partition)));

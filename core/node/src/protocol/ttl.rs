@@ -21,6 +21,7 @@ use crate::state::context::Context;
 use crate::storage::store::{decode_expiry_entry, decode_expiry_time};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, Owner, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Hlc;
@@ -28,17 +29,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of index rows processed per storage step: a few hundred values. Other operations wait behind each step.
-const CHUNK_BYTES: u32 = 4 << 10;
-
-/// Bytes of index rows read per sweep of a chain partition, whose deletes take a round trip through the chain.
-const CHAIN_CHUNK_BYTES: u32 = 16 << 10;
-/// Either chunk doubles with each resend interval of lag, up to this size.
+/// A chunk doubles with each resend interval of lag, up to this size.
 const CHUNK_BYTES_MAX: u32 = 64 << 10;
-/// Each resend interval of lag also allows another operation in flight, up to this number.
-const IN_FLIGHT_MAX: u64 = 4;
-/// Maximum number of partitions examined per input.
-const PARTITIONS_MAX: usize = 64;
 
 /// The part of a sweep that is up to chain replication.
 pub(crate) trait ChainSweep {
@@ -63,6 +55,12 @@ impl Expiry {
         Self { unscanned: partitions.collect(), ..Self::default() }
     }
 
+    /// Reads a partition's index again.
+    pub(crate) fn reload(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
+        self.unscanned.push(partition);
+        cx.shared.timers.set(ExpiryTimer::Look, cx.now.monotonic);
+    }
+
     pub(crate) fn lag(&self) -> Duration {
         self.lags.values().copied().max().unwrap_or(Duration::ZERO)
     }
@@ -84,7 +82,7 @@ impl Expiry {
             // The index is ordered by expiry time, so the first row is enough.
             return self.read_index(cx, partition, 1);
         }
-        for _ in 0..PARTITIONS_MAX {
+        for examined in 0.. {
             let Some((partition, expires_at)) = cx.shared.next_expiry.earliest() else { return };
             if !cx.may_remove_by_wall_clock() {
                 sometimes!(cx, "expiry: removal is postponed while the wall clock is untrusted");
@@ -97,13 +95,18 @@ impl Expiry {
                 break;
             }
 
+            if cx.shared.limits.is_reached(Limit::ExpiryPartitions, examined) {
+                break;
+            }
             // The time of a chain is that of its next sweep, not that of its first value.
             let lag = overdue_by(cx, expires_at).max(self.lags.get(&partition).copied().unwrap_or(Duration::ZERO));
-            let intervals = (lag.as_micros() / cx.shared.config.resend_interval.as_micros()).min(IN_FLIGHT_MAX);
-            if self.in_flight.len() as u64 >= intervals.max(1) {
+            let intervals = (lag.as_micros() / cx.shared.config.resend_interval.as_micros()) as usize;
+            let intervals = cx.shared.limits.cap(Limit::ExpiryOperations, intervals);
+            if self.in_flight.len() >= intervals.max(1) {
                 return;
             }
-            let chunk = |bytes: u32| CHUNK_BYTES_MAX.min(bytes << intervals);
+            let limit = if is_chain { Limit::ChainExpiryBytes } else { Limit::ExpiryBytes };
+            let bytes_max = CHUNK_BYTES_MAX.min((cx.shared.limits.get(limit) as u32) << intervals);
 
             // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
             cx.shared.next_expiry.forget(partition);
@@ -113,10 +116,10 @@ impl Expiry {
             }
             if !is_chain {
                 let range = RowRange::data(partition.group, partition.id);
-                let step = Step::Expire { range, by: cutoff, bytes_max: chunk(CHUNK_BYTES) };
+                let step = Step::Expire { range, by: cutoff, bytes_max };
                 self.in_flight.push((cx.store(Owner::Expiry, StoreOp::step(step)), partition));
             } else if chain.begin(cx, partition) {
-                self.read_index(cx, partition, chunk(CHAIN_CHUNK_BYTES));
+                self.read_index(cx, partition, bytes_max);
             } else {
                 self.lags.remove(&partition);
             }
@@ -156,12 +159,14 @@ impl Expiry {
                 let StepOutcome::Expired { next, .. } = done.first else {
                     unreachable!("an expire step must return an `Expired` result")
                 };
+                cx.shared.limits.record(Limit::ExpiryBytes, next.is_some_and(|at| overdue_by(cx, at) > Duration::ZERO));
                 self.record_lag(cx, partition, next);
                 if let Some(expires_at) = next {
                     cx.shared.next_expiry.record(partition, expires_at);
                 }
             }
-            StoreOutcome::Scanned { rows, .. } if cx.shared.cluster.is_chain(partition.group) => {
+            StoreOutcome::Scanned { rows, resume, .. } if cx.shared.cluster.is_chain(partition.group) => {
+                cx.shared.limits.record(Limit::ChainExpiryBytes, resume.is_some());
                 let entries = rows.iter().filter_map(|(index_key, _)| decode_expiry_entry(index_key));
                 let earliest = entries.clone().next().map(|(expires_at, _)| expires_at);
                 chain.on_entries(cx, partition, entries.collect());
@@ -176,7 +181,7 @@ impl Expiry {
                 }
             }
             StoreOutcome::Failed { error: StoreError::Corrupt } => {
-                // The expired values keep their space until the damaged value is repaired, or this node restarts.
+                // The expired values keep their space until the damage is repaired.
             }
             StoreOutcome::Failed { error: StoreError::Full | StoreError::Io } => {
                 cx.shared.next_expiry.record(partition, Hlc::ZERO);

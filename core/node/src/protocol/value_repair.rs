@@ -7,6 +7,8 @@
 //! An attempt belongs to one epoch of its partition, as tombstone GC requires of an old value. A chain member takes only
 //! the version that it has, because it must apply later ones in the order of the chain.
 //!
+//! A key that a request needs goes first, and keys whose source is missing back off together: see `state/value_waits.rs`.
+//!
 //! State: the damaged keys, and the one attempt in progress. After a restart the host reports the keys again.
 
 use crate::cluster::ClusterVersion;
@@ -15,7 +17,7 @@ use crate::io::message::{Body, ChainId, Sender};
 use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::protocol::chain::Chain;
 use crate::protocol::hints::Hints;
-use crate::state::context::Context;
+use crate::state::context::{Context, NodeState};
 use crate::state::round_trips::remote_transfer_time;
 use crate::types::config::Config;
 use crate::types::coverage::sometimes;
@@ -34,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ValueRepair {
-    /// The keys of `NodeState::damaged_values`, except that of the attempt, by the time of their next attempt.
+    /// The keys that wait for no particular source, by the time of their next attempt.
     waiting: BTreeSet<(Instant, PartitionRef, Key)>,
     attempt: Option<(Attempt, Stage)>,
     request_counter: u64,
@@ -45,7 +47,7 @@ struct Attempt {
     partition: PartitionRef,
     key: Key,
     epoch: Epoch,
-    /// The replicas that have not been asked, nearest last.
+    /// The replicas that have not answered, nearest last. The last one is being asked.
     sources: Vec<NodeId>,
 }
 
@@ -70,32 +72,42 @@ impl ValueRepair {
         }
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self, shared: &NodeState) -> Option<Instant> {
         match &self.attempt {
             Some((_, Stage::Asking { deadline, .. })) => Some(*deadline),
             Some((_, Stage::Verifying(_) | Stage::Comparing(..) | Stage::Storing(_))) => None,
-            None => self.waiting.first().map(|(at, ..)| *at),
+            None if shared.damaged_values.is_empty() => None,
+            None => self.waiting.first().map(|(at, ..)| *at).into_iter().chain(shared.value_waits.deadline()).min(),
         }
     }
 
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) {
-        if self.deadline().is_none_or(|at| at > cx.instant()) {
+        let now = cx.instant();
+        if self.deadline(cx.shared).is_none_or(|at| at > now) {
             return;
         }
         if let Some((attempt, _)) = self.attempt.take() {
-            return self.ask_next(cx, attempt, is_serving);
+            return self.on_source_missing(cx, attempt, is_serving);
         }
 
-        let (_, partition, key) = self.waiting.pop_first().expect("the deadline is that of a waiting key");
+        let is_queue_due = self.waiting.first().is_some_and(|(at, ..)| *at <= now);
+        let (partition, key) = cx.shared.value_waits.begin(now, is_queue_due).unwrap_or_else(|| {
+            let (_, partition, key) = self.waiting.pop_first().expect("the deadline is that of a waiting key");
+            (partition, key)
+        });
+        // The attempt for a request may have repaired it.
+        if !cx.shared.damaged_values.contains(&(partition, key.clone())) {
+            return;
+        }
+
         let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
-        let in_sync = replicas.old_replicas().filter(|slot| slot.counted).map(|slot| slot.node);
-        let mut sources: Vec<NodeId> =
-            in_sync.filter(|node| *node != cx.shared.me && cx.shared.reachability.is_reachable(*node)).collect();
+        let in_sync = replicas.old_replicas().filter(|slot| slot.counted && slot.node != cx.shared.me);
+        let mut sources: Vec<NodeId> = in_sync.map(|slot| slot.node).collect();
         sources.sort_by_key(|node| cx.shared.is_in_region(*node));
 
         let attempt = Attempt { partition, key, epoch: replicas.epoch, sources };
         if !is_serving {
-            return self.retry_later(cx, attempt);
+            return self.wait_for_own_replica(cx, attempt);
         }
         let token = attempt.submit(cx, StoreOp::Read { row: attempt.row() });
         self.attempt = Some((attempt, Stage::Verifying(token)));
@@ -115,14 +127,17 @@ impl ValueRepair {
     ) {
         let awaited = self.attempt.take_if(|(_, stage)| matches!(stage, Stage::Asking { id, .. } if *id == reply_to));
         // A late reply needs no action: another replica has been asked.
-        let Some((attempt, _)) = awaited else { return };
-        let RowsReply::Rows(_, Rows { rows, last }) = reply else { return self.ask_next(cx, attempt, is_serving) };
+        let Some((mut attempt, _)) = awaited else { return };
+        let RowsReply::Rows(_, Rows { rows, last }) = reply else {
+            return self.on_source_missing(cx, attempt, is_serving);
+        };
 
         // A scan can begin shortly before its prefix.
         if is_serving && last.as_ref().is_some_and(|last| *last < attempt.key) {
             return self.ask(cx, attempt, from, last);
         }
 
+        attempt.sources.pop();
         let found =
             rows.into_iter().find(|(key, _)| key == attempt.key.bytes()).and_then(|(_, record)| Record::decode(record));
         let Some(record) = found else { return self.ask_next(cx, attempt, is_serving) };
@@ -150,6 +165,7 @@ impl ValueRepair {
             }
             (Stage::Storing(_), StoreOutcome::Applied { .. }) => {
                 sometimes!(cx, "value repair: a damaged value is replaced");
+                self.resume_backlog(cx, true);
                 // The row may have changed since the comparison, so only a read ends the repair.
                 self.waiting.insert((Instant::ZERO, attempt.partition, attempt.key));
             }
@@ -157,7 +173,7 @@ impl ValueRepair {
             (Stage::Comparing(..), StoreOutcome::Failed { error: StoreError::Corrupt }) => {
                 cx.shared.damaged_values.remove(&(attempt.partition, attempt.key));
             }
-            _ if !is_serving || !attempt.may_write(cx, chain, hints) => self.retry_later(cx, attempt),
+            _ if !is_serving || !attempt.may_write(cx, chain, hints) => self.wait_for_own_replica(cx, attempt),
             (Stage::Verifying(_), StoreOutcome::Failed { .. }) => self.ask_next(cx, attempt, is_serving),
             (Stage::Comparing(_, remote), StoreOutcome::Found { value: Some(RowValue::Record(local)) }) => {
                 let is_chain = cx.shared.cluster.is_chain(attempt.partition.group);
@@ -169,16 +185,26 @@ impl ValueRepair {
                 let token = attempt.submit(cx, StoreOp::step(Step::Merge { row: attempt.row(), record }));
                 self.attempt = Some((attempt, Stage::Storing(token)));
             }
-            (Stage::Comparing(..), StoreOutcome::Found { .. })
-            | (Stage::Comparing(..) | Stage::Storing(_), StoreOutcome::Failed { .. }) => self.retry_later(cx, attempt),
+            (Stage::Comparing(..), StoreOutcome::Found { .. }) => self.retry_later(cx, attempt),
+            (Stage::Comparing(..) | Stage::Storing(_), StoreOutcome::Failed { .. }) => {
+                self.wait_for_own_replica(cx, attempt)
+            }
             (stage, outcome) => unreachable!("{stage:?} cannot have the outcome {outcome:?}"),
         }
     }
 
-    fn ask_next(&mut self, cx: &mut Context<'_>, mut attempt: Attempt, is_serving: bool) {
-        let has_scans = cx.shared.cluster.version() > ClusterVersion::INITIAL;
-        match attempt.sources.pop().filter(|_| is_serving && has_scans) {
-            Some(source) => self.ask(cx, attempt, source, None),
+    fn on_source_missing(&mut self, cx: &mut Context<'_>, mut attempt: Attempt, is_serving: bool) {
+        attempt.sources.pop().into_iter().for_each(|source| cx.shared.value_waits.on_missing(source));
+        self.ask_next(cx, attempt, is_serving);
+    }
+
+    fn ask_next(&mut self, cx: &mut Context<'_>, attempt: Attempt, is_serving: bool) {
+        if !is_serving || cx.shared.cluster.version() == ClusterVersion::INITIAL {
+            return self.wait_for_own_replica(cx, attempt);
+        }
+        match attempt.sources.last() {
+            Some(&source) if cx.shared.reachability.is_reachable(source) => self.ask(cx, attempt, source, None),
+            Some(_) => self.on_source_missing(cx, attempt, is_serving),
             None => self.retry_later(cx, attempt),
         }
     }
@@ -198,14 +224,25 @@ impl ValueRepair {
         self.attempt = Some((attempt, Stage::Asking { id, deadline: cx.instant() + within }));
     }
 
-    /// Queues a key behind all others, so that the values without an intact copy cost one attempt per interval.
-    fn retry_later(&mut self, cx: &Context<'_>, Attempt { partition, key, .. }: Attempt) {
-        let last = self.waiting.last().map_or(Instant::ZERO, |(at, ..)| *at);
-        self.waiting.insert((
-            last.max(cx.instant()) + RETRY_INTERVAL.max(cx.shared.config.resend_interval),
-            partition,
-            key,
-        ));
+    fn wait_for_own_replica(&mut self, cx: &mut Context<'_>, attempt: Attempt) {
+        cx.shared.value_waits.on_missing(cx.shared.me);
+        self.retry_later(cx, attempt);
+    }
+
+    /// Queues a key behind all others that wait for the same reason, so that they cost one attempt per interval.
+    fn retry_later(&mut self, cx: &mut Context<'_>, Attempt { partition, key, .. }: Attempt) {
+        self.resume_backlog(cx, false);
+        let (now, interval) = (cx.instant(), RETRY_INTERVAL.max(cx.shared.config.resend_interval));
+        if let Some((partition, key)) = cx.shared.value_waits.on_failed((partition, key), now + interval) {
+            let last = self.waiting.last().map_or(Instant::ZERO, |(at, ..)| *at);
+            self.waiting.insert((last.max(now) + interval, partition, key));
+        }
+    }
+
+    fn resume_backlog(&mut self, cx: &mut Context<'_>, is_repaired: bool) {
+        let (now, keys) = (cx.instant(), cx.shared.value_waits.release(is_repaired));
+        sometimes!(cx, !keys.is_empty(), "value repair: keys that waited for a source are due at once");
+        self.waiting.extend(keys.into_iter().map(|(partition, key)| (now, partition, key)));
     }
 }
 

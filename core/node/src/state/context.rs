@@ -27,10 +27,10 @@ use crate::state::window::{Link, StreamWindows};
 use crate::state::write_times::WriteTimes;
 use crate::types::config::Config;
 use crate::types::coverage::CoveragePoint;
-use crate::types::dedup::ClientsMax;
 use crate::types::id::{
     Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, RequestId, StoreToken,
 };
+use crate::types::limits::Limits;
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Duration, Instant, Now};
 use crate::types::version::{Actor, Hlc, Version};
@@ -104,10 +104,11 @@ pub(crate) struct NodeState {
     pub(crate) straggler_deadlines: StragglerDeadlines,
     /// The keys whose stored value awaits `protocol/value_repair.rs`.
     pub(crate) damaged_values: BTreeSet<(PartitionRef, Key)>,
+    pub(crate) value_waits: super::value_waits::ValueWaits,
     /// When this node last coordinated or served a client's request.
     pub(crate) last_request_at: Option<Instant>,
-    /// See [`crate::Node::set_chain_clients_max`].
-    pub(crate) chain_clients_max: ClientsMax,
+    /// See [`crate::Node::set_limits`].
+    pub(crate) limits: Limits,
     /// See [`crate::Node::set_slow_write`].
     pub(crate) slow_write: Option<Duration>,
     /// The members whose disk is broken, this node included; see [`FaultyDisks::broken`].
@@ -119,6 +120,14 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
+    /// Moves the repair of a key forward, if its value is damaged, because a request needs it.
+    #[inline]
+    pub(crate) fn on_key_requested(&mut self, partition: PartitionRef, key: &Key) {
+        if !self.damaged_values.is_empty() && self.damaged_values.contains(&(partition, key.clone())) {
+            self.value_waits.request((partition, key.clone()));
+        }
+    }
+
     /// Returns whether an epoch is in the same history of the configuration log as the applied changes.
     pub(crate) fn is_own_history(&self, epoch: Epoch) -> bool {
         History::of(epoch, &self.config) == History::of(self.cluster.epoch(), &self.config)

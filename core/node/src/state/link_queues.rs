@@ -8,14 +8,13 @@
 
 use crate::state::round_trips::remote_transfer_time;
 use crate::types::id::{NodeId, RequestId};
+use crate::types::limits::{Limit, Limits};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 /// A smaller value holds up a link for at most 4 ms, which does not repay the bookkeeping.
 pub(crate) const VALUE_BYTES_MIN: usize = 1 << 10;
-/// At the lowest rate, this many values take longer than the default request timeout.
-const VALUES_MAX: usize = 512;
 /// A reply waits for at most one frame of a value that crosses the link in the other direction.
 const BYTES_BEFORE_REPLY_MAX: usize = 64 << 10;
 
@@ -47,9 +46,11 @@ pub(crate) struct Timing {
 }
 
 impl LinkQueues {
-    pub(crate) fn on_sent(&mut self, peer: NodeId, request: RequestId, bytes: usize, timing: Timing) {
+    pub(crate) fn on_sent(&mut self, peer: NodeId, request: RequestId, bytes: usize, timing: Timing, limits: &Limits) {
         let queue = self.0.entry(peer).or_default();
-        while queue.values.len() >= VALUES_MAX || queue.values.front().is_some_and(|it| it.overdue_at <= timing.now) {
+        while queue.values.front().is_some_and(|it| it.overdue_at <= timing.now)
+            || limits.is_reached(Limit::QueuedValues, queue.values.len())
+        {
             queue.remove(0);
         }
 
@@ -117,7 +118,9 @@ mod tests {
     fn queues_with(sizes: &[usize]) -> LinkQueues {
         let timing = Timing { now: at(0), reply: Duration::from_millis(10), wait_max: Duration::from_secs(4) };
         let mut queues = LinkQueues::default();
-        (1..).zip(sizes).for_each(|(counter, bytes)| queues.on_sent(PEER, request(counter), *bytes, timing));
+        (1..)
+            .zip(sizes)
+            .for_each(|(counter, bytes)| queues.on_sent(PEER, request(counter), *bytes, timing, &Limits::default()));
         queues
     }
 

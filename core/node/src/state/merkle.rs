@@ -17,6 +17,7 @@
 use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::types::id::{LogPosition, PartitionRef, StoreToken};
 use crate::types::key_hash::KeyHash;
+use crate::types::limits::{Limit, Limits};
 use crate::types::partition_map::PartitionMap;
 use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::{Record, Summary};
@@ -265,7 +266,7 @@ impl MerkleHashes {
     pub(crate) fn next_scan(
         &mut self,
         partition_ref @ PartitionRef { group, id: partition }: PartitionRef,
-        bytes_max: u32,
+        limits: &Limits,
     ) -> StoreOp {
         self.unscanned.remove(&partition_ref);
         let state = self.trees.get_or_default(partition_ref);
@@ -273,6 +274,7 @@ impl MerkleHashes {
         // A scan issued now includes every write that has completed so far.
         state.deferred.clear();
         let after = state.chunks.last().and_then(|(end, _)| end.clone());
+        let bytes_max = limits.chunk_bytes(Limit::HashScanBytes, after.is_some());
         StoreOp::ScanMetadata { range: RowRange::data(group, partition), after, bytes_max }
     }
 
@@ -349,14 +351,14 @@ mod tests {
         let rows = [(Bytes::from_static(b"deleted"), RowValue::Record(record(1)))];
         for has_failed in [true, false] {
             let mut hashes = MerkleHashes::new(1, false);
-            hashes.next_scan(PARTITION, 1);
+            hashes.next_scan(PARTITION, &Limits::default());
             hashes.invalidate(PARTITION);
             match has_failed {
                 true => hashes.mark_unreadable(PARTITION),
                 false => hashes.on_scanned(PARTITION, &rows, None, LogPosition(1)),
             }
             assert!(hashes.needs_scan(PARTITION), "failed: {has_failed}");
-            hashes.next_scan(PARTITION, 1);
+            hashes.next_scan(PARTITION, &Limits::default());
             hashes.on_scanned(PARTITION, &[], None, LogPosition(2));
             assert_eq!(hashes.settled_root(PARTITION), Some(0));
         }
@@ -399,7 +401,9 @@ mod tests {
             if self.pending_chunk.is_some() || !hashes.needs_scan(PARTITION) {
                 return;
             }
-            let StoreOp::ScanMetadata { after, .. } = hashes.next_scan(PARTITION, 1) else { panic!("expected a scan") };
+            let StoreOp::ScanMetadata { after, .. } = hashes.next_scan(PARTITION, &Limits::default()) else {
+                panic!("expected a scan")
+            };
             let mut remaining = self.rows.iter().filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after));
             let rows: Vec<_> = remaining.by_ref().take(2).map(|(key, value)| (key.clone(), value.clone())).collect();
             let resume = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == 2);
@@ -420,7 +424,7 @@ mod tests {
             assert_eq!(hashes.tree(PARTITION).is_some(), is_new, "a new disk is empty");
             hashes.invalidate(PARTITION);
             assert!(hashes.needs_scan(PARTITION));
-            hashes.next_scan(PARTITION, 1);
+            hashes.next_scan(PARTITION, &Limits::default());
             hashes.mark_unreadable(PARTITION);
             let mut disk = FakeDisk::default();
             disk.write(&mut hashes, 1);

@@ -21,5 +21,6 @@ pub(crate) mod round_trips;
 mod slow_links;
 pub(crate) mod stragglers;
 pub(crate) mod timestamps;
+pub(crate) mod value_waits;
 pub(crate) mod window;
 pub(crate) mod write_times;

@@ -10,14 +10,16 @@
 //! | coordinator | no read, forwarded write or resend timer depends on it |
 //! | host | it is not ready, and the status and `can-stop` do not count on it |
 //!
-//! State: none but `round_trips`. No quorum or lease depends on the result.
+//! State: none of its own. No quorum or lease depends on the result.
 
 use super::context::NodeState;
 use crate::types::id::NodeId;
-use crate::types::time::Duration;
+use crate::types::time::{Duration, Instant};
 
 /// A link is slow only beside one that is this many times faster.
 const SLOW_FACTOR: u64 = 4;
+/// The transport reports an answer to its heartbeats about once per second.
+const UNANSWERED_HEARTBEATS_TIME: Duration = Duration::from_secs(3);
 
 impl NodeState {
     /// Returns whether a member's disk is faulty or its link is slow, so that others should be preferred to it.
@@ -45,6 +47,12 @@ impl NodeState {
     /// Returns whether no answer of a peer can arrive within the request timeout.
     pub(crate) fn is_link_too_slow(&self, peer: NodeId) -> bool {
         self.round_trips.to(peer) >= self.config.request_timeout
+    }
+
+    /// Returns whether this node's messages seem not to reach a peer, even if the peer's arrive.
+    pub(crate) fn is_link_one_way(&self, peer: NodeId, now: Instant) -> bool {
+        let is_overdue = |answered_at: &Instant| now >= *answered_at + UNANSWERED_HEARTBEATS_TIME;
+        self.one_way_peers.contains(peer) || self.heartbeat_answers.get(&peer).is_some_and(is_overdue)
     }
 
     fn compare_link(&self, member: NodeId) -> bool {

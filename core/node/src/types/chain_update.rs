@@ -10,6 +10,7 @@
 //! sequence number. An applied update is reduced to a *stub*: its request id and result, kept to recognize retries.
 
 use crate::types::id::{Boot, Epoch, Incarnation, Key, NamedRequest, RequestId};
+use crate::types::limits::Limit;
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::version::{Content, Expiry, Hlc, Record, Version, VersionedValue};
 use alloc::boxed::Box;
@@ -18,10 +19,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Number of stubs kept per partition.
-pub const STUBS: u64 = 256;
+pub const STUBS: u64 = Limit::ChainStubs.server_value() as u64;
 /// An update whose key and value take at most this many bytes is kept whole, since rewriting it as a stub would cost
 /// more than it saves.
-pub const STUB_BYTES_MAX: usize = 256;
+pub const STUB_BYTES_MAX: usize = Limit::WholeUpdateBytes.server_value();
 
 /// One update of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

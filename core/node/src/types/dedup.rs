@@ -16,6 +16,7 @@ use crate::types::chain_update::{Forgotten, Update};
 use crate::types::codec;
 use crate::types::fingerprint::Fingerprint;
 use crate::types::id::{Boot, ClientId, Incarnation, NamedRequest};
+use crate::types::limits::{Limit, Limits};
 use crate::types::row::{Row, RowRange};
 use crate::types::version::Version;
 use alloc::collections::BTreeMap;
@@ -24,19 +25,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Maximum number of clients tracked per partition. With all their results they take about 200 KiB.
-pub const CLIENTS_MAX: usize = 512;
+pub const CLIENTS_MAX: usize = Limit::ChainClients.server_value();
 /// Maximum number of results kept per client, and so of the writes that a client may have outstanding in one partition.
-pub const RESULTS_MAX: usize = 16;
-
-/// The number of clients that a partition tracks. All members of a chain must agree on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientsMax(pub usize);
-
-impl Default for ClientsMax {
-    fn default() -> Self {
-        Self(CLIENTS_MAX)
-    }
-}
+pub const RESULTS_MAX: usize = Limit::ChainResults.server_value();
 
 /// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,12 +129,12 @@ pub struct Results {
 }
 
 impl Results {
-    fn add(&mut self, sequence: u64, verdict: Verdict) {
+    fn add(&mut self, sequence: u64, verdict: Verdict, limits: &Limits) {
         self.last_used = verdict.sequence();
         if sequence > self.evicted_up_to {
             self.recent.insert(sequence, RecordedResult { verdict, fingerprint: None });
         }
-        while self.recent.len() > RESULTS_MAX {
+        while limits.is_exceeded(Limit::ChainResults, self.recent.len()) {
             let (oldest, _) = self.recent.pop_first().expect("the map is over its limit, so it is not empty");
             self.evicted_up_to = oldest;
         }
@@ -239,7 +230,7 @@ impl Clients {
         &self,
         updates: impl Iterator<Item = &'a Update>,
         forgotten: &mut Forgotten,
-        ClientsMax(clients_max): ClientsMax,
+        limits: &Limits,
     ) -> ClientChanges {
         let mut changes = ClientChanges::new();
         for update in updates {
@@ -249,22 +240,22 @@ impl Clients {
                 continue;
             }
             let mut results = current.unwrap_or_default();
-            results.add(sequence, Verdict::of_update(update));
+            results.add(sequence, Verdict::of_update(update), limits);
             changes.insert(client, Some(results));
-            if self.0.len() + changes.len() > clients_max {
-                self.evict_one(&mut changes, forgotten, clients_max);
+            if self.0.len() + changes.len() > limits.get(Limit::ChainClients) {
+                self.evict_one(&mut changes, forgotten, limits);
             }
         }
         changes
     }
 
     /// Evicts the least recently active client if there are too many.
-    fn evict_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten, clients_max: usize) {
+    fn evict_one(&self, changes: &mut ClientChanges, forgotten: &mut Forgotten, limits: &Limits) {
         let unchanged = self.0.iter().filter(|(client, _)| !changes.contains_key(client));
         let changed = changes.iter().filter_map(|(client, results)| Some((client, results.as_ref()?)));
         let all: Vec<(u64, ClientId)> =
             unchanged.chain(changed).map(|(client, results)| (results.last_used, *client)).collect();
-        if all.len() <= clients_max {
+        if !limits.is_exceeded(Limit::ChainClients, all.len()) {
             return;
         }
         let (_, client) = all.into_iter().min().expect("the list is over its limit, so it is not empty");
@@ -347,7 +338,7 @@ mod tests {
         let run = |batch_size: usize| {
             let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
             for updates in all.chunks(batch_size) {
-                let changes = clients.plan_changes(updates.iter(), &mut forgotten, ClientsMax::default());
+                let changes = clients.plan_changes(updates.iter(), &mut forgotten, &Limits::default());
                 clients.apply(changes);
             }
             (clients.all(), forgotten)
@@ -361,11 +352,8 @@ mod tests {
     fn evicted_request_is_not_treated_as_new() {
         let (mut clients, mut forgotten) = (Clients::default(), Forgotten::new());
         let mut add = |clients: &mut Clients, sequence_number, named: NamedRequest| {
-            let changes = clients.plan_changes(
-                [update(sequence_number, Some(named))].iter(),
-                &mut forgotten,
-                ClientsMax::default(),
-            );
+            let changes =
+                clients.plan_changes([update(sequence_number, Some(named))].iter(), &mut forgotten, &Limits::default());
             clients.apply(changes);
             forgotten.clone()
         };
@@ -411,8 +399,7 @@ mod tests {
     fn fingerprints_survive_a_row_and_a_snapshot_and_follow_the_released_encoding() {
         let named = NamedRequest { client: client(9), sequence: 1 };
         let update = update(3, Some(named)).writing(Content::Value(Bytes::from_static(b"v")), None);
-        let changes =
-            Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), ClientsMax::default());
+        let changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), &Limits::default());
         let mut results = changes[&client(9)].clone().unwrap();
         let released = codec::encode(&(BTreeMap::from([(1u64, Verdict::of_update(&update))]), 0u64, 3u64));
         assert_eq!(results.encode(), released);

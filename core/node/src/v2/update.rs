@@ -156,6 +156,6 @@ impl Clients {
         forgotten: &mut Forgotten,
     ) -> ClientChanges {
         let updates: Vec<new::Update> = updates.cloned().map(Into::into).collect();
-        self.plan_changes(updates.iter(), forgotten, crate::types::dedup::ClientsMax::default())
+        self.plan_changes(updates.iter(), forgotten, &crate::types::limits::Limits::default())
     }
 }

@@ -207,7 +207,7 @@ pub enum CoordinatorNotice {
         /// The version.
         version: Version,
     },
-    /// A chosen version will never be used: the replica that was to assign the write's dot has definitely rejected it.
+    /// A chosen version will never be used: it was sent nowhere, or the replica that was to assign its dot has rejected it.
     Withdrawn {
         /// The request.
         request: RequestId,

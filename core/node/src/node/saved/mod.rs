@@ -135,11 +135,12 @@ saved_node! {
         link_queues: state::link_queues::LinkQueues,
         damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)>,
         last_request_at: Option<crate::types::time::Instant>,
-        chain_clients_max: crate::types::dedup::ClientsMax,
+        limits: crate::types::limits::Limits,
         slow_write: Option<crate::types::time::Duration>,
         broken_disks: state::outages::Outages,
         is_disk_avoided: bool,
         heartbeat_answers: BTreeMap<NodeId, crate::types::time::Instant>,
+        value_waits: state::value_waits::ValueWaits,
     }
 }
 

@@ -90,7 +90,7 @@ impl Repair {
         (mut comparison, mut scan): (KeyListComparison, LeafScan),
         outcome: &StoreOutcome,
     ) {
-        match scan.on_stored(cx.shared.fingerprint, outcome) {
+        match scan.on_stored(cx.shared, outcome) {
             ScanStatus::NoIndex => self.scan_for_comparison(cx, comparison, scan.after, Some(UNINDEXED_PAGES_MAX)),
             ScanStatus::Continues(op) => {
                 self.read(cx, op, ReadPurpose::CompareIndexedKeys(Box::new((comparison, scan))))

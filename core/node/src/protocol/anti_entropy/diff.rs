@@ -7,7 +7,7 @@
 //! leaf. From the data rows, it is a range of all differing leaves. Either side may be the one without an index.
 
 use super::leaf_scan::{ENTRY_OVERHEAD_BYTES, LeafScan, ScanStatus, first_leaf, select_leaves};
-use super::{ReadPurpose, Repair, SCAN_CHUNK_BYTES, comparable_tree, has_all_hashes, may_use_index, scan_partition};
+use super::{ReadPurpose, Repair, comparable_tree, has_all_hashes, may_use_index, scan_partition};
 use crate::io::message::{Body, PartitionAtEpoch, RepairMessage, Root};
 use crate::io::storage_op::StoreOutcome;
 use crate::io::timers::RepairTimer;
@@ -16,6 +16,7 @@ use crate::state::merkle::{BRANCHES, HashTree, LEAVES, contains_leaf};
 use crate::state::window::{Departure, Window};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::row::RowValue;
 use crate::types::time::Instant;
 use alloc::boxed::Box;
@@ -23,11 +24,6 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of partitions compared at once. The leaf hashes of each take up to 2 KiB.
-const PARTITIONS_MAX: usize = 64;
-/// Maximum number of key lists that a distant peer has to answer. Each may make it scan a page of data.
-const LISTS_MAX: usize = 16;
 
 /// State of a Merkle diff that this node initiated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -114,9 +110,12 @@ impl MerkleDiff {
             }
         }
         let link = cx.link(self.peer);
-        let has_space =
-            lists < link.scale().min(LISTS_MAX) && bytes_in_flight < self.window.size(link, SCAN_CHUNK_BYTES as usize);
-        self.partitions.iter_mut().find(|partition| has_space && matches!(partition.stage, Stage::Queued))
+        let (limits, next) =
+            (&cx.shared.limits, self.partitions.iter_mut().find(|it| matches!(it.stage, Stage::Queued))?);
+        let has_space = lists < link.scale()
+            && !limits.is_reached(Limit::DiffLists, lists)
+            && bytes_in_flight < self.window.size(link, limits.get(Limit::KeyListBytes));
+        has_space.then_some(next)
     }
 
     /// Sends the key list that was being read.
@@ -154,7 +153,8 @@ impl Repair {
     /// Starts further partitions and the next key list, or ends the comparison.
     fn advance_diff(&mut self, cx: &mut Context<'_>) {
         let Some(diff) = &mut self.current_diff else { return };
-        while diff.partitions.len() < PARTITIONS_MAX
+        while !diff.differing.is_empty()
+            && !cx.shared.limits.is_reached(Limit::DiffPartitions, diff.partitions.len())
             && let Some(of) = diff.differing.pop_front()
         {
             if diff.request_leaves(cx, of) {
@@ -258,9 +258,9 @@ impl Repair {
         diff.last_progress = cx.instant();
         let Some(partition) = diff.listing() else { return };
         let of = partition.of;
-        let until = match scan.on_stored(cx.shared.fingerprint, outcome) {
+        let until = match scan.on_stored(cx.shared, outcome) {
             ScanStatus::NoIndex => return self.scan_next_keys(cx, of, scan.after),
-            ScanStatus::Continues(op) if scan.bytes < SCAN_CHUNK_BYTES as usize => {
+            ScanStatus::Continues(op) if !cx.shared.limits.is_reached(Limit::KeyListBytes, scan.bytes) => {
                 return self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
             }
             ScanStatus::Continues(_) => scan.truncate(),

@@ -4,16 +4,17 @@
 //! proportional to the size of the leaves, whatever the size of the partition.
 
 use crate::io::storage_op::{StoreOp, StoreOutcome};
+use crate::state::context::NodeState;
 use crate::state::merkle::{LEAVES, contains_leaf};
 use crate::storage::store::{decode_hash_entry, hash_entry_scan, header_scan, is_index_complete};
 use crate::types::id::{Key, PartitionRef};
+use crate::types::limits::{Limit, Limits};
 use crate::types::row::RowValue;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 const PAGE_BYTES_MIN: u32 = 512;
-const PAGE_BYTES_MAX: u32 = 64 << 10;
 /// The size of an entry in a key list, apart from its key.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 10;
 
@@ -53,22 +54,21 @@ impl LeafScan {
         (scan, header_scan(partition))
     }
 
-    pub(super) fn on_stored(&mut self, seed: u64, outcome: &StoreOutcome) -> ScanStatus {
+    pub(super) fn on_stored(&mut self, shared: &NodeState, outcome: &StoreOutcome) -> ScanStatus {
+        let (seed, limits) = (shared.fingerprint, &shared.limits);
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
             StoreOutcome::Failed { .. } => return ScanStatus::NoIndex,
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
         let Some(page_bytes) = self.page_bytes else {
-            return if is_index_complete(rows, Some(seed)) {
-                self.seek(0, PAGE_BYTES_MIN)
-            } else {
-                ScanStatus::NoIndex
-            };
+            return if is_index_complete(rows, Some(seed)) { self.seek(0, 0, limits) } else { ScanStatus::NoIndex };
         };
         match self.add_page(rows).filter(|_| resume.is_some()) {
-            Some((leaf, key)) if self.is_wanted(leaf, &key) => self.read(leaf, key.bytes(), 2 * page_bytes),
-            Some((leaf, _)) => self.seek(leaf + 1, page_bytes / 2),
+            Some((leaf, key)) if limits.record(Limit::IndexPageBytes, self.is_wanted(leaf, &key)) => {
+                self.read(leaf, key.bytes(), 2 * page_bytes, limits)
+            }
+            Some((leaf, _)) => self.seek(leaf + 1, page_bytes / 2, limits),
             None => ScanStatus::Done,
         }
     }
@@ -92,15 +92,16 @@ impl LeafScan {
     }
 
     /// Continues at the first wanted leaf that is not below `from`.
-    fn seek(&mut self, from: usize, page_bytes: u32) -> ScanStatus {
+    fn seek(&mut self, from: usize, page_bytes: u32, limits: &Limits) -> ScanStatus {
         match (from..LEAVES).find(|leaf| contains_leaf(&self.leaves, *leaf)) {
-            Some(leaf) => self.read(leaf, &self.after.clone().unwrap_or_default(), page_bytes),
+            Some(leaf) => self.read(leaf, &self.after.clone().unwrap_or_default(), page_bytes, limits),
             None => ScanStatus::Done,
         }
     }
 
-    fn read(&mut self, leaf: usize, after: &[u8], page_bytes: u32) -> ScanStatus {
-        let page_bytes = *self.page_bytes.insert(page_bytes.clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX));
+    fn read(&mut self, leaf: usize, after: &[u8], page_bytes: u32, limits: &Limits) -> ScanStatus {
+        let page_bytes =
+            *self.page_bytes.insert(page_bytes.max(PAGE_BYTES_MIN).min(limits.get(Limit::IndexPageBytes) as u32));
         ScanStatus::Continues(hash_entry_scan(self.partition, leaf, after, page_bytes))
     }
 

@@ -38,6 +38,7 @@ use crate::state::merkle::BRANCHES;
 use crate::storage::store::{decode_leaf, is_index_complete, leaves_scan};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -47,9 +48,6 @@ use comparison::KeyListComparison;
 use diff::MerkleDiff;
 use leaf_scan::LeafScan;
 use serde::{Deserialize, Serialize};
-
-/// Maximum bytes of records read per scan, to limit the delay for other users of the disk.
-const SCAN_CHUNK_BYTES: u32 = 256 << 10;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Repair {
@@ -203,7 +201,7 @@ impl Repair {
             // From now on, their results could not be told from current ones.
             self.pending_reads.values_mut().for_each(|purpose| *purpose = ReadPurpose::Abandoned);
         }
-        let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
+        let op = cx.shared.merkle.next_scan(partition, &cx.shared.limits);
         if matches!(op, StoreOp::ScanMetadata { after: None, .. }) && may_use_index(cx, partition) {
             self.read(cx, leaves_scan(partition), ReadPurpose::LoadLeaves(partition));
         } else {
@@ -223,7 +221,7 @@ impl Repair {
             }
             StoreOutcome::Scanned { .. } | StoreOutcome::Failed { .. } => {
                 if !cx.shared.merkle.is_invalidated(partition) {
-                    let op = cx.shared.merkle.next_scan(partition, SCAN_CHUNK_BYTES);
+                    let op = cx.shared.merkle.next_scan(partition, &cx.shared.limits);
                     return self.read(cx, op, ReadPurpose::LoadHashes(partition));
                 }
             }
@@ -419,5 +417,6 @@ fn comparable_tree<'a>(
 /// Starts a scan of the next chunk of a partition's records.
 fn scan_partition(cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Bytes>) -> StoreToken {
     let range = crate::types::row::RowRange::data(of.group, of.partition);
-    cx.store(Owner::Repair, StoreOp::ScanMetadata { range, after, bytes_max: SCAN_CHUNK_BYTES })
+    let bytes_max = cx.shared.limits.chunk_bytes(Limit::KeyListBytes, after.is_some());
+    cx.store(Owner::Repair, StoreOp::ScanMetadata { range, after, bytes_max })
 }

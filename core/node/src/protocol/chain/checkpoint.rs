@@ -7,14 +7,12 @@ use crate::io::message::ChainId;
 use crate::io::storage_op::{Step, StoreError, StoreOp};
 use crate::state::context::Context;
 use crate::types::chain_update::{row_at, update_range};
-use crate::types::dedup::{ClientsMax, row_of};
+use crate::types::dedup::row_of;
 use crate::types::id::{Owner, PartitionRef};
+use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
 use alloc::vec::Vec;
-
-/// Maximum number of idle partitions whose committed updates are applied per timer tick.
-const APPLY_PARTITIONS_MAX: usize = 16;
 
 impl Chain {
     /// Applies committed updates on partitions that have no new write to carry them. Handles few partitions at a time,
@@ -26,13 +24,15 @@ impl Chain {
         let mut waiting: Vec<(Instant, PartitionRef)> =
             waiting.map(|(partition, link)| (link.applied_at, *partition)).collect();
         waiting.sort_unstable();
-        waiting.into_iter().take(APPLY_PARTITIONS_MAX).for_each(|(_, partition)| self.apply_committed(cx, partition));
+        for (_, partition) in cx.shared.limits.take(Limit::IdleApplies, waiting.into_iter()) {
+            self.apply_committed(cx, partition);
+        }
     }
 
     /// Applies one partition's committed updates to the data rows.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let Some(steps) = apply_steps(link, cx.shared.chain_clients_max).and_then(NonEmpty::of) else { return };
+        let Some(steps) = apply_steps(link, &cx.shared.limits).and_then(NonEmpty::of) else { return };
         self.write_checkpoint(cx, partition, steps);
     }
 
@@ -62,7 +62,7 @@ impl Chain {
             if has_expiry_backlog(cx, link, checkpoint.checkpoint.settled) {
                 sweep_now(cx, partition);
             }
-            link.install_checkpoint(checkpoint);
+            link.install_checkpoint(checkpoint, &cx.shared.limits);
             self.unapplied_bytes -= before - link.unapplied_bytes;
             self.continue_fetch(cx, partition);
         }
@@ -71,7 +71,7 @@ impl Chain {
 
 /// Returns the steps that apply all committed updates and advance the checkpoint. Returns `None` if there are none or a
 /// checkpoint is already being written.
-pub(super) fn apply_steps(link: &mut Link, clients_max: ClientsMax) -> Option<Vec<Step>> {
+pub(super) fn apply_steps(link: &mut Link, limits: &Limits) -> Option<Vec<Step>> {
     let (from, up_to) = (link.checkpoint.settled, link.committed);
     if up_to == from
         || link.pending_checkpoint.is_some()
@@ -79,7 +79,7 @@ pub(super) fn apply_steps(link: &mut Link, clients_max: ClientsMax) -> Option<Ve
     {
         return None;
     }
-    let next = link.checkpoint_at(up_to, clients_max);
+    let next = link.checkpoint_at(up_to, limits);
     let range = update_range(link.chain.group, link.chain.partition);
     let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
     steps.extend(checkpoint_steps(link.chain, &next));

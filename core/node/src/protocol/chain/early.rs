@@ -3,15 +3,9 @@
 use super::pending::PendingUpdate;
 use crate::io::message::LinkId;
 use crate::types::chain_update::Update;
+use crate::types::limits::{Limit, Limits};
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of a link's early updates, and maximum bytes of each. The head sends a second copy of each, which
-/// would take longer than a sync if it were large.
-///
-/// A restarted member verifies only the updates within these limits, so a later release must not lower them.
-pub(super) const EARLY_UPDATES_MAX: usize = 64;
-pub(super) const EARLY_BYTES_MAX: usize = 4 << 10;
 
 /// The updates that follow a link's last accepted one on its disk, without gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,9 +31,16 @@ impl EarlyUpdates {
     ///
     /// A head that restarts reuses the sequence numbers of the updates that it has lost, so a number alone does not
     /// show that. Either the update's predecessors are durable on the head and thus final, or the same head sent them.
-    pub(super) fn can_append(&self, accepted: u64, at: u64, head: LinkId, follows_durable: bool) -> bool {
+    pub(super) fn can_append(
+        &self,
+        accepted: u64,
+        at: u64,
+        head: LinkId,
+        follows_durable: bool,
+        limits: &Limits,
+    ) -> bool {
         self.stage == EarlyStage::Expected
-            && self.updates.len() < EARLY_UPDATES_MAX
+            && !limits.is_reached(Limit::EarlyUpdates, self.updates.len())
             && at == accepted + self.updates.len() as u64 + 1
             && (follows_durable && self.updates.is_empty() || self.last == Some((head, at - 1)))
     }

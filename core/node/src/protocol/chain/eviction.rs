@@ -15,19 +15,15 @@ use super::link::{Link, LinkState};
 use super::members_min::{can_spare_member, is_short};
 use super::rejoin::Backoff;
 use super::timing::{SuccessorTimeouts, half, has_version_3};
-use crate::cluster::{
-    ChainMembers, Change, PARTITIONS_PER_CHANGE_MAX, PartitionChange, Stage as Move, Step as ClusterStep,
-};
+use crate::cluster::{ChainMembers, Change, PartitionChange, Stage as Move, Step as ClusterStep};
 use crate::io::message::ChainId;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::time::Duration;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-
-/// Maximum number of a member's partitions with a join in progress. Each join briefly delays that partition's updates.
-const CONCURRENT_JOINS_MAX: usize = 32;
 
 /// A member that takes this many silence timeouts and local write times for one update is excluded: 1.5 s by default.
 const SLOW_TIMEOUTS: u64 = 5;
@@ -81,7 +77,9 @@ impl Chain {
             let step = match self.desired_step(cx, partition_ref, link, timeout) {
                 Some(ClusterStep::Out { node }) if node != cx.shared.me && !may_exclude => None,
                 Some(ClusterStep::Abort) if !may_exclude => None,
-                Some(ClusterStep::WriteBoth { .. }) if joining >= CONCURRENT_JOINS_MAX => None,
+                Some(ClusterStep::WriteBoth { .. }) if cx.shared.limits.is_reached(Limit::ConcurrentJoins, joining) => {
+                    None
+                }
                 step => step,
             };
             match (&step, link.members.joins) {
@@ -101,7 +99,7 @@ impl Chain {
             let PartitionRef { group, id: partition } = partition_ref;
             steps.extend(step.map(|step| PartitionChange { group, partition, step }));
         }
-        steps.truncate(PARTITIONS_PER_CHANGE_MAX);
+        steps.truncate(cx.shared.limits.cap(Limit::ChangePartitions, steps.len()));
         for (node, timeouts) in backoffs {
             let length = timeout.times(timeouts);
             self.rejoin_backoff.insert(node, Backoff { until: now + length, length });

@@ -17,6 +17,7 @@ use crate::state::context::Context;
 use crate::types::chain_update::Update;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, Incarnation, Key, PartitionRef, RequestId};
+use crate::types::limits::Limit;
 use crate::types::operation::{Environment, KeyState};
 use crate::types::time::Duration;
 use crate::types::transaction::{ChainWrite, Observation};
@@ -25,8 +26,6 @@ use alloc::vec::Vec;
 
 /// The incarnation in the request ids of expiry. No node has it.
 const EXPIRY_INCARNATION: Incarnation = Incarnation(0);
-/// A sweep that deletes keys of this total size may have left others behind. Its index rows are somewhat larger.
-const BACKLOG_BYTES: usize = 4 << 10;
 
 impl Chain {
     /// Deletes the key's value if it is overdue. Returns the key's resulting state.
@@ -155,9 +154,9 @@ pub(super) fn schedule_sweep(cx: &mut Context<'_>, partition: PartitionRef, at: 
 pub(super) fn has_expiry_backlog(cx: &Context<'_>, link: &Link, up_to: u64) -> bool {
     let updates = link.updates.range(..=up_to).map(|(_, entry)| &entry.update);
     let deletes = updates.filter(|update| update.request_id.incarnation == EXPIRY_INCARNATION);
-    link.unapplied_bytes >= BACKLOG_BYTES
+    link.unapplied_bytes >= cx.shared.limits.get(Limit::ExpiryBacklogBytes)
         && link.members.head() == Some(cx.shared.me)
-        && deletes.map(Update::bytes).sum::<usize>() >= BACKLOG_BYTES
+        && cx.shared.limits.is_reached(Limit::ExpiryBacklogBytes, deletes.map(Update::bytes).sum())
 }
 
 pub(super) fn sweep_now(cx: &mut Context<'_>, partition: PartitionRef) {

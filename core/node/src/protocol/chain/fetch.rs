@@ -12,8 +12,9 @@ use super::{Chain, StorePurpose};
 use crate::io::message::{Body, ChainId, ChainMessage, JoinBase};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::Context;
-use crate::types::chain_update::{Forgotten, STUBS, Update, forget, row_at, update_range};
+use crate::types::chain_update::{Forgotten, Update, forget, row_at, update_range};
 use crate::types::id::{Key, NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::row::{Row, RowRange, RowValue, key_before};
 use crate::types::version::{Record, RecordMetadata};
 use alloc::collections::{BTreeSet, VecDeque};
@@ -22,7 +23,6 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum scans for one page. Most rows are skipped if the joiner has missed few writes.
 const PAGE_SCANS_MAX: usize = 64;
-
 /// The first page for a joiner in another region is `hint_window_bytes` divided by this.
 const FIRST_PAGE_DIVISOR: u32 = 16;
 /// An upper bound on the size of a stub's row.
@@ -97,7 +97,8 @@ impl Chain {
             Page { chain: link.chain, to, above, after, rows: Vec::new(), scans: 0, unread: VecDeque::new(), last };
 
         let settled = link.checkpoint.settled;
-        match settled.checked_sub(above).filter(|missed| above > 0 && *missed <= STUBS) {
+        let has_stubs = |missed: &u64| above > 0 && !cx.shared.limits.is_exceeded(Limit::ChainStubs, *missed as usize);
+        match settled.checked_sub(above).filter(has_stubs) {
             Some(missed) => {
                 let Row { range, key } = row_at(update_range(partition.group, partition.id), above);
                 let op = StoreOp::Scan { range, after: Some(key), bytes_max: (missed * STUB_ROW_BYTES).max(1) as u32 };

@@ -26,12 +26,10 @@ use crate::types::chain_update::Update;
 use crate::types::coverage::sometimes;
 use crate::types::dedup::Verdict;
 use crate::types::id::{Key, NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::row::Row;
 use crate::types::transaction::{ChainWrite, Transaction, Written};
 use crate::types::version::{Content, Expiry, VersionedValue};
-
-/// Maximum requests that wait at a paused head. The coordinators of further ones resend them.
-const PAUSED_QUEUE_MAX: usize = 64;
 
 impl Chain {
     /// Handles a write request from a coordinator.
@@ -58,7 +56,7 @@ impl Chain {
         }
         let bytes = order.write.bytes() + key.bytes().len();
         let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
-        let is_queue_full = link.is_paused() && queued() >= PAUSED_QUEUE_MAX;
+        let is_queue_full = link.is_paused() && cx.shared.limits.is_reached(Limit::PausedRequests, queued());
         // Updates behind one that the disk has rejected would be withdrawn with it.
         let is_blocked = link.failing_since.is_some() && is_full(cx);
         let is_over_limit =

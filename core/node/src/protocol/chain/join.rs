@@ -19,13 +19,14 @@ use super::timing::{check_interval, has_version_3, transit};
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{Body, ChainMessage, JoinBase};
-use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::ChainTimer;
 use crate::state::context::{Context, NodeState};
 use crate::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::dedup::CLIENT_KEY_BYTES;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowValue};
 use crate::types::time::{Duration, Instant};
@@ -101,7 +102,11 @@ impl Chain {
 
     fn replace_link(&mut self, partition: PartitionRef, link: Option<Link>) {
         let previous = match link {
-            Some(link) => self.links.insert(partition, link),
+            Some(mut link) => {
+                // A confirmation for the previous link must not complete a round of this one.
+                link.pending_reads.round = self.links.get(&partition).map_or(0, |it| it.pending_reads.round);
+                self.links.insert(partition, link)
+            }
             None => self.links.remove(&partition),
         };
         self.unapplied_bytes -= previous.map_or(0, |link| link.unapplied_bytes);
@@ -144,7 +149,8 @@ impl Chain {
             sometimes!(cx, "joining: a chain replica has lost rows");
             return;
         }
-        let op = StoreOp::Scan { range: update_range(partition.group, partition.id), after, bytes_max: SCAN_BYTES_MAX };
+        let bytes_max = cx.shared.limits.chunk_bytes(Limit::ChainLogBytes, after.is_some());
+        let op = StoreOp::Scan { range: update_range(partition.group, partition.id), after, bytes_max };
         let token = cx.store(Owner::Chain, op);
         self.in_flight.insert(
             token,
@@ -201,7 +207,8 @@ impl Chain {
     /// Deletes the updates after sequence number `from`.
     fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
         let range = update_range(partition.group, partition.id);
-        let step = Step::DeleteRange { range, after: Some(row_at(range, from).key), bytes_max: SCAN_BYTES_MAX };
+        let bytes_max = cx.shared.limits.get(Limit::ChainLogBytes) as u32;
+        let step = Step::DeleteRange { range, after: Some(row_at(range, from).key), bytes_max };
         let token = cx.store(Owner::Chain, StoreOp::step(step));
         self.in_flight.insert(
             token,

@@ -5,23 +5,17 @@ use super::pending::{PendingUpdate, WriteState};
 use super::read_queue::PendingReads;
 use crate::cluster::ChainMembers;
 use crate::io::message::{ChainId, ObservedValue};
-use crate::types::chain_update::{ChainCheckpoint, STUBS, Update, forget};
+use crate::types::chain_update::{ChainCheckpoint, Update, forget};
 use crate::types::codec;
-use crate::types::dedup::{ClientChanges, Clients, ClientsMax, Verdict};
+use crate::types::dedup::{ClientChanges, Clients, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
+use crate::types::limits::{Limit, Limits};
 use crate::types::time::{Duration, Instant};
 use crate::types::transaction::ChainWrite;
 use crate::types::version::Content;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Maximum bytes of out-of-order updates buffered. Further ones are dropped, and the predecessor resends them.
-const OUT_OF_ORDER_BYTES_MAX: usize = 4 << 20;
-
-/// Committed updates are applied in batches, once this many (or `UNAPPLIED_BYTES_MAX` bytes) have accumulated.
-const UNAPPLIED_MAX: u64 = 32;
-const UNAPPLIED_BYTES_MAX: usize = 64 << 10;
 
 /// This node's replica of one chain partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -257,18 +251,20 @@ impl Link {
 
     /// Returns an incoming update if it is the next in sequence. Otherwise buffers it, space permitting, and returns
     /// `None`.
-    pub(super) fn accept_or_buffer(&mut self, update: Update) -> Option<Update> {
+    pub(super) fn accept_or_buffer(&mut self, update: Update, limits: &Limits) -> Option<Update> {
         if update.sequence() == self.last_sequence() + 1 {
             return Some(update);
         }
-        self.buffer(update);
+        self.buffer(update, limits);
         None
     }
 
     /// Keeps an update that cannot be accepted yet, space permitting.
-    pub(super) fn buffer(&mut self, update: Update) {
+    pub(super) fn buffer(&mut self, update: Update, limits: &Limits) {
         let sequence = update.sequence();
-        if sequence > self.last_sequence() && self.out_of_order_bytes + update.bytes() <= OUT_OF_ORDER_BYTES_MAX {
+        if sequence > self.last_sequence()
+            && !limits.is_exceeded(Limit::OutOfOrderBytes, self.out_of_order_bytes + update.bytes())
+        {
             self.out_of_order_bytes += update.bytes();
             if let Some(before) = self.out_of_order.insert(sequence, update) {
                 self.out_of_order_bytes -= before.bytes();
@@ -329,17 +325,18 @@ impl Link {
 
     /// Returns whether enough updates have accumulated for the next write to apply them. Batching lets one checkpoint
     /// cover many updates.
-    pub(super) fn should_apply(&self) -> bool {
-        self.committed - self.checkpoint.settled >= UNAPPLIED_MAX || self.unapplied_bytes >= UNAPPLIED_BYTES_MAX
+    pub(super) fn should_apply(&self, limits: &Limits) -> bool {
+        limits.is_reached(Limit::UnappliedUpdates, (self.committed - self.checkpoint.settled) as usize)
+            || limits.is_reached(Limit::UnappliedBytes, self.unapplied_bytes)
     }
 
     /// Returns the checkpoint that results from applying all updates up to `settled`.
-    pub(super) fn checkpoint_at(&self, settled: u64, clients_max: ClientsMax) -> PendingCheckpoint {
+    pub(super) fn checkpoint_at(&self, settled: u64, limits: &Limits) -> PendingCheckpoint {
         let mut checkpoint = ChainCheckpoint { settled, ..self.checkpoint.clone() };
-        let evicted = self.requests_by_sequence.range(..=settled.saturating_sub(STUBS));
+        let evicted = self.requests_by_sequence.range(..=settled.saturating_sub(limits.get(Limit::ChainStubs) as u64));
         evicted.for_each(|(_, request_id)| forget(&mut checkpoint.forgotten, request_id));
         let applied = self.updates.range(..=settled).map(|(_, entry)| &entry.update);
-        let mut clients = self.clients.plan_changes(applied.clone(), &mut checkpoint.strangers, clients_max);
+        let mut clients = self.clients.plan_changes(applied.clone(), &mut checkpoint.strangers, limits);
         for update in applied {
             if let Some(Some(results)) = update.named.and_then(|named| clients.get_mut(&named.client)) {
                 results.add_fingerprint(update);
@@ -349,7 +346,11 @@ impl Link {
     }
 
     /// Installs a checkpoint that has become durable, and drops the updates that it covers.
-    pub(super) fn install_checkpoint(&mut self, PendingCheckpoint { checkpoint, clients }: PendingCheckpoint) {
+    pub(super) fn install_checkpoint(
+        &mut self,
+        PendingCheckpoint { checkpoint, clients }: PendingCheckpoint,
+        limits: &Limits,
+    ) {
         self.clients.apply(clients);
         for sequence in self.checkpoint.settled + 1..=checkpoint.settled {
             // A replica that has just joined does not hold these updates.
@@ -362,7 +363,8 @@ impl Link {
                 self.newest.remove(&entry.update.key);
             }
         }
-        let kept = self.requests_by_sequence.split_off(&(checkpoint.settled.saturating_sub(STUBS) + 1));
+        let stubs = limits.get(Limit::ChainStubs) as u64;
+        let kept = self.requests_by_sequence.split_off(&(checkpoint.settled.saturating_sub(stubs) + 1));
         for request_id in core::mem::replace(&mut self.requests_by_sequence, kept).values() {
             self.requests.remove(request_id);
         }

@@ -431,6 +431,16 @@ impl Chain {
         self.schedule_check_if_needed(cx);
     }
 
+    /// Gives up the local copies of these partitions. The last member of a chain keeps serving the rows that it has.
+    pub(crate) fn on_rows_lost(&mut self, cx: &mut Context<'_>, partitions: &[PartitionRef]) {
+        for &partition in partitions {
+            if self.links.get(&partition).is_some_and(|link| link.members.serving != [cx.shared.me]) {
+                self.mark_damaged(cx, partition);
+            }
+        }
+        self.schedule_check_if_needed(cx);
+    }
+
     /// Stops serving a partition after a read found corrupt data. Its updates and data rows may be lost.
     fn mark_damaged(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");

@@ -22,7 +22,7 @@
 //!
 //! It needs cluster version 3. State: each link's early updates (`early.rs`).
 
-use super::early::{EARLY_BYTES_MAX, EARLY_UPDATES_MAX, EarlyStage, EarlyUpdates};
+use super::early::{EarlyStage, EarlyUpdates};
 use super::full_disk::is_full;
 use super::link::{Link, LinkState};
 use super::pending::{PendingUpdate, WriteState};
@@ -34,6 +34,7 @@ use crate::state::context::Context;
 use crate::types::chain_update::{Update, row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
+use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Duration;
 use alloc::boxed::Box;
@@ -59,7 +60,10 @@ impl Chain {
     /// On the head, sends the update that it has just sequenced to the members that can store it early.
     pub(super) fn send_early(cx: &mut Context<'_>, link: &Link, at: u64) {
         let update = &link.updates[&at].update;
-        if !has_version_3(cx) || link.flow.is_disk_fast || update.bytes() > EARLY_BYTES_MAX {
+        if !has_version_3(cx)
+            || link.flow.is_disk_fast
+            || cx.shared.limits.is_exceeded(Limit::EarlyUpdateBytes, update.bytes())
+        {
             return;
         }
         let (of, head, follows_durable) = (link.chain, id_of(cx, link), link.stored + 1 == at);
@@ -89,10 +93,10 @@ impl Chain {
             && link.members.head() == Some(from)
             && link.failing_since.is_none()
             && !is_full(cx)
-            && update.bytes() <= EARLY_BYTES_MAX
+            && update.bytes() <= cx.shared.limits.get(Limit::EarlyUpdateBytes)
             // This node may have confirmed that it has no update for the keys of a new keyspace.
             && cx.shared.cluster.locate_served(&update.key).is_some_and(|location| location.group == of.group);
-        if is_usable && link.flow.early.can_append(link.last_sequence(), at, head, follows_durable) {
+        if is_usable && link.flow.early.can_append(link.last_sequence(), at, head, follows_durable, &cx.shared.limits) {
             link.flow.early.updates.insert(at, PendingUpdate::new(update, None));
             link.flow.early.last = Some((head, at));
             self.write(cx, partition, at);
@@ -157,7 +161,7 @@ impl Chain {
         let Some(predecessor) = link.members.predecessor(cx.shared.me).filter(|_| has_version_3(cx)) else {
             return false;
         };
-        let digests: Vec<u64> = link.unverified().map(Update::digest).collect();
+        let digests: Vec<u64> = link.unverified(&cx.shared.limits).map(Update::digest).collect();
         if digests.is_empty() {
             return false;
         }
@@ -217,7 +221,7 @@ impl Chain {
             return self.start_serving(cx, partition);
         }
         sometimes!(cx, "chain: a restarted member is ahead of its predecessor");
-        let first = (up_to + 1).max(last + 1 - link.unverified().count() as u64);
+        let first = (up_to + 1).max(last + 1 - link.unverified(&cx.shared.limits).count() as u64);
         self.reload(partition, cx.instant());
         self.links.get_mut(&partition).expect("the link was just replaced").failing_since = failing_since;
         self.delete_updates(cx, partition, first, last);
@@ -226,10 +230,11 @@ impl Chain {
 
 impl Link {
     /// Returns the last updates of a loaded link, as far as they may be early ones.
-    fn unverified(&self) -> impl Iterator<Item = &Update> {
+    fn unverified(&self, limits: &Limits) -> impl Iterator<Item = &Update> {
         let updates = self.updates.values().map(|entry| &entry.update);
-        let newest = updates.clone().rev().take(EARLY_UPDATES_MAX);
-        updates.skip(self.updates.len() - newest.take_while(|update| update.bytes() <= EARLY_BYTES_MAX).count())
+        let newest = updates.clone().rev().take(limits.get(Limit::EarlyUpdates));
+        let bytes_max = limits.get(Limit::EarlyUpdateBytes);
+        updates.skip(self.updates.len() - newest.take_while(|update| update.bytes() <= bytes_max).count())
     }
 }
 

@@ -124,6 +124,11 @@ impl Chain {
             || has_version_3(cx) && self.contacts.get(&peer).is_some_and(|contact| contact.is_suspected)
     }
 
+    /// Returns whether a peer has been probed within the last `period`.
+    pub(super) fn was_probed(&self, cx: &Context<'_>, peer: NodeId, period: Duration) -> bool {
+        self.contacts.get(&peer).and_then(|contact| contact.probed_at).is_some_and(|at| cx.instant() < at + period)
+    }
+
     /// Returns whether a peer has answered within the last `period`.
     pub(super) fn has_answered(&self, cx: &Context<'_>, peer: NodeId, period: Duration) -> bool {
         let answered_at = self.contacts.get(&peer).and_then(|contact| contact.answered_at);

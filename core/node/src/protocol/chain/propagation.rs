@@ -15,12 +15,10 @@ use crate::state::context::Context;
 use crate::types::chain_update::{Update, row_at, update_range};
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::version::Content;
 use alloc::boxed::Box;
-
-/// Maximum bytes of updates sent to the successor in one burst.
-const BURST_BYTES_MAX: usize = 1 << 20;
 
 impl Chain {
     /// Handles an update from the predecessor.
@@ -47,7 +45,7 @@ impl Chain {
             return cx.send(from, Body::Chain(reply));
         }
         sometimes!(cx, at > link.last_sequence() + 1, "chain: an update arrives out of order");
-        let next = link.accept_or_buffer(update);
+        let next = link.accept_or_buffer(update, &cx.shared.limits);
         self.accept_in_order(cx, partition, next);
     }
 
@@ -58,7 +56,7 @@ impl Chain {
             if link.flow.early.conflicts_with(&update) {
                 sometimes!(cx, "chain: an update replaces an early one");
                 link.flow.early.mark_obsolete();
-                link.buffer(update);
+                link.buffer(update, &cx.shared.limits);
                 return self.delete_obsolete(cx, partition);
             }
             self.accept_update(cx, partition, update, None);
@@ -108,8 +106,8 @@ impl Chain {
         entry.sent_at = cx.instant();
         let value = entry.update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
-        if link.should_apply() {
-            steps.more = apply_steps(link, cx.shared.chain_clients_max).unwrap_or_default();
+        if link.should_apply(&cx.shared.limits) {
+            steps.more = apply_steps(link, &cx.shared.limits).unwrap_or_default();
         }
         let has_checkpoint = !steps.more.is_empty();
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
@@ -175,8 +173,8 @@ impl Chain {
         }
         let mut bytes = 0;
         for (at, PendingUpdate { update, sent_at, .. }) in link.updates.range_mut(from + 1..=up_to) {
-            // The successor reports its progress after these, which triggers the next burst.
-            if bytes > BURST_BYTES_MAX {
+            // The commit of these, or a report of the successor's progress, triggers the next burst.
+            if cx.shared.limits.is_exceeded(Limit::BurstBytes, bytes) {
                 break;
             }
             bytes += update.bytes();
@@ -188,13 +186,18 @@ impl Chain {
     /// Handles the tail's notification that all updates up to `up_to` are committed.
     pub(super) fn on_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: NodeId, up_to: u64) {
         let Some(link) = self.links.get_mut(&partition) else { return };
-        if Some(from) == link.members.successor(cx.shared.me) {
-            link.successor_seen_at = cx.instant();
-        }
         // Never commit beyond the local log, which may have lost updates undetected.
         let up_to = up_to.min(link.stored);
         if up_to > link.committed && matches!(link.stage, LinkState::Open | LinkState::Joining(_)) {
+            let ends_burst = link.stage == LinkState::Open && up_to == link.sent_up_to && up_to < link.stored;
             self.commit(cx, partition, up_to);
+            if ends_burst {
+                sometimes!(cx, "chain: a commit starts the next burst of updates");
+                self.forward(cx, partition, up_to);
+            }
+        } else if Some(from) == link.members.successor(cx.shared.me) {
+            // A commit records this itself, once it has measured the silence before it.
+            link.successor_seen_at = cx.instant();
         }
     }
 

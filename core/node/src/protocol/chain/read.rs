@@ -29,6 +29,9 @@ use crate::types::version::{Content, Record, VersionedValue};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+/// The low bits of a round number, which count the rounds of one boot.
+const ROUND_BITS_PER_BOOT: u32 = 40;
+
 impl Chain {
     /// Handles a read request from a coordinator.
     pub(super) fn on_read_request(&mut self, cx: &mut Context<'_>, partition: PartitionRef, reader: ReadRequest) {
@@ -118,7 +121,9 @@ impl Chain {
         if confirming.is_some() || unconfirmed.is_empty() {
             return;
         }
-        *round += 1;
+        // A confirmation that was meant for an earlier boot may still arrive, so each boot has its own numbers.
+        let restarts = cx.shared.sender.boot.0.saturating_sub(cx.shared.config.counters_from + 1);
+        *round = (*round).max(restarts << ROUND_BITS_PER_BOOT) + 1;
         let others: BTreeSet<NodeId> = link.members.all().filter(|member| *member != cx.shared.me).collect();
         let request = ChainMessage::Confirm { of: link.chain, round: *round };
         others.iter().for_each(|member| cx.send(*member, Body::Chain(request.clone())));

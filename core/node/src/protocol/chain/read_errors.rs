@@ -22,6 +22,7 @@ use alloc::vec::Vec;
 impl Chain {
     /// Finds out whether more than the value of a corrupt row is damaged.
     pub(super) fn check_damage(&mut self, cx: &mut Context<'_>, partition: PartitionRef, key: Key) {
+        cx.shared.on_key_requested(partition, &key);
         let row = Row::data(partition.group, partition.id, key);
         self.submit(cx, partition, StoreOp::ReadMetadata { row }, StorePurpose::CheckDamage);
     }

@@ -78,7 +78,8 @@ impl PendingReads {
     /// Removes all waiting reads, and returns the refusal for each coordinator.
     pub(super) fn refuse_all(&mut self) -> impl Iterator<Item = (NodeId, Body)> + use<> {
         self.restart_confirmation();
-        let PendingReads { awaiting_commit, unconfirmed, .. } = core::mem::take(self);
+        let PendingReads { awaiting_commit, unconfirmed, round, .. } = core::mem::take(self);
+        self.round = round;
         let waiting = awaiting_commit.into_iter().map(|(_, reader)| (reader.from, elsewhere(reader.request)));
         waiting.chain(unconfirmed.into_iter().map(|read| (read.from, read.refusal())))
     }

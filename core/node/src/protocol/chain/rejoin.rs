@@ -14,14 +14,13 @@ use crate::state::context::Context;
 use crate::state::merkle::round_robin_ranges;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of partitions to send rejoin requests for at once, round-robin. There may be thousands, and no more
-/// than this could join concurrently.
-const REJOIN_REQUESTS_MAX: usize = 64;
-
+/// The time for which the answer to a probe counts, in resend intervals.
+const ANSWER_RESEND_INTERVALS: u64 = 3;
 /// The longest wait after repeated exclusions, in election timeouts. An exclusion is repeated if it follows a join or
 /// the end of a wait within as long.
 const BACKOFF_TIMEOUTS_MAX: u64 = 16;
@@ -64,10 +63,14 @@ impl Chain {
             .filter(|partition| !cx.shared.damaged_partitions.contains_key(partition))
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
             .filter(|partition| !cx.shared.has_faulty_disk() || is_short(cx, **partition))
-            .copied()
-            .take(REJOIN_REQUESTS_MAX);
-        let batch: Vec<PartitionRef> = batch.collect();
-        self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
+            .copied();
+        let batch: Vec<PartitionRef> = cx.shared.limits.take(Limit::RejoinRequests, batch);
+
+        // A full batch is repeated if its probes are new. Their answers might be too old by its next turn.
+        let is_full = batch.len() == cx.shared.limits.get(Limit::RejoinRequests);
+        if !(is_full && has_version_3(cx) && batch.iter().any(|partition| self.needs_probes(cx, *partition))) {
+            self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
+        }
         for partition in batch {
             let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
             let (serving, is_settled) = (replicas.chain().serving, replicas.stage() == Move::Settled);
@@ -80,11 +83,21 @@ impl Chain {
         }
     }
 
+    /// Returns whether a partition is ready for a rejoin, but one of its serving members has not been probed lately.
+    fn needs_probes(&self, cx: &Context<'_>, partition: PartitionRef) -> bool {
+        let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
+        let period = cx.shared.config.resend_interval.times(ANSWER_RESEND_INTERVALS);
+        replicas.stage() == Move::Settled && replicas.chain().serving.iter().any(|it| !self.was_probed(cx, *it, period))
+    }
+
     /// Probes a chain's serving members, and returns whether all have answered one of the last probes.
     fn reaches_all(&mut self, cx: &mut Context<'_>, partition: PartitionRef, serving: &[NodeId]) -> bool {
         let (chain, resend) = (chain_id(&cx.shared.cluster, partition), cx.shared.config.resend_interval);
         serving.iter().for_each(|member| self.probe(cx, *member, chain, Duration::ZERO));
-        let answering = serving.iter().filter(|member| self.has_answered(cx, **member, resend.times(3))).count();
+        let answering = serving
+            .iter()
+            .filter(|member| self.has_answered(cx, **member, resend.times(ANSWER_RESEND_INTERVALS)))
+            .count();
         sometimes!(cx, (1..serving.len()).contains(&answering), "joining: a replica reaches only part of its chain");
         answering == serving.len()
     }

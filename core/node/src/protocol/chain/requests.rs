@@ -239,11 +239,7 @@ impl Chain {
         let (tries, resend) = (request.tries, cx.shared.config.resend_interval);
         let target = match request.write {
             Some(_) => members.head(),
-            None if tries % 2 == 1
-                && members.serving.len() > 1
-                && cx.shared.damaged_values.contains(&(request.partition, request.key.clone())) =>
-            {
-                // The repair of the local value may have to wait, for example for disk space.
+            None if members.serving.len() > 1 && avoids_local_replica(cx, request, &members.serving) => {
                 let others: Vec<NodeId> =
                     members.serving.iter().copied().filter(|node| *node != cx.shared.me).collect();
                 self.pick_read_target(cx, &others, counter, tries / 2)
@@ -346,13 +342,16 @@ impl Chain {
         if serving.contains(&me) {
             return Some(me);
         }
-        let rank = |node: &NodeId| (self.is_suspected(cx, *node), reachability.suspicion(*node), is_remote(cx, *node));
+        let is_cut_off = |node: NodeId| cx.shared.is_link_one_way(node, cx.instant());
+        let is_avoided = |node: NodeId| self.is_suspected(cx, node) || is_cut_off(node);
+        let rank = |node: &NodeId| (is_avoided(*node), reachability.suspicion(*node), is_remote(cx, *node));
         let best = serving.iter().map(rank).min()?;
         let mut candidates: Vec<NodeId> = serving.iter().copied().filter(|node| rank(node) == best).collect();
         let first = (counter % candidates.len() as u64) as usize;
         candidates.rotate_left(first);
         if has_version_3(cx) && tries > 0 {
-            candidates.extend(serving.iter().filter(|node| rank(node) != best && reachability.is_reachable(**node)));
+            let may_answer = |node: NodeId| reachability.is_reachable(node) && !is_cut_off(node);
+            candidates.extend(serving.iter().filter(|node| rank(node) != best && may_answer(**node)));
         }
         Some(candidates[tries as usize % candidates.len()])
     }
@@ -451,8 +450,9 @@ impl Chain {
                 (Outcome::Unmet { held: value }, version)
             }
             ChainAnswer::Done { version, before: None } => {
-                sometimes!(cx, "chain: a write was applied but its previous value is unknown");
-                (Outcome::Unknown, version)
+                let before = request.implied_previous_value();
+                sometimes!(cx, before.is_none(), "chain: a write was applied but its previous value is unknown");
+                (before.map_or(Outcome::Unknown, |before| Outcome::Changed { before }), version)
             }
             // The write was not applied and never will be, but the value that failed the condition is no longer known.
             ChainAnswer::Unmet { held: None } => {
@@ -500,6 +500,17 @@ impl Chain {
 }
 
 impl ChainRequest {
+    /// Returns the value that the key had before this write was applied, if its condition allows only one.
+    fn implied_previous_value(&self) -> Option<Option<bytes::Bytes>> {
+        // A retry under a client's id may have another condition than the attempt that was applied.
+        let (Some(ChainWrite::Attempt(attempt)), None) = (&self.write, self.named) else { return None };
+        match &attempt.when {
+            Condition::Absent => Some(None),
+            Condition::Value(value) => Some(Some(value.clone())),
+            Condition::Always | Condition::Present | Condition::Version(_) => None,
+        }
+    }
+
     fn bytes(&self) -> usize {
         self.write.as_ref().filter(|_| !self.is_read()).map_or(0, |write| write.bytes() + self.key.bytes().len())
     }
@@ -540,4 +551,17 @@ fn single(operation: Operation) -> ChainWrite {
 /// then resent as if the answer had been lost.
 fn observation_in(previous: &ObservedValue) -> Option<Observation> {
     Observation::decode(previous.value.as_ref()?)
+}
+
+/// Returns whether the next try of a read should go to another member, which every second try does in two cases. Without a
+/// lease, a read here needs an answer from every member. The repair of a damaged value may have to wait.
+fn avoids_local_replica(cx: &Context<'_>, request: &ChainRequest, serving: &[NodeId]) -> bool {
+    let (shared, now) = (&*cx.shared, cx.instant());
+    let cannot_confirm = serving.contains(&shared.me)
+        && !shared.lease.is_valid(now, shared.cluster.epoch())
+        && serving.iter().any(|member| shared.is_link_one_way(*member, now));
+    match request.tries % 2 {
+        0 => cannot_confirm,
+        _ => !cannot_confirm && shared.damaged_values.contains(&(request.partition, request.key.clone())),
+    }
 }

@@ -9,12 +9,10 @@ use crate::io::message::scan::RowsReply;
 use crate::io::message::{Body, ScanMessage};
 use crate::state::context::Context;
 use crate::types::id::{NodeId, PartitionRef, RequestId};
+use crate::types::limits::Limit;
 use crate::types::version::Record;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
-
-/// Maximum pages of one partition that wait for the next confirmation round. The oldest is dropped beyond it.
-const UNCONFIRMED_PAGES_MAX: usize = 16;
 
 impl Chain {
     /// Returns the sequence numbers of the last committed and the last accepted update, if this node is a serving member.
@@ -54,7 +52,7 @@ impl Chain {
         let unconfirmed = &mut link.pending_reads.unconfirmed;
         let mut pages = unconfirmed.iter().enumerate().filter(|(_, read)| matches!(read.result, ReadResult::Page(_)));
         if let Some((oldest, _)) = pages.next()
-            && pages.count() + 1 >= UNCONFIRMED_PAGES_MAX
+            && cx.shared.limits.is_reached(Limit::UnconfirmedPages, pages.count() + 1)
         {
             // Its coordinator resends the request, if it still waits.
             unconfirmed.remove(oldest);

@@ -10,12 +10,11 @@
 //! indeterminate outcome.
 
 use crate::types::id::Key;
+use crate::types::limits::{Limit, Limits};
 use crate::types::version::Version;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of the table in bytes. Beyond it, the lowest keys are evicted.
-const BYTES_MAX: usize = 4 << 20;
 /// Approximate size of an entry, excluding its key.
 const ENTRY_BYTES: usize = 96;
 
@@ -36,17 +35,19 @@ impl FutureVersions {
     }
 
     /// Records a future version that a replica has reported.
-    pub(super) fn record(&mut self, key: &Key, version: Version) {
+    pub(super) fn record(&mut self, key: &Key, version: Version, limits: &Limits) {
         if let Some(known) = self.versions.get_mut(key) {
             *known = version.max(*known);
             return;
         }
         self.bytes += entry_bytes(key);
-        self.versions.insert(key.clone(), version);
-        while self.bytes > BYTES_MAX {
-            let (evicted, _) = self.versions.pop_first().expect("a table with a nonzero size has an entry");
+        // Evict first. If the new key were evicted at once for being the lowest, it could never be written.
+        while limits.is_exceeded(Limit::FutureVersionBytes, self.bytes)
+            && let Some((evicted, _)) = self.versions.pop_first()
+        {
             self.bytes -= entry_bytes(&evicted);
         }
+        self.versions.insert(key.clone(), version);
     }
 
     /// Removes a key once the clock has passed its version.
@@ -66,14 +67,16 @@ mod tests {
     fn keeps_highest_version_and_bounds_its_size() {
         let version = |ticks| Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT };
         let key = |number: u32| Key::new(alloc::format!("{number:0>1000}").into_bytes().into()).unwrap();
-        let mut table = FutureVersions::default();
+        let (mut table, limits) = (FutureVersions::default(), Limits::default());
         for ticks in [5, 9, 7] {
-            table.record(&key(9_999), version(ticks));
+            table.record(&key(9_999), version(ticks), &limits);
         }
         assert_eq!(table.get(&key(9_999)), Some(version(9)));
-        (0..9_000).for_each(|number| table.record(&key(number), version(1)));
-        assert!(table.bytes <= BYTES_MAX && table.versions.len() > 3_000, "{}", table.versions.len());
+        (0..9_000).for_each(|number| table.record(&key(number), version(1), &limits));
+        assert!(table.bytes <= 4 << 20 && table.versions.len() > 3_000, "{}", table.versions.len());
         assert_eq!((table.get(&key(9_999)), table.get(&key(0))), (Some(version(9)), None));
+        table.record(&key(0), version(2), &limits);
+        assert_eq!(table.get(&key(0)), Some(version(2)), "a full table takes a key that is below all of its own");
         let keys: alloc::vec::Vec<_> = table.versions.keys().cloned().collect();
         keys.iter().for_each(|key| table.forget(key));
         assert_eq!((table.bytes, table.versions.len()), (0, 0));

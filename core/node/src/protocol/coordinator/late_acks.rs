@@ -7,15 +7,16 @@
 //!
 //! State: none of its own. A lingering write keeps its key and its tally, but not its value.
 
+use super::Coordinator;
 use super::pending::{PendingRequest, Phase, RequestKind, Write};
 use super::resends::reply_timeout;
-use super::{Coordinator, LINGERING_WRITES_MAX};
 use crate::cluster::quorum::Tally;
 use crate::io::message::{Body, HintMessage};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId};
+use crate::types::limits::Limit;
 use crate::types::version::{Content, Summary};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -23,7 +24,6 @@ use bytes::Bytes;
 impl Coordinator {
     /// Starts waiting for late acks after a write has been answered.
     pub(super) fn await_late_acks(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, sent: Summary) {
-        let has_capacity = self.lingering < LINGERING_WRITES_MAX;
         let Phase::Store { tally, record, .. } = &pending.phase else {
             unreachable!("the request is in its store phase")
         };
@@ -33,7 +33,7 @@ impl Coordinator {
             !is_response_possible && tally.missing().next().is_some(),
             "late acks: a replica is known to be unreachable"
         );
-        if !is_response_possible || !has_capacity {
+        if !is_response_possible || cx.shared.limits.is_reached(Limit::LingeringWrites, self.lingering) {
             return self.finish_with_hints(cx, pending);
         }
         let timeout = reply_timeout(cx, tally.missing(), record.value_bytes());

@@ -64,6 +64,7 @@ use crate::io::timers::CoordinatorTimer;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::{CallId, Epoch, GroupId, NodeId, PartitionId, RequestId, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::version::{CausalContext, Summary, Version};
 use partial_reads::PartialReads;
 pub(crate) use pending::Caller;
@@ -82,14 +83,6 @@ use repair_budget::RepairBudget;
 use serde::{Deserialize, Serialize};
 use slots::Slots;
 use write_order::WriteOrder;
-
-/// Limit on lingering requests for answered reads, each of which keeps its value. Beyond it, a replica that responds
-/// late is left for the next read to repair.
-const LINGERING_READS_MAX: usize = 1_024;
-
-/// The corresponding limit for answered writes, which keep no value. Beyond it, a silent replica is immediately treated
-/// as having missed the write.
-const LINGERING_WRITES_MAX: usize = 4_096;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Coordinator {
@@ -238,8 +231,8 @@ impl Coordinator {
             (RequestKind::Write(write), Some(PriorAttempt::Chosen(version))) => {
                 let is_far_future = write.future_bound.is_some_and(|bound| version.hlc > bound);
                 let keeps_expiry = write.lifetime == Lifetime::AsBefore;
+                write.presented = Some(version);
                 if is_far_future || keeps_expiry {
-                    write.presented = Some(version);
                     self.begin_query(
                         cx,
                         pending,
@@ -643,7 +636,8 @@ impl Coordinator {
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
-        assert!(self.len() <= shared.config.in_flight_max && self.lingering <= LINGERING_WRITES_MAX);
+        let lingering_max = shared.limits.get(Limit::LingeringWrites).max(shared.limits.get(Limit::LingeringReads));
+        assert!(self.len() <= shared.config.in_flight_max && self.lingering <= lingering_max);
         let will_progress = || shared.timestamps.is_renewing() || shared.timers.is_set(CoordinatorTimer::Wall);
         assert!(
             self.awaiting_timestamp.is_empty() || will_progress(),

@@ -5,7 +5,7 @@
 //! thus costs the reads in flight one hedge delay, and later reads avoid it.
 //!
 //! A read asks all replicas if its quorum needs another region or a doubtful peer, since a second attempt would be slow or
-//! likely. So does one in [`FULL_READ_INTERVAL`] of the others, to repair the spares and to notice that a slow one has recovered.
+//! likely. So does one in 31 of the others, to repair the spares and to notice that a slow one has recovered.
 //!
 //! State: the read latency of each peer, and the number of reads until the next full one. No quorum depends on either.
 //!
@@ -19,12 +19,10 @@ use crate::io::message::{Body, QueryDetail, ReplicaRequest};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::NodeId;
+use crate::types::limits::Limit;
 use crate::types::time::Duration;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
-
-/// A prime, so that a client that cycles through a few keys has each of them repaired.
-const FULL_READ_INTERVAL: u8 = 31;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct PartialReads {
@@ -46,7 +44,8 @@ impl PartialReads {
 
         let spares = tally.spares(|node| self.cost(cx, node));
         if spares != 0 {
-            self.count = (self.count + 1) % FULL_READ_INTERVAL;
+            let is_full_read = cx.shared.limits.is_reached(Limit::FullReadInterval, usize::from(self.count) + 1);
+            self.count = if is_full_read { 0 } else { self.count + 1 };
         }
         if spares == 0 || self.count == 0 {
             return 0;

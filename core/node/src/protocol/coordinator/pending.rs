@@ -98,8 +98,8 @@ pub(super) struct Write {
     /// Versions above this are too far ahead of the local wall clock to be contemporary with the write. `None` if
     /// versions are not ordered by a clock.
     pub(super) future_bound: Option<Hlc>,
-    /// The version of an earlier attempt, if a query must confirm it before it is reused, for example because it is
-    /// above `future_bound`.
+    /// The version of an earlier attempt, which may have taken effect. A query must confirm it before it is reused if,
+    /// for example, it is above `future_bound`.
     pub(super) presented: Option<Version>,
     /// Whether the client's context contains a future version.
     pub(super) has_future_context: bool,

@@ -8,15 +8,17 @@
 use super::{Coordinator, PendingRequest, Phase, Query, RequestKind, queued_values, sloppy};
 use crate::cluster::Stage;
 use crate::cluster::quorum::{Requirement, Tally, Target, TargetSet, Verdict};
-use crate::io::effect::Unavailable;
+use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, Unavailable};
 use crate::io::message::{HintTargets, QueryDetail, ReplicaRequest, Route, TimestampRule};
 use crate::protocol::config_apply::ReplicaConfigured;
 use crate::protocol::region_relay;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
+use crate::types::keyspace::Versions;
 use crate::types::keyspace::{Need, Regional};
 use crate::types::version::Record;
+use crate::types::version::Version;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -170,10 +172,27 @@ impl Coordinator {
         {
             sometimes!(cx, "coordinator: a phase cannot start because too few replicas are in sync");
             let (have, need) = tally.progress();
-            return self.fail(cx, pending, Unavailable::TooManyRefusals { have, need });
+            return self.fail_unsent(cx, pending, Unavailable::TooManyRefusals { have, need });
         }
         self.send_phase(cx, pending, Recipients::All);
         self.extend_timer(cx, pending);
+    }
+
+    /// Fails a request whose phase cannot start. A write that has sent its version to no replica has had no effect.
+    fn fail_unsent(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, reason: Unavailable) {
+        let (RequestKind::Write(write), Phase::Store { record, .. }, 1) =
+            (&pending.kind, &pending.phase, pending.phase_number)
+        else {
+            return self.fail(cx, pending, reason);
+        };
+        if write.versions != Versions::Clock || write.presented.is_some() || pending.unverified.is_some() {
+            return self.fail(cx, pending, reason);
+        }
+
+        let (request, version) = (pending.request, record.summary().newest());
+        cx.trace_request(|| CoordinatorNotice::Withdrawn { request, version });
+        self.answer(cx, pending, ClientResponse::of(Outcome::Unavailable(reason), Version::ABSENT));
+        self.finish(cx, pending);
     }
 
     /// Sends the phase's message to the targets that have not responded yet.

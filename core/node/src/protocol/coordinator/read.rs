@@ -8,7 +8,7 @@
 use super::pending::PendingRequest;
 use super::queued_values::is_remote;
 use super::resends::reply_timeout;
-use super::{Coordinator, LINGERING_READS_MAX, Phase, Query, RequestKind, Write};
+use super::{Coordinator, Phase, Query, RequestKind, Write};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, PhaseKind};
 use crate::io::input::Lifetime;
@@ -18,6 +18,7 @@ use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::NodeId;
 use crate::types::keyspace::Versions;
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use crate::types::version::{CausalContext, Content, Hlc, Record, RecordMetadata, Summary};
 use alloc::vec::Vec;
@@ -329,7 +330,7 @@ impl Coordinator {
         }
         let all_answered = tally.unanswered().next().is_none();
         sometimes!(cx, all_answered, "coordinator: all replicas responded before the read was answered");
-        if all_answered || self.lingering >= LINGERING_READS_MAX {
+        if all_answered || cx.shared.limits.is_reached(Limit::LingeringReads, self.lingering) {
             return self.finish(cx, pending);
         }
         self.lingering += 1;
@@ -346,7 +347,7 @@ impl Coordinator {
         replica: NodeId,
         record: Record,
     ) {
-        if !self.repair_budget.try_spend(cx.instant(), record.value_bytes()) {
+        if !self.repair_budget.try_spend(cx.instant(), record.value_bytes(), &cx.shared.limits) {
             return;
         }
         cx.notice(CoordinatorNotice::RepairedInBackground);

@@ -5,11 +5,9 @@
 //!
 //! State: the bytes spent, and the time at which the bucket was last refilled.
 
+use crate::types::limits::{Limit, Limits};
 use crate::types::time::Instant;
 use serde::{Deserialize, Serialize};
-
-/// The refill rate in bytes of records per second, and also the bucket's capacity. The last record may exceed it.
-const BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// The token bucket. It starts full.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -20,10 +18,11 @@ pub(super) struct RepairBudget {
 
 impl RepairBudget {
     /// Spends `bytes` and returns true, unless the bucket is empty.
-    pub(super) fn try_spend(&mut self, now: Instant, bytes: usize) -> bool {
-        let refilled = now.since(self.refilled_at).as_micros().saturating_mul(BYTES_PER_SECOND / 1_000_000);
+    pub(super) fn try_spend(&mut self, now: Instant, bytes: usize, limits: &Limits) -> bool {
+        let bytes_per_micro = limits.get(Limit::ReadRepairBytes) as u64 / 1_000_000;
+        let refilled = now.since(self.refilled_at).as_micros().saturating_mul(bytes_per_micro);
         (self.spent, self.refilled_at) = (self.spent.saturating_sub(refilled), now);
-        let is_allowed = self.spent < BYTES_PER_SECOND;
+        let is_allowed = !limits.is_reached(Limit::ReadRepairBytes, self.spent as usize);
         if is_allowed {
             self.spent += bytes as u64;
         }
@@ -38,15 +37,16 @@ mod tests {
 
     #[test]
     fn budget_refills_at_its_rate_up_to_its_capacity() {
-        let mut budget = RepairBudget::default();
+        let (mut budget, limits) = (RepairBudget::default(), Limits::default());
         let mut now = Instant::ZERO;
-        let spend = |budget: &mut RepairBudget, now| (0..100).take_while(|_| budget.try_spend(now, 1 << 20)).count();
+        let spend =
+            |budget: &mut RepairBudget, now| (0..100).take_while(|_| budget.try_spend(now, 1 << 20, &limits)).count();
         assert_eq!(spend(&mut budget, now), 8);
         for _ in 0..3 {
             now = now + Duration::from_secs(1);
             assert!((7..=8).contains(&spend(&mut budget, now)));
         }
-        assert!(!budget.try_spend(now, 1));
+        assert!(!budget.try_spend(now, 1, &limits));
         now = now + Duration::from_secs(100);
         assert_eq!(spend(&mut budget, now), 8, "the bucket's capacity is one second's worth");
     }

@@ -5,15 +5,11 @@
 
 use crate::io::message::gc::Page;
 use crate::state::context::Context;
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 
-/// Tombstones per storage operation. Client writes wait behind each one.
-pub(super) const STEPS_PER_OPERATION: usize = 128;
-/// Bytes of index rows per scan, whose tombstones are all read at once.
+/// Bytes of index rows per scan, while GC leaves time for clients.
 const SHARED_SCAN_BYTES: u32 = 8 << 10;
-const UNPACED_SCAN_BYTES: u32 = 32 << 10;
-/// Bytes per page, which is one message and costs a round trip.
-const PAGE_BYTES_MAX: u32 = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pace {
@@ -22,12 +18,10 @@ pub(super) enum Pace {
 }
 
 impl Pace {
-    pub(super) fn scan_bytes(self, cx: &Context<'_>) -> u32 {
-        cx.shared.config.hint_window_bytes.min(if self == Self::Shared {
-            SHARED_SCAN_BYTES
-        } else {
-            UNPACED_SCAN_BYTES
-        })
+    pub(super) fn scan_bytes(self, cx: &Context<'_>, is_continued: bool) -> u32 {
+        let bytes =
+            cx.shared.config.hint_window_bytes.min(cx.shared.limits.chunk_bytes(Limit::GcScanBytes, is_continued));
+        if self == Self::Shared { bytes.min(SHARED_SCAN_BYTES) } else { bytes }
     }
 
     /// Returns when to continue after work that has taken from `started_at` until now.
@@ -41,8 +35,8 @@ impl Pace {
     }
 }
 
-pub(super) fn page_bytes(cx: &Context<'_>) -> usize {
-    cx.shared.config.hint_window_bytes.min(PAGE_BYTES_MAX) as usize
+pub(super) fn fits_page(cx: &Context<'_>, bytes: usize) -> bool {
+    bytes <= cx.shared.config.hint_window_bytes as usize && !cx.shared.limits.is_exceeded(Limit::GcPageBytes, bytes)
 }
 
 pub(super) fn bytes_of(page: &Page) -> usize {

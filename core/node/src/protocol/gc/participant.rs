@@ -4,14 +4,14 @@
 //!
 //! State: at most one request per collector. The collector repeats a request that gets no reply.
 
-use super::pacing::STEPS_PER_OPERATION;
 use crate::io::message::Body;
 use crate::io::message::gc::{Action, GcMessage, Page, Request};
-use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
 use crate::protocol::hints::Hints;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange};
 use crate::types::version::Record;
@@ -101,8 +101,8 @@ impl Participant {
             StoreOutcome::Scanned { rows, .. } if rows.is_empty() => {}
             // A fallback that became a replica keeps its delivered records, and would send them with a rebuild.
             StoreOutcome::Scanned { .. } if !hints.has_hints_for(job.partition) => {
-                let step =
-                    Step::DeleteRange { range: fallback_rows(job.partition), after: None, bytes_max: SCAN_BYTES_MAX };
+                let bytes_max = cx.shared.limits.get(Limit::FallbackDeleteBytes) as u32;
+                let step = Step::DeleteRange { range: fallback_rows(job.partition), after: None, bytes_max };
                 self.in_flight.insert(cx.store(Owner::Gc, StoreOp::step(step)), from);
                 (job.operations_left, job.has_failed) = (job.operations_left + 1, true);
             }
@@ -138,7 +138,13 @@ impl Job {
             bytes += logged_bytes(step);
             bytes <= cx.shared.config.record_bytes_max as usize
         };
-        let count = unwritten.iter().rev().take(STEPS_PER_OPERATION).take_while(fits).count().max(1);
+        let count = unwritten
+            .iter()
+            .rev()
+            .take(cx.shared.limits.cap(Limit::GcSteps, unwritten.len()))
+            .take_while(fits)
+            .count()
+            .max(1);
         let steps = NonEmpty::of(unwritten.split_off(unwritten.len() - count)).expect("a step is left");
 
         // The owner decides whether the Merkle hashes follow a write, and chains have none.

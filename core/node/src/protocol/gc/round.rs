@@ -3,7 +3,7 @@
 //! The partitions of a round share its fences. A partition leaves the round if a member does not answer in time, or if
 //! its epoch changes other than by a fence.
 
-use super::pacing::{Pace, STEPS_PER_OPERATION, bytes_of};
+use super::pacing::{Pace, bytes_of};
 use super::selection::{Batch, is_sloppy};
 use crate::cluster::{Change, Fence, ReplicaSlot};
 use crate::io::message::Body;
@@ -12,6 +12,7 @@ use crate::state::context::{Context, NodeState};
 use crate::state::round_trips::remote_transfer_time;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, NodeId, PartitionRef, RequestId};
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -215,8 +216,9 @@ impl Rounds {
         // A reply to an earlier task needs no action.
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.id == id) else { return };
         if attempt.awaited.remove(&from) && attempt.awaited.is_empty() {
-            let is_large =
-                |Progress { batch, .. }: &Progress| batch.pages.len() > 1 || batch.pages[0].len() > STEPS_PER_OPERATION;
+            let is_large = |Progress { batch, .. }: &Progress| {
+                batch.pages.len() > 1 || batch.pages[0].len() > cx.shared.limits.get(Limit::GcSteps)
+            };
             let pace = if self.partitions.values().any(is_large) { pace } else { Pace::Full };
             // Nobody works while the messages cross regions.
             let transit = if cx.shared.is_in_region(from) { Duration::ZERO } else { cx.shared.round_trips.to(from) };
@@ -258,7 +260,7 @@ fn page_allowance(cx: &Context<'_>, partitions: &BTreeMap<PartitionRef, Progress
 
     let is_local = progress.replicas.iter().all(|slot| cx.shared.is_in_region(slot.node));
     let transfer = if is_local { Duration::ZERO } else { remote_transfer_time(bytes_of(page)) };
-    let syncs = (page.len() / STEPS_PER_OPERATION) as u64;
+    let syncs = (page.len() / cx.shared.limits.get(Limit::GcSteps)) as u64;
     transfer + Duration::from_micros(cx.shared.config.resend_interval.as_micros() * syncs)
 }
 

@@ -12,15 +12,13 @@ use crate::state::context::{Context, NodeState};
 use crate::types::codec;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Owner, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::time::Instant;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// Bytes of rows examined at a time.
-const CHUNK_BYTES: u32 = 64 << 10;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Screening {
@@ -110,7 +108,10 @@ impl Screening {
             let operation;
             (operation, job.next) = match job.next {
                 Next::Barrier => (StoreOp::step(Step::Delete { row }), Next::Scan(None)),
-                Next::Scan(after) => (StoreOp::ScanMetadata { range, after, bytes_max: CHUNK_BYTES }, Next::Retry),
+                Next::Scan(after) => {
+                    let bytes_max = cx.shared.limits.chunk_bytes(Limit::ScreeningBytes, after.is_some());
+                    (StoreOp::ScanMetadata { range, after, bytes_max }, Next::Retry)
+                }
                 Next::Record => (StoreOp::step(Step::Put { row, value: marker }), Next::Finish),
                 Next::Finish => {
                     sometimes!(cx, "gc: a new generation of a replica is screened");

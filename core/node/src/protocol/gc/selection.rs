@@ -9,6 +9,7 @@ use crate::protocol::chain::Chain;
 use crate::state::context::{Context, NodeState};
 use crate::storage::store::{decode_tombstone_entry, tombstone_scan};
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::row::{Row, RowValue};
 use crate::types::time::{Duration, Instant};
 use crate::types::version::{Hlc, Record};
@@ -17,9 +18,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The limits of one round: partitions, and approximate bytes of memory.
-const ROUND_PARTITIONS_MAX: usize = 64;
-const ROUND_BYTES_MAX: usize = 16 << 20;
 const TOMBSTONE_OVERHEAD_BYTES: usize = 128;
 
 /// The tombstones of one partition in one round.
@@ -117,9 +115,13 @@ impl Selection {
         if self.scan.is_some() || !self.reads.is_empty() || self.paused_until.is_some() {
             return None;
         }
-        let has_room = self.batches.len() < ROUND_PARTITIONS_MAX && self.bytes < ROUND_BYTES_MAX;
-        if let Some(cursor) = self.remaining.pop_if(|_| has_room) {
-            let bytes_max = pace.scan_bytes(cx);
+        let limits = &cx.shared.limits;
+        let is_full = || {
+            limits.is_reached(Limit::GcRoundPartitions, self.batches.len())
+                || limits.is_reached(Limit::GcRoundBytes, self.bytes)
+        };
+        if let Some(cursor) = self.remaining.pop_if(|_| !is_full()) {
+            let bytes_max = pace.scan_bytes(cx, cursor.after.is_some());
             self.page_started_at = cx.instant();
             let token = cx.store(Owner::Gc, tombstone_scan(cursor.partition, cursor.after.clone(), bytes_max));
             self.scan = Some((token, cursor));
@@ -199,7 +201,7 @@ impl Selection {
         }
 
         let pages = &mut self.batches.entry(partition).or_default().pages;
-        match pages.last_mut().filter(|last| bytes_of(last) + bytes_of(&self.page) <= pacing::page_bytes(cx)) {
+        match pages.last_mut().filter(|last| pacing::fits_page(cx, bytes_of(last) + bytes_of(&self.page))) {
             Some(last) => last.append(&mut self.page),
             None => pages.push(core::mem::take(&mut self.page)),
         }

@@ -3,10 +3,11 @@
 
 use super::transfer::TransferPhase;
 use super::{Comparison, HINT_OVERHEAD_BYTES, Hints, KeyHint, RecordLocation, StorePurpose, is_local_replica};
-use crate::io::storage_op::{Fact, HintTarget, SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use crate::io::storage_op::{Fact, HintTarget, Step, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner, StoreToken};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -66,7 +67,8 @@ impl Hints {
             {
                 let after = transfer.cleanup_cursor.take().flatten();
                 let range = RecordLocation::HintRows.range(target);
-                let step = Step::DeleteRange { range, after, bytes_max: SCAN_BYTES_MAX };
+                let bytes_max = cx.shared.limits.chunk_bytes(Limit::FallbackDeleteBytes, after.is_some());
+                let step = Step::DeleteRange { range, after, bytes_max };
                 transfer.pending_store = Some(self.apply(cx, NonEmpty::one(step), StorePurpose::Clear { replica }));
             }
             TransferPhase::HintedKeys => {

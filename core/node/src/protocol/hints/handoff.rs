@@ -18,15 +18,13 @@ use crate::state::context::{Context, is_durable};
 use crate::state::window::{Departure, Link, Window};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, StoreToken};
+use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// The base window in records. For small records, the receiver's cost depends more on their number than on their size.
-const BASE_WINDOW_RECORDS: usize = 128;
 
 /// The state of hint replay to one replica.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -120,8 +118,9 @@ impl Handoff {
         self.granted_bytes > 0 && self.transfers.iter().all(|transfer| transfer.phase == TransferPhase::HintedKeys)
     }
 
-    pub(super) fn fits_window(&self, link: Link, bytes: usize) -> bool {
-        let has_record_space = self.in_flight.len() < self.record_window.size(link, BASE_WINDOW_RECORDS);
+    pub(super) fn fits_window(&self, link: Link, bytes: usize, limits: &Limits) -> bool {
+        let records_max = self.record_window.size(link, limits.get(Limit::ReplayRecords));
+        let has_record_space = !limits.record(Limit::ReplayRecords, self.in_flight.len() >= records_max);
         let has_byte_space = self.bytes_in_flight + bytes <= self.byte_window.size(link, self.granted_bytes as usize);
         self.in_flight.is_empty() || has_record_space && has_byte_space
     }

@@ -25,15 +25,13 @@ use crate::types::config::Config;
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, Owner, PartitionRef};
 use crate::types::keyspace::Versions;
+use crate::types::limits::Limit;
 use crate::types::row::Row;
 use crate::types::time::{Duration, Instant};
 use crate::types::version::Record;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of concurrent senders.
-const SENDERS_MAX: usize = 2;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HintReceiver {
@@ -57,7 +55,7 @@ impl HintReceiver {
         }
         let now = cx.instant();
         self.admitted.retain(|_, until| *until > now);
-        if self.admitted.len() >= SENDERS_MAX && !self.admitted.contains_key(&from) {
+        if !self.admitted.contains_key(&from) && cx.shared.limits.is_reached(Limit::HintSenders, self.admitted.len()) {
             if !self.waiting.contains(&from) {
                 self.waiting.push_back(from);
             }
@@ -116,7 +114,7 @@ impl HintReceiver {
     }
 
     pub(super) fn check_invariants(&self, shared: &NodeState) {
-        assert!(self.admitted.len() <= SENDERS_MAX, "at most SENDERS_MAX senders are admitted");
+        assert!(self.admitted.len() <= shared.limits.get(Limit::HintSenders), "further senders wait for a grant");
         let will_ack = self.pending_writes > 0 || shared.timers.is_set(HintTimer::Answer);
         assert!(
             self.pending_acks.is_empty() || will_ack,
@@ -165,7 +163,7 @@ impl Hints {
             |purpose: &StorePurpose| if let StorePurpose::Receive { bytes, .. } = purpose { *bytes } else { 0 };
         let waiting: usize = self.in_flight.values().map(pending_bytes).sum();
         let window_max = cx.link(holder).limit(cx.shared.config.hint_window_bytes as usize);
-        let has_capacity = waiting == 0 || waiting + bytes <= SENDERS_MAX * window_max;
+        let has_capacity = waiting == 0 || waiting + bytes <= cx.shared.limits.get(Limit::HintSenders) * window_max;
         sometimes!(cx, !has_capacity, "hint receiver: forwarded record is dropped for lack of capacity");
         has_capacity
     }

@@ -19,6 +19,7 @@ use crate::io::timers::HintTimer;
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, PartitionRef};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
 use crate::types::version::Record;
@@ -27,6 +28,9 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+/// Forwarded records that are tracked at once, per base window of the link.
+const BASE_RECORDS: usize = 256;
+
 /// A record received through hint replay.
 pub(super) struct ReplayedRecord {
     /// The sender's epoch for the key's partition.
@@ -34,10 +38,6 @@ pub(super) struct ReplayedRecord {
     pub(super) key: Key,
     pub(super) record: Record,
 }
-
-/// Maximum number of forwarded records tracked at once, per base window of the link. Beyond it, records are replayed
-/// directly.
-const MAX_FORWARDED_RECORDS: usize = 256;
 
 /// The records that replicas were asked to forward, by sequence number.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -94,7 +94,10 @@ impl FanoutTracker {
                 && cluster.region(replica) == cluster.region(target.home)
         });
         let link = cx.link(target.home);
-        if to.is_empty() || self.0.len() >= link.limit(MAX_FORWARDED_RECORDS) {
+        let is_full = || {
+            self.0.len() >= link.limit(BASE_RECORDS) || cx.shared.limits.is_reached(Limit::FanoutRecords, self.0.len())
+        };
+        if to.is_empty() || is_full() {
             return Route::Direct;
         }
         sometimes!(cx, "region fanout: record is replayed once for a whole region");

@@ -19,20 +19,16 @@ use super::transfer::{PartitionTransfer, QueuedRecord, TransferPhase};
 use super::{Hints, KeyHint, RecordLocation, StorePurpose, is_local_replica};
 use crate::io::effect::HintNotice;
 use crate::io::message::{Body, HintMessage};
-use crate::io::storage_op::{HintTarget, SCAN_BYTES_MAX, StoreOp, StoreOutcome};
+use crate::io::storage_op::{HintTarget, StoreOp, StoreOutcome};
 use crate::state::context::Context;
 use crate::state::merkle::contains_leaf;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::limits::{Limit, Limits};
 use crate::types::row::RowValue;
 use crate::types::version::Record;
 use alloc::vec::Vec;
 use bytes::Bytes;
-
-/// Bytes of hints read per scan.
-const HINT_SCAN_BYTES: u32 = 64 << 10;
-/// Number of delivered hints deleted per batch. A batch is split if it would exceed the maximum log record size.
-const HINT_DELETE_BATCH: usize = 64;
 
 impl Hints {
     /// Reads and sends the records of the transfer whose turn it is. Returns true once its pass has been sent, and false
@@ -61,7 +57,7 @@ impl Hints {
                 Some(QueuedRecord { hint, mut region_peers, record: Some(record) }) => {
                     let bytes = hint.key.bytes().len() + record.encoded_bytes();
                     region_peers.retain(|&replica| !transfer.missed_since.contains(&(replica, hint.key.clone())));
-                    if !handoff.fits_window(cx.link(replica), bytes) {
+                    if !handoff.fits_window(cx.link(replica), bytes, &cx.shared.limits) {
                         let transfer = handoff.transfer_mut(target).expect("the transfer was looked up above");
                         transfer.queue.push_front(QueuedRecord { hint, region_peers, record: Some(record) });
                         return false;
@@ -74,7 +70,7 @@ impl Hints {
                     cx.send(replica, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
                 }
                 None if !transfer.is_scan_done => {
-                    let token = cx.store(Owner::Hints, next_scan(transfer));
+                    let token = cx.store(Owner::Hints, next_scan(transfer, &cx.shared.limits));
                     transfer.pending_store = Some(token);
                     self.in_flight.insert(token, StorePurpose::Scan { replica });
                 }
@@ -198,7 +194,7 @@ impl Hints {
         if !is_stale && transfer.phase == TransferPhase::HintedKeys {
             transfer.delivered.push(hint);
         }
-        if transfer.delivered.len() >= HINT_DELETE_BATCH {
+        if cx.shared.limits.is_reached(Limit::HintDeletes, transfer.delivered.len()) {
             let delivered = transfer.take_delivered();
             self.delete_hints(cx, target, delivered);
         }
@@ -207,18 +203,18 @@ impl Hints {
 }
 
 /// Returns the scan of the partition's next hints, or of its next records in a full transfer.
-fn next_scan(transfer: &PartitionTransfer) -> StoreOp {
-    let (range, after, bytes_max) = match transfer.phase {
+fn next_scan(transfer: &PartitionTransfer, limits: &Limits) -> StoreOp {
+    let (range, after, limit) = match transfer.phase {
         TransferPhase::AllRecords(location) => {
-            (location.range(transfer.target), transfer.after.clone(), SCAN_BYTES_MAX)
+            (location.range(transfer.target), transfer.after.clone(), Limit::ReplayScanBytes)
         }
         TransferPhase::HintedKeys => {
             // Hint rows are keyed by target node id first, so start after the bare id.
             let first = || Bytes::copy_from_slice(&transfer.target.home.0.to_be_bytes());
-            (transfer.target.hint_range(), Some(transfer.after.clone().unwrap_or_else(first)), HINT_SCAN_BYTES)
+            (transfer.target.hint_range(), Some(transfer.after.clone().unwrap_or_else(first)), Limit::HintScanBytes)
         }
     };
-    StoreOp::Scan { range, after, bytes_max }
+    StoreOp::Scan { range, after, bytes_max: limits.chunk_bytes(limit, transfer.after.is_some()) }
 }
 
 /// Returns whether tombstone GC lets this node send a record. Only a complete replica is sure to have received the

@@ -10,15 +10,12 @@ use crate::io::storage_op::{Fact, KnownPeer};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Incarnation, LogPosition, NodeId, Owner};
+use crate::types::limits::Limit;
 use alloc::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of rejected disk lineages remembered per peer.
 const MAX_REJECTED_LINEAGES: usize = 8;
-/// Number of pending writes above which repeated introductions are dropped. Below it, each introduction of a new boot
-/// is persisted and answered. A peer sends one for every message rejected meanwhile, so with a stalled disk they would
-/// pile up without bound.
-const MAX_PENDING_PEER_WRITES: usize = 256;
 
 /// This process's view of the log of one incarnation of a peer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -200,8 +197,8 @@ impl Identity {
                 self.log_of(from, introduced.incarnation).accepted_lineage = Some(disk.1);
             }
             Ok(())
-                if self.pending.len() >= MAX_PENDING_PEER_WRITES
-                    && self.pending_boots(from).any(|known| known == introduced) => {}
+                if self.pending_boots(from).any(|known| known == introduced)
+                    && cx.shared.limits.is_reached(Limit::PeerWrites, self.pending.len()) => {}
             Ok(()) => {
                 sometimes!(cx, recorded.is_some(), "identity: recorded peer has restarted");
                 let token = cx.persist(Owner::Identity, Fact::Peer { peer: from, known: introduced });

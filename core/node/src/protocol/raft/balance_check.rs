@@ -65,7 +65,9 @@ impl BalanceCheck {
             slow: members.filter(|node| cx.shared.is_degraded(*node) && is_up(*node)).collect(),
         };
         let change = cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &impaired);
-        let change = change.or_else(|| cluster.plan_chain_order(|node| is_up(node) && !impaired.slow.contains(&node)));
+        let change = change.or_else(|| {
+            cluster.plan_chain_order(&cx.shared.limits, |node| is_up(node) && !impaired.slow.contains(&node))
+        });
         // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
         let may_wait = change.as_ref().is_some_and(|change| !cluster.excluded_by(change).is_empty());
         let (epoch, until) = (cluster.epoch(), if may_wait { now } else { now + config.request_timeout });

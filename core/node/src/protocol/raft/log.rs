@@ -12,17 +12,12 @@ use crate::io::storage_op::{DurableState, Fact, Step, StoreOp, Vote};
 use crate::state::context::Context;
 use crate::state::history::Recoveries;
 use crate::types::id::{EntryId, Epoch, Owner, StoreToken};
+use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Maximum bytes of entries kept in memory before applied ones are dropped. A node that is further behind gets a
-/// snapshot.
-const RETAINED_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of applied entries that one flush deletes.
-const DELETES_PER_FLUSH_MAX: u64 = 256;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RaftLog {
@@ -135,13 +130,13 @@ impl RaftLog {
 
     /// Records that all entries up to `applied` have been applied. They are kept only for lagging nodes, within the
     /// size limit.
-    pub(super) fn on_applied(&mut self, applied: EntryId) {
+    pub(super) fn on_applied(&mut self, applied: EntryId, limits: &Limits) {
         if self.id(applied.epoch) != Some(applied) {
             // A snapshot was installed that the log does not contain: discard the log.
             self.entries.clear();
             (self.base, self.bytes, self.dirty_from) = (applied, 0, applied.epoch.next());
         }
-        while self.bytes > RETAINED_BYTES_MAX && self.base.epoch < applied.epoch {
+        while self.base.epoch < applied.epoch && limits.is_exceeded(Limit::RaftLogBytes, self.bytes) {
             let first =
                 self.entries.pop_front().expect("the log holds every entry between its base and the applied index");
             self.bytes -= first.bytes();
@@ -180,7 +175,8 @@ impl RaftLog {
         steps.extend(indexed.map(|(epoch, entry)| fact(Fact::Entry { epoch, entry })));
         // Delete the rows of applied entries and of truncated ones.
         let (first, end) = self.rows;
-        let first_retained = first.0.max(end.0.min(applied.0 + 1).min(first.0 + DELETES_PER_FLUSH_MAX));
+        let applied_rows = end.0.min(applied.0 + 1).saturating_sub(first.0);
+        let first_retained = first.0 + cx.shared.limits.cap(Limit::RaftDeletes, applied_rows as usize) as u64;
         let obsolete = (first.0..first_retained).chain(self.end().0.max(first_retained)..end.0);
         steps.extend(obsolete.map(|epoch| Step::Delete { row: Fact::entry_row(Epoch(epoch)) }));
         let Some(steps) = NonEmpty::of(steps) else {

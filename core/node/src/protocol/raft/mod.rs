@@ -49,6 +49,7 @@ use crate::state::context::{Context, NodeState, is_durable};
 use crate::state::history::Recoveries;
 use crate::types::coverage::sometimes;
 use crate::types::id::{EntryId, Epoch, NodeId, StoreToken, Term};
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
@@ -57,9 +58,6 @@ use catch_up::CatchUp;
 use leader::LeaderState;
 use log::RaftLog;
 use serde::{Deserialize, Serialize};
-
-/// The most messages that wait for the disk, which may hang for days. Older ones are dropped, as if they were lost.
-const DEFERRED_MAX: usize = 256;
 
 /// The Raft state of this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -245,7 +243,7 @@ impl Raft {
         let applied = cx.shared.cluster.last_applied();
         self.committed = self.committed.max(applied.epoch);
         self.observe_term(applied.term);
-        self.log.on_applied(applied);
+        self.log.on_applied(applied, &cx.shared.limits);
         self.finish_snapshot(applied.epoch);
         self.arm_election_timer(cx);
         self.maintain_cluster(cx);
@@ -258,8 +256,12 @@ impl Raft {
             true => cx.send(to, Body::ConfigLog(message)),
             false => self.deferred.push((to, message)),
         }
-        if self.deferred.len() > DEFERRED_MAX {
-            self.deferred.remove(0);
+        if cx.shared.limits.is_exceeded(Limit::DeferredMessages, self.deferred.len()) {
+            // The newest message to each node stays. Otherwise the nodes that come first in a broadcast could get none.
+            let has_later = |at: &usize| self.deferred[at + 1..].iter().any(|(to, _)| *to == self.deferred[*at].0);
+            if let Some(oldest) = (0..self.deferred.len()).find(has_later) {
+                self.deferred.remove(oldest);
+            }
         }
     }
 

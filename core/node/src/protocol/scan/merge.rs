@@ -1,9 +1,9 @@
 //! Merging the rows of several replicas into one page.
 
-use super::PAGE_BYTES_MAX;
 use crate::io::message::scan::Rows;
 use crate::io::scan::{ScanEntry, ScanQuery, ScanValue};
 use crate::types::id::Key;
+use crate::types::limits::{Limit, Limits};
 use crate::types::version::{Content, Hlc, Record};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -37,6 +37,7 @@ impl Merged {
         self,
         query: &ScanQuery,
         at: Hlc,
+        limits: &Limits,
         is_listed: impl Fn(&Key) -> bool,
     ) -> (Vec<ScanEntry>, Option<Key>) {
         let Self { records, last } = self;
@@ -48,7 +49,7 @@ impl Merged {
             }
             bytes += key.bytes().len() + record.value_bytes();
             if let Some(previous) = entries.last()
-                && (entries.len() >= query.limit as usize || bytes > PAGE_BYTES_MAX)
+                && (entries.len() >= query.limit as usize || limits.is_exceeded(Limit::ScanPageBytes, bytes))
             {
                 let resume = previous.key.clone();
                 return (entries, Some(resume));

@@ -23,29 +23,22 @@ mod replica;
 pub(crate) use coordinator::ScanCoordinator;
 pub(crate) use replica::ScanReplica;
 
+use crate::types::limits::{Limit, Limits};
 use crate::types::time::Duration;
-
-/// Maximum bytes of keys and values in a reply or a page, unless it has a single key.
-const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes read from storage per key of the limit. Storage counts only bytes, so this is a guess at the size of a row.
 const BYTES_PER_KEY: usize = 256;
-
-/// Maximum scans in flight on a coordinator, and on a replica.
-const IN_FLIGHT_MAX: usize = 1_024;
-
-/// Maximum sum of their [`chunk_bytes`].
-const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 
 /// The retry delay that an overloaded node suggests to its clients.
 const OVERLOAD_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Returns the bytes that a replica reads for a page of `limit` keys.
-fn chunk_bytes(limit: u32) -> usize {
-    (limit as usize).saturating_mul(BYTES_PER_KEY).min(PAGE_BYTES_MAX)
+fn chunk_bytes(limits: &Limits, limit: u32) -> usize {
+    (limit as usize).saturating_mul(BYTES_PER_KEY).min(limits.get(Limit::ScanPageBytes))
 }
 
-/// Returns whether one more scan fits beside those with these limits.
-fn has_capacity(limits: impl ExactSizeIterator<Item = u32>) -> bool {
-    limits.len() < IN_FLIGHT_MAX && limits.map(chunk_bytes).sum::<usize>() < IN_FLIGHT_BYTES_MAX
+/// Returns whether one more scan fits beside those with pages of these numbers of keys.
+fn has_capacity(limits: &Limits, pages: impl ExactSizeIterator<Item = u32>) -> bool {
+    !limits.is_reached(Limit::Scans, pages.len())
+        && !limits.is_reached(Limit::ScanBytes, pages.map(|keys| chunk_bytes(limits, keys)).sum())
 }

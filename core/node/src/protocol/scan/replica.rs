@@ -4,7 +4,7 @@
 //! its knowledge. It waits until every update that it held on arrival is committed, and lays the committed updates over
 //! the rows. Like any chain read, the reply leaves only once the member is sure that it still is one.
 
-use super::{IN_FLIGHT_MAX, PAGE_BYTES_MAX, chunk_bytes, has_capacity};
+use super::{chunk_bytes, has_capacity};
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, ScanMessage, Selection};
 use crate::io::message::{Body, ChainId, ConfigurationMessage};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
@@ -12,6 +12,7 @@ use crate::protocol::chain::Chain;
 use crate::state::context::Context;
 use crate::types::config::Config;
 use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
+use crate::types::limits::{Limit, Limits};
 use crate::types::row::{RowRange, RowValue, key_before};
 use crate::types::time::Instant;
 use crate::types::version::{Record, RecordMetadata};
@@ -48,7 +49,7 @@ impl ScanReplica {
         if !admits(cx, from, &request)
             || !cx.is_screened(partition_of(&request))
             || self.reads.iter().any(is_duplicate)
-            || !has_capacity(self.reads.iter().map(|read| read.request.selection.limit))
+            || !has_capacity(&cx.shared.limits, self.reads.iter().map(|read| read.request.selection.limit))
         {
             return;
         }
@@ -80,8 +81,8 @@ impl ScanReplica {
         });
     }
 
-    pub(crate) fn check_invariants(&self) {
-        assert!(self.reads.len() <= IN_FLIGHT_MAX, "admission bounds the reads in flight");
+    pub(crate) fn check_invariants(&self, limits: &Limits) {
+        assert!(self.reads.len() <= limits.get(Limit::Scans), "admission bounds the reads in flight");
         let distinct: BTreeSet<_> = self.reads.iter().map(|read| (read.request.id, read.request.of)).collect();
         assert_eq!(distinct.len(), self.reads.len(), "a resent request is not read twice at once");
     }
@@ -112,7 +113,7 @@ impl ScanReplica {
             }
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
-        let reply = match select(&request.selection, (rows, resume), unapplied) {
+        let reply = match select(&request.selection, (rows, resume), unapplied, &cx.shared.limits) {
             Some(rows) => RowsReply::Rows(request.of.epoch, rows),
             None => RowsReply::Refused(request.of.epoch),
         };
@@ -134,11 +135,11 @@ fn send_reply(cx: &mut Context<'_>, to: NodeId, id: RequestId, reply: RowsReply)
 }
 
 /// Returns the storage operation that reads the rows.
-fn store_op(request: &RowsRequest) -> StoreOp {
+fn store_op(request: &RowsRequest, limits: &Limits) -> StoreOp {
     let Selection { after, prefix, limit, has_values } = &request.selection;
     let after = after.clone().map(Key::into_bytes).max(key_before(prefix));
     let range = RowRange::data(request.of.group, request.of.partition);
-    let bytes_max = chunk_bytes(*limit).max(1) as u32;
+    let bytes_max = chunk_bytes(limits, *limit).max(1) as u32;
     if *has_values {
         StoreOp::Scan { range, after, bytes_max }
     } else {
@@ -177,7 +178,7 @@ fn read_chain_rows(cx: &mut Context<'_>, chain: &Chain, request: &RowsRequest) -
 }
 
 fn read_rows(cx: &mut Context<'_>, request: &RowsRequest, unapplied: BTreeMap<Bytes, Record>) -> Stage {
-    Stage::Reading { token: cx.store(Owner::Scan, store_op(request)), unapplied }
+    Stage::Reading { token: cx.store(Owner::Scan, store_op(request, &cx.shared.limits)), unapplied }
 }
 
 /// Builds a reply from a chunk of stored rows and the unapplied updates. Returns `None` if a row is malformed.
@@ -185,6 +186,7 @@ fn select(
     selection: &Selection,
     (stored, resume): (Vec<(Bytes, RowValue)>, Option<Bytes>),
     mut records: BTreeMap<Bytes, Record>,
+    limits: &Limits,
 ) -> Option<Rows> {
     let mut last = resume.filter(|last| *last < selection.prefix || last.starts_with(&selection.prefix));
     records.retain(|key, _| last.as_ref().is_none_or(|last| key <= last));
@@ -197,7 +199,7 @@ fn select(
         let record = if selection.has_values { record } else { record.with_empty_values() };
         bytes += key.len() + record.encoded_bytes();
         if let Some((previous, _)) = rows.last()
-            && (live >= selection.limit || bytes > PAGE_BYTES_MAX)
+            && (live >= selection.limit || limits.is_exceeded(Limit::ScanPageBytes, bytes))
         {
             last = Some(previous.clone());
             break;

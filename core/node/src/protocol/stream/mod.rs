@@ -16,6 +16,7 @@ use crate::io::message::stream::StreamMessage;
 use crate::io::storage_op::StoreOutcome;
 use crate::state::context::{Context, NodeState};
 use crate::types::id::{NodeId, StoreToken};
+use crate::types::limits::Limits;
 use serde::{Deserialize, Serialize};
 use source::StreamSource;
 use target::StreamTarget;
@@ -42,9 +43,9 @@ impl Streams {
         }
     }
 
-    pub(crate) fn check_invariants(&self) {
-        self.source.check_invariants();
-        self.target.check_invariants();
+    pub(crate) fn check_invariants(&self, limits: &Limits) {
+        self.source.check_invariants(limits);
+        self.target.check_invariants(limits);
     }
 
     pub(crate) fn awaits(&self, token: StoreToken) -> bool {

@@ -7,17 +7,12 @@
 use crate::state::context::Context;
 use crate::state::window::Departure;
 use crate::types::id::NodeId;
+use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 /// Partitions streamed at once from near sources.
 const BASE_STREAMS: usize = 4;
-/// Partitions streamed at once from distant sources.
-pub(super) const STREAMS_MAX: usize = 32;
-
-/// The batch size of a node that keeps time for its clients, whose requests wait while a batch is applied. It is also
-/// the smallest batch from a distant source.
-const SHARED_BATCH_BYTES: u32 = 32 << 10;
 
 /// A pull that has not been answered.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -71,9 +66,9 @@ pub(super) fn time_share(cx: &Context<'_>) -> u64 {
     if cx.has_clients() { cx.shared.config.refill_share.into() } else { 100 }
 }
 
-/// Returns the number of partitions that may be streamed at once when another one starts from `source`.
-pub(super) fn streams_max(cx: &Context<'_>, source: NodeId) -> usize {
-    cx.link(source).limit(BASE_STREAMS).min(STREAMS_MAX)
+/// Returns whether a partition may be streamed from `source` beside this many others.
+pub(super) fn has_room(cx: &Context<'_>, source: NodeId, streams: usize) -> bool {
+    streams < cx.link(source).limit(BASE_STREAMS) && !cx.shared.limits.is_reached(Limit::Streams, streams)
 }
 
 /// Returns the size of the next batch from `source`, or `None` if its window is full.
@@ -82,7 +77,7 @@ pub(super) fn batch_bytes(cx: &Context<'_>, source: NodeId, load: SourceLoad) ->
     // A batch may exceed its size by one record, and must still fit in a log record.
     let largest = config.record_bytes_max / 32;
     let base = config.hint_window_bytes.min(largest);
-    let smallest = base.min(SHARED_BATCH_BYTES);
+    let smallest = base.min(cx.shared.limits.get(Limit::StreamBatchBytes) as u32);
     if !link.is_distant() {
         return Some(if time_share(cx) < 100 { smallest } else { base });
     }

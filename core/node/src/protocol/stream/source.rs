@@ -6,12 +6,10 @@ use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::types::id::PartitionRef;
 use crate::types::id::{Key, NodeId, Owner, StoreToken};
+use crate::types::limits::{Limit, Limits};
 use crate::types::row::RowRange;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
-
-/// Maximum scans in flight, for all targets.
-const SCANS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StreamSource {
@@ -30,7 +28,10 @@ impl StreamSource {
         });
         let request = (from, pull);
         // The target repeats a pull that is dropped.
-        if !is_source || self.scans.len() == SCANS_MAX || self.scans.values().any(|scan| *scan == request) {
+        if !is_source
+            || self.scans.values().any(|scan| *scan == request)
+            || cx.shared.limits.is_reached(Limit::StreamScans, self.scans.len())
+        {
             return;
         }
         let (after, bytes_max) = (request.1.after.clone().map(Key::into_bytes), request.1.bytes_max);
@@ -39,8 +40,8 @@ impl StreamSource {
         self.scans.insert(token, request);
     }
 
-    pub(super) fn check_invariants(&self) {
-        assert!(self.scans.len() <= SCANS_MAX, "a source drops the pulls beyond its limit");
+    pub(super) fn check_invariants(&self, limits: &Limits) {
+        assert!(self.scans.len() <= limits.get(Limit::StreamScans), "a source drops the pulls beyond its limit");
     }
 
     pub(super) fn awaits(&self, token: StoreToken) -> bool {

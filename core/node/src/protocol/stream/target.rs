@@ -2,7 +2,7 @@
 //!
 //! State: one cursor row per partition, valid for one generation of the replica.
 
-use super::pulls::{STREAMS_MAX, SentPull, SourceLoad, batch_bytes, streams_max, time_share};
+use super::pulls::{SentPull, SourceLoad, batch_bytes, has_room, time_share};
 use crate::cluster::ClusterVersion;
 use crate::io::message::Body;
 use crate::io::message::stream::{Batch, Pull, StreamMessage};
@@ -11,6 +11,7 @@ use crate::state::context::{Context, NodeState};
 use crate::types::codec;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Epoch, Key, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::time::{Duration, Instant};
@@ -18,9 +19,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// After this many unanswered pulls, a stream makes room for another partition.
-const PULLS_MAX: u32 = 6;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StreamTarget {
@@ -97,8 +95,8 @@ impl StreamTarget {
         self.replicas.get(&partition).is_some_and(|(_, has_ended)| !has_ended)
     }
 
-    pub(super) fn check_invariants(&self) {
-        assert!(self.streams.len() <= STREAMS_MAX, "further partitions wait for a place");
+    pub(super) fn check_invariants(&self, limits: &Limits) {
+        assert!(self.streams.len() <= limits.get(Limit::Streams), "further partitions wait for a place");
         let streamed: BTreeSet<&PartitionRef> = self.streams.iter().map(|stream| &stream.partition).collect();
         assert_eq!(streamed.len(), self.streams.len(), "a partition has one stream, and so one cursor");
         let pending: BTreeSet<&PartitionRef> = streamed.into_iter().chain(&self.waiting).collect();
@@ -165,7 +163,7 @@ impl StreamTarget {
             return true;
         }
         let sources = sources(cx.shared, stream.partition);
-        if sources.is_empty() || pulls == PULLS_MAX {
+        if sources.is_empty() || cx.shared.limits.is_reached(Limit::StreamPulls, pulls as usize) {
             self.waiting.push_back(stream.partition);
             return false;
         }
@@ -178,6 +176,8 @@ impl StreamTarget {
         stream.source = source;
         let Some(bytes_max) = batch_bytes(cx, source, self.load_of(source)) else { return true };
         let (stream, sent) = (&mut self.streams[index], SentPull::new(cx, source));
+        let is_smallest = bytes_max as usize == cx.shared.limits.get(Limit::StreamBatchBytes);
+        cx.shared.limits.record(Limit::StreamBatchBytes, is_smallest && stream.cursor.after.is_some());
         cx.send(source, Body::Stream(StreamMessage::Pull(stream.pull(cx.shared, bytes_max))));
         (stream.sent, stream.state) = (Some(sent), State::Pulling { at: sent.deadline(cx, pulls), pulls: pulls + 1 });
         self.pause_until = cx.instant() + core::mem::take(&mut self.time_owed);
@@ -208,7 +208,7 @@ impl StreamTarget {
                 continue;
             }
             let source = sources[source_turn % sources.len()];
-            if self.streams.len() >= streams_max(cx, source) {
+            if !has_room(cx, source, self.streams.len()) {
                 return self.waiting.push_front(partition);
             }
             let state = State::Loading(cx.store(Owner::Stream, StoreOp::Read { row: cursor_row(partition) }));

@@ -4,7 +4,9 @@
 //! number of suspicions that this boot has refuted. A restart or a refutation therefore outranks every earlier rumour.
 //! At equal rank, the worse state wins.
 
+use crate::state::context::NodeState;
 use crate::types::id::NodeId;
+use crate::types::limits::Limit;
 use crate::types::member_state::{MemberState, Rank, Rumour};
 use crate::types::time::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,8 +18,6 @@ pub(super) const CONFIRMATIONS: usize = 3;
 /// The remaining fraction, in thousandths, of the span between the shortest and the longest suspicion timeout, by
 /// number of confirmations. It falls logarithmically.
 const EXTRA_TIME_FRACTIONS: [u64; CONFIRMATIONS + 1] = [1_000, 500, 208, 0];
-/// Maximum number of rumours piggybacked on one ping or ack.
-const RUMOURS_PER_MESSAGE: usize = 16;
 /// A rumour is retransmitted this many times, multiplied by one plus the decimal logarithm of the cluster size. With a
 /// hundred members that each send it to eleven others, a member misses it about once in six hundred times.
 const RETRANSMIT_FACTOR: u64 = 4;
@@ -136,7 +136,8 @@ impl Rumours {
 
     /// Selects the rumours to piggyback on a message to `to`: first any accusation of `to` itself and this node's own
     /// refutation, then those sent least often.
-    pub(super) fn select_for(&mut self, me: NodeId, members: usize, to: NodeId) -> Vec<Rumour> {
+    pub(super) fn select_for(&mut self, shared: &NodeState, to: NodeId) -> Vec<Rumour> {
+        let (me, members) = (shared.me, shared.cluster.members_len());
         let accused = Some(to).filter(|&node| self.get(node).presence != MemberState::Alive);
         let mut candidates: Vec<(u32, NodeId)> =
             self.pending.iter().map(|&node| (self.known[&node].transmit_count, node)).collect();
@@ -145,7 +146,7 @@ impl Rumours {
         let refutation = Some(me).filter(|me| self.pending.contains(me));
         let urgent = [accused, refutation];
         let others = candidates.into_iter().map(|(_, node)| node).filter(|&node| !urgent.contains(&Some(node)));
-        let picked: Vec<NodeId> = urgent.into_iter().flatten().chain(others).take(RUMOURS_PER_MESSAGE).collect();
+        let picked: Vec<NodeId> = shared.limits.take(Limit::Rumours, urgent.into_iter().flatten().chain(others));
         let retransmit_limit = RETRANSMIT_FACTOR * (1_000 + log10_thousandths(members)) / 1_000;
         let transmit = |of: NodeId| {
             let known = self.known.get_mut(&of).expect("a selected node has a rumour");

@@ -37,6 +37,7 @@ use crate::io::timers::MembershipTimer;
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, NodeId};
+use crate::types::limits::Limit;
 use crate::types::member_state::{MemberState, Rank, Rumour};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::VecDeque;
@@ -47,8 +48,6 @@ use serde::{Deserialize, Serialize};
 
 /// Number of members asked to probe an unresponsive target indirectly.
 const INDIRECT_PROBES: usize = 3;
-/// Maximum number of relayed probes that are remembered.
-const RELAYED_MAX: usize = 64;
 /// Number of extra members pinged while there are new rumours. This happens `GOSSIP_ROUNDS_PER_PERIOD` times per
 /// period.
 const GOSSIP_FANOUT: usize = 2;
@@ -198,7 +197,7 @@ impl Membership {
 
     /// Sends a ping. Any rumour that accuses the target is included first.
     fn send_ping(&mut self, cx: &mut Context<'_>, node: NodeId, number: u64) {
-        let rumours = self.rumours.select_for(cx.shared.me, cx.shared.cluster.members_len(), node);
+        let rumours = self.rumours.select_for(cx.shared, node);
         cx.send(node, Body::Membership(MembershipMessage::Ping { number, rumours }));
     }
 
@@ -242,13 +241,13 @@ impl Membership {
         match message {
             MembershipMessage::Ping { number, rumours } => {
                 self.on_rumours(cx, rumours);
-                let rumours = self.rumours.select_for(cx.shared.me, cx.shared.cluster.members_len(), from);
+                let rumours = self.rumours.select_for(cx.shared, from);
                 cx.send(from, Body::Membership(MembershipMessage::Ack { number, rumours }));
             }
             MembershipMessage::PingFor { number, node } => {
                 cx.send(from, Body::Membership(MembershipMessage::Asking { number }));
                 self.last_sequence += 1;
-                if self.relayed.len() == RELAYED_MAX {
+                if cx.shared.limits.is_reached(Limit::RelayedProbes, self.relayed.len()) {
                     self.relayed.pop_front();
                 }
                 self.relayed.push_back(RelayedProbe { number: self.last_sequence, origin: (from, number) });
@@ -264,7 +263,7 @@ impl Membership {
                 if let Some(at) = self.relayed.iter().position(|relayed| relayed.number == number) {
                     let RelayedProbe { origin: (requester, number), .. } =
                         self.relayed.remove(at).expect("the index was just found");
-                    let rumours = self.rumours.select_for(cx.shared.me, cx.shared.cluster.members_len(), requester);
+                    let rumours = self.rumours.select_for(cx.shared, requester);
                     return cx.send(requester, Body::Membership(MembershipMessage::Ack { number, rumours }));
                 }
                 if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == number && !probe.is_acked) {

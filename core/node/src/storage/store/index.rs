@@ -12,6 +12,9 @@
 //!
 //! Leaves and the count are the *totals*. The header says which data rows the other rows describe. Without a header
 //! they mean nothing, so deleting it discards the index.
+//!
+//! The *expiry index*, of kind [`RowKind::Expiry`], is derived too: one empty row for each record with a TTL, whose key is
+//! the earliest expiry time and then the record's key. It exists at every cluster version, and a backfill corrects it.
 
 use crate::io::storage_op::StoreOp;
 use crate::types::codec;
@@ -94,6 +97,8 @@ pub(super) enum Progress {
     /// The data rows up to and including this key are indexed.
     IndexedTo(Bytes),
     Complete,
+    /// All data rows are indexed, and the expiry index has no outdated entry up to this one.
+    PrunedTo(Bytes),
 }
 
 impl IndexHeader {
@@ -111,7 +116,7 @@ impl IndexHeader {
         match &self.progress {
             Progress::ClearedTo(_) => false,
             Progress::IndexedTo(last) => key <= last,
-            Progress::Complete => true,
+            Progress::Complete | Progress::PrunedTo(_) => true,
         }
     }
 }

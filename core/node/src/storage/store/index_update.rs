@@ -2,7 +2,11 @@
 //!
 //! Both run as part of a logged step, so they are ordered with all other writes and atomic with them. A write updates
 //! the index only if the backfill has passed its key; otherwise the backfill will find it. Each row thus counts once.
+//!
+//! A backfill also restores the missing entries of the expiry index, and then deletes its outdated ones. A loss of rows
+//! can leave both.
 
+use super::expiry_index::{decode_expiry_entry, expiry_row};
 use super::index::{
     HEADER_KEY, HashUpdate, IndexHeader, Progress, decode_number, encode_number, encode_total, hash_entry_row,
     header_row, index_range, leaf_row, tombstone_count_row, tombstone_entry_row,
@@ -11,12 +15,12 @@ use super::tree::Piece;
 use crate::io::storage_op::{Backfill, SCAN_BYTES_MAX, StoreError};
 use crate::types::id::PartitionRef;
 use crate::types::key_hash::KeyHash;
-use crate::types::row::{Row, RowRange, RowValue};
+use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::{Hlc, Record, Summary};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The rows as the current step sees them.
+/// The rows as the current step sees them. The values of a record may be empty.
 pub(super) trait RowAccess {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError>;
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError>;
@@ -94,12 +98,13 @@ pub(super) fn backfill(rows: &mut impl RowAccess, step: Backfill) -> Result<Opti
         None => clear_chunk(rows, step, &Bytes::from_static(HEADER_KEY))?,
         Some(Progress::ClearedTo(last)) => clear_chunk(rows, step, &last)?,
         Some(Progress::IndexedTo(last)) => index_chunk(rows, step, Some(&last))?,
+        Some(Progress::PrunedTo(last)) => prune_chunk(rows, step, Some(&last))?,
         Some(Progress::Complete) => Progress::Complete,
     };
     let header = IndexHeader { seed: step.seed, progress };
     rows.set(header_row(step.partition), Some(header.encode()));
     Ok(match header.progress {
-        Progress::ClearedTo(last) | Progress::IndexedTo(last) => Some(last),
+        Progress::ClearedTo(last) | Progress::IndexedTo(last) | Progress::PrunedTo(last) => Some(last),
         Progress::Complete => None,
     })
 }
@@ -123,8 +128,32 @@ fn index_chunk(rows: &mut impl RowAccess, step: Backfill, after: Option<&Bytes>)
         is_hashed: false,
         states: [IndexedState::default(), IndexedState::of(value.record())],
     };
-    update(rows, partition, seed, chunk.rows.into_iter().map(added).collect::<Vec<_>>().iter())?;
-    Ok(chunk.resume.map_or(Progress::Complete, Progress::IndexedTo))
+    let added: Vec<DataChange> = chunk.rows.into_iter().map(added).collect();
+    update(rows, partition, seed, added.iter())?;
+    for DataChange { row, states: [_, state], .. } in &added {
+        if let Some(expires_at) = state.expires_at {
+            rows.set(expiry_row(row, expires_at), Some(RowValue::Bytes(Bytes::new())));
+        }
+    }
+
+    match chunk.resume {
+        Some(last) => Ok(Progress::IndexedTo(last)),
+        None => prune_chunk(rows, step, None),
+    }
+}
+
+fn prune_chunk(rows: &mut impl RowAccess, step: Backfill, after: Option<&Bytes>) -> Result<Progress, StoreError> {
+    let data = RowRange::data(step.partition.group, step.partition.id);
+    let range = RowRange { kind: RowKind::Expiry, ..data };
+    let chunk = rows.scan(range, after, step.bytes_max.min(SCAN_BYTES_MAX))?;
+    for (index_key, _) in chunk.rows {
+        let (expires_at, key) = decode_expiry_entry(&index_key).ok_or(StoreError::Corrupt)?;
+        let stored = rows.get(&data.row(key.into_bytes()))?;
+        if stored.and_then(|stored| stored.record()?.earliest_expiry()) != Some(expires_at) {
+            rows.set(range.row(index_key), None);
+        }
+    }
+    Ok(chunk.resume.map_or(Progress::Complete, Progress::PrunedTo))
 }
 
 /// Writes the entries of these changes, and then the totals that they affect.

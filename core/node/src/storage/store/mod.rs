@@ -26,6 +26,7 @@
 //! not serve from that disk.
 
 mod buffer;
+mod expiry_index;
 mod failed_writes;
 mod index;
 mod index_cache;
@@ -40,6 +41,7 @@ mod replay_losses;
 mod step;
 mod tree;
 
+pub(crate) use expiry_index::{decode_expiry_entry, decode_expiry_time};
 pub use index::HashUpdate;
 pub(crate) use index::{
     decode_hash_entry, decode_leaf, decode_tombstone_count, decode_tombstone_entry, hash_entry_scan, header_scan,
@@ -47,7 +49,6 @@ pub(crate) use index::{
 };
 pub use index_check::{IndexStatus, check_index};
 pub use map::MapTree;
-pub(crate) use step::{decode_expiry_entry, decode_expiry_time};
 pub use tree::{MetadataPage, Piece, Tree, TreeBatch};
 
 use crate::io::storage_op::{
@@ -57,6 +58,7 @@ use crate::storage::wal::{self, Batch, BatchId, Committed, Disk, DiskError, Log,
 use crate::types::chain_update::Update;
 use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::{LogPosition, StoreToken};
+use crate::types::limits::Limits;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange, RowValue};
 use crate::types::version::Content;
@@ -137,6 +139,8 @@ pub struct Store<T> {
     is_full: bool,
     reached: Reached,
     failed: FailedWrites,
+    #[serde(skip)]
+    limits: Limits,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -152,10 +156,24 @@ impl<T: Tree> Store<T> {
     /// # Errors
     /// Returns [`OpenError`] if recovery fails. Retry, or treat the disk as lost.
     pub fn open<D: Disk + ?Sized>(disk: &mut D, tree: T, options: wal::Options) -> Result<(Self, Opened), OpenError> {
+        Self::open_with_limits(disk, tree, options, Limits::default())
+    }
+
+    /// Like [`Self::open`], for a node with lowered limits.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    #[doc(hidden)]
+    pub fn open_with_limits<D: Disk + ?Sized>(
+        disk: &mut D,
+        tree: T,
+        options: wal::Options,
+        limits: Limits,
+    ) -> Result<(Self, Opened), OpenError> {
         let applied = tree.cut().map_err(OpenError::Tree)?.max(LogPosition(options.counts_from));
         let flushed_facts = facts(&tree).map_err(OpenError::Tree)?;
         let tree = CachedTree::open(tree, &flushed_facts).map_err(OpenError::Tree)?;
-        let mut replay = Replay::new(tree, applied, Changes::with_seed(options.salt));
+        let mut replay = Replay::new(tree, applied, Changes::with_seed(options.salt, &limits));
         let (log, recovered) =
             Log::open(disk, options, applied, &mut |record| replay.apply_record(record)).map_err(OpenError::Log)?;
         let (tree, applied, mut reached) = replay.finish()?;
@@ -165,7 +183,13 @@ impl<T: Tree> Store<T> {
         let facts = facts(&tree).map_err(OpenError::Tree)?;
         let opened = Opened { facts, recovered: last, replayed: records, lost, cut };
         let failed = FailedWrites::default();
-        Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached, failed }, opened))
+        Ok((Self { log, tree, applied, waiting: VecDeque::new(), is_full: false, reached, failed, limits }, opened))
+    }
+
+    /// Sets the limits again in a store that has been deserialized.
+    #[doc(hidden)]
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
     }
 
     /// Submits an operation. Reads, scans and writes that are not logged return their outcome immediately. All other
@@ -320,7 +344,7 @@ impl<T: Tree> Store<T> {
             return Ok(());
         }
         let operations = self.waiting.range(..count).map(|operation| &operation.steps);
-        let mut changes = Changes::for_operations(self.log.salt(), operations);
+        let mut changes = Changes::for_operations(self.log.salt(), &self.limits, operations);
         let mut before = self.applied;
         completed.reserve(count);
         for _ in 0..count {
@@ -358,7 +382,12 @@ impl<T: Tree> Store<T> {
     /// delete.
     pub fn flushed(&mut self, applied: LogPosition) -> Vec<SegmentId> {
         self.failed.on_flushed(applied);
-        self.log.release(applied)
+        let mut surplus = self.log.release(applied);
+        // The flush has taken space, and would otherwise return none for the compaction that frees the disk.
+        if self.is_full {
+            surplus.extend(self.log.release_spares());
+        }
+        surplus
     }
 
     /// Returns whether the host should flush the tree soon. After a write has failed on corrupt data, those that depend

@@ -22,12 +22,9 @@ use crate::io::storage_op::{Step, StoreError};
 use crate::storage::wal;
 use crate::types::coverage::{Reached, sometimes};
 use crate::types::id::LogPosition;
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
-
-/// A tree batch ends at either of these numbers, which bounds memory use during recovery.
-const RECORDS_PER_BATCH: usize = 1_024;
-const ROWS_PER_BATCH: usize = 16_384;
 
 pub(super) struct Replay<T> {
     tree: T,
@@ -44,7 +41,7 @@ pub(super) struct Replay<T> {
 
 impl<T: Tree> Replay<T> {
     pub(super) fn new(tree: T, applied: LogPosition, changes: Changes) -> Self {
-        let (losses, reached) = (ReplayLosses::new(tree.lost()), Reached::default());
+        let (losses, reached) = (ReplayLosses::new(tree.lost(), &changes.limits), Reached::default());
         Self { tree, changes, losses, applied, error: None, has_gap: false, records_replayed: 0, reached }
     }
 
@@ -90,7 +87,10 @@ impl<T: Tree> Replay<T> {
 
         self.applied = position;
         self.records_replayed += 1;
-        if self.records_replayed.is_multiple_of(RECORDS_PER_BATCH) || self.changes.len() >= ROWS_PER_BATCH {
+        let (limits, limit) = (&self.changes.limits, Limit::RecoveryRecords);
+        if limits.record(limit, self.records_replayed.is_multiple_of(limits.get(limit)))
+            || limits.is_reached(Limit::RecoveryRows, self.changes.len())
+        {
             self.flush()?;
         }
         Ok(())

@@ -5,14 +5,13 @@
 //! write-off in the log shows that the replica was rebuilt since. Such a loss waits for the end of the replay.
 
 use crate::io::storage_op::{LostRows, WrittenOff};
+use crate::types::limits::{Limit, Limits};
 use crate::types::row::{Row, RowKind, RowRange};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::RangeInclusive;
 
-/// After this many new losses, each further one takes its whole range. A tree checks every read against every loss.
-const SPANS_MAX: usize = 1_024;
 /// No row has a greater key.
 static LAST_KEY: [u8; Row::KEY_BYTES_MAX] = [u8::MAX; Row::KEY_BYTES_MAX];
 
@@ -28,6 +27,7 @@ pub(super) struct ReplayLosses {
     new_spans: usize,
     /// The ranges whose rows may differ from those of the first execution.
     diverged: BTreeSet<RowRange>,
+    limits: Limits,
 }
 
 /// Returns the rows of a range that follow a key.
@@ -37,8 +37,8 @@ pub(super) fn rows_after(range: RowRange, after: Option<&Bytes>) -> RangeInclusi
 }
 
 impl ReplayLosses {
-    pub(super) fn new(known: Vec<LostRows>) -> Self {
-        Self { known, ..Self::default() }
+    pub(super) fn new(known: Vec<LostRows>, limits: &Limits) -> Self {
+        Self { known, limits: limits.clone(), ..Self::default() }
     }
 
     /// Adds `lost`, whose contents are unknown because a row in `unreadable` could not be read.
@@ -53,7 +53,8 @@ impl ReplayLosses {
     pub(super) fn insert_new(&mut self, lost: RangeInclusive<Row>) {
         let range = lost.start().range;
         self.on_diverged(range);
-        let lost = if self.new_spans < SPANS_MAX { lost } else { rows_after(range, None) };
+        let lost =
+            if self.limits.is_reached(Limit::LostSpans, self.new_spans) { rows_after(range, None) } else { lost };
         self.new_spans += usize::from(self.new.insert(lost.into_inner()));
     }
 

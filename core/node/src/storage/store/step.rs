@@ -11,20 +11,22 @@
 //! assume that an operation succeeded, works around unreadable rows: see [`apply_readable`].
 
 use super::buffer::WriteBuffer;
+use super::expiry_index::{EXPIRY_PREFIX_BYTES, decode_expiry_time, expiry_row};
 use super::index::{HashUpdate, header_row};
 use super::index_update::{self, DataChange, IndexedState, RowAccess};
 use super::tree::{MetadataPage, Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError};
-use crate::types::chain_update::{ChainCheckpoint, STUB_BYTES_MAX, STUBS, Update, row_at};
+use crate::types::chain_update::{ChainCheckpoint, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
-use crate::types::id::{Key, LogPosition, PartitionRef};
+use crate::types::id::{LogPosition, PartitionRef};
+use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
 use crate::types::version::{Content, Hlc, Put, Record, RecordMetadata, Siblings, Summary, VersionedValue};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 /// The changes of the tree batch being built.
 #[derive(Debug, Default)]
@@ -37,6 +39,7 @@ pub(super) struct Changes {
     pub(super) hash_updates: Option<Vec<HashUpdate>>,
     /// The records that could not be read. Set only within [`apply_readable`].
     unreadable: Option<Vec<Row>>,
+    pub(super) limits: Limits,
     reached: Reached,
 }
 
@@ -48,7 +51,7 @@ struct Overlay<'a, T: ?Sized> {
 
 impl<T: Tree + ?Sized> RowAccess for Overlay<'_, T> {
     fn get(&self, row: &Row) -> Result<Option<RowValue>, StoreError> {
-        self.changes.rows.get(row).cloned().map_or_else(|| self.tree.get(row), Ok)
+        self.changes.rows.get(row).cloned().map_or_else(|| self.tree.get_metadata(row), Ok)
     }
 
     fn scan(&self, range: RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
@@ -62,16 +65,17 @@ impl<T: Tree + ?Sized> RowAccess for Overlay<'_, T> {
 
 impl Changes {
     /// See [`WriteBuffer::with_seed`].
-    pub(super) fn with_seed(seed: u64) -> Self {
-        Self { rows: WriteBuffer::with_seed(seed), ..Self::default() }
+    pub(super) fn with_seed(seed: u64, limits: &Limits) -> Self {
+        Self { rows: WriteBuffer::with_seed(seed), limits: limits.clone(), ..Self::default() }
     }
 
     /// Like [`Self::with_seed`], for a batch of known operations that will go to [`Tree::apply_with_hashes`].
     pub(super) fn for_operations<'a>(
         seed: u64,
+        limits: &Limits,
         mut operations: impl ExactSizeIterator<Item = &'a NonEmpty<Step>>,
     ) -> Self {
-        let mut changes = Self::with_seed(seed);
+        let mut changes = Self::with_seed(seed, limits);
         let count = operations.len();
 
         // A single merge is never rolled back, and neither reads the hashes of a complete index nor changes its header.
@@ -377,27 +381,6 @@ pub(super) fn write_off<T: Tree + ?Sized>(
     tree.write_off(written_off, at)
 }
 
-/// Length of the expiry timestamp that precedes the record's key in an expiry index key.
-const EXPIRY_PREFIX_BYTES: usize = 8;
-
-/// Returns the expiry time encoded in an expiry index key.
-pub(crate) fn decode_expiry_time(index_key: &[u8]) -> Option<Hlc> {
-    index_key.first_chunk().and_then(|ticks: &[u8; EXPIRY_PREFIX_BYTES]| Hlc::from_ticks(u64::from_be_bytes(*ticks)))
-}
-
-/// Returns the expiry time and the record's key in an expiry index key.
-pub(crate) fn decode_expiry_entry(index_key: &Bytes) -> Option<(Hlc, Key)> {
-    Some((decode_expiry_time(index_key)?, Key::new(index_key.slice(EXPIRY_PREFIX_BYTES..)).ok()?))
-}
-
-/// Returns the expiry index row for a data row with a value that expires at `expires_at`.
-fn expiry_row(Row { range, key }: &Row, expires_at: Hlc) -> Row {
-    let mut index_key = BytesMut::with_capacity(EXPIRY_PREFIX_BYTES + key.len());
-    index_key.put_u64(expires_at.as_ticks());
-    index_key.put_slice(key);
-    RowRange { kind: RowKind::Expiry, ..*range }.row(index_key.freeze())
-}
-
 fn expire<T: Tree + ?Sized>(
     tree: &T,
     changes: &mut Changes,
@@ -476,10 +459,11 @@ fn apply_chain_updates<T: Tree + ?Sized>(
                 merged => drop(merged?),
             }
         }
-        if let Some(dropped_stub) = update.sequence().checked_sub(STUBS).filter(|position| *position > 0) {
+        let stubs = changes.limits.get(Limit::ChainStubs) as u64;
+        if let Some(dropped_stub) = update.sequence().checked_sub(stubs).filter(|position| *position > 0) {
             changes.insert(row_at(range, dropped_stub), None);
         }
-        if update.bytes() > STUB_BYTES_MAX {
+        if changes.limits.is_exceeded(Limit::WholeUpdateBytes, update.bytes()) {
             changes.insert(row, Some(RowValue::Bytes(update.into_stub().encode())));
         }
     }
@@ -532,7 +516,7 @@ fn overwrite<T: Tree + ?Sized>(
 
 /// Reads the record in a row of a kind that holds records.
 fn stored_record<T: Tree + ?Sized>(tree: &T, changes: &mut Changes, row: &Row) -> Result<Option<Record>, StoreError> {
-    let read = Overlay { tree, changes }.get(row);
+    let read = changes.rows.get(row).cloned().map_or_else(|| tree.get(row), Ok);
     to_record(changes, row, read)
 }
 

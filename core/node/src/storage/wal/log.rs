@@ -456,6 +456,11 @@ impl Log {
         surplus
     }
 
+    /// Gives up all spare segments but one, and returns them for the host to delete.
+    pub(crate) fn release_spares(&mut self) -> Vec<SegmentId> {
+        self.spares.drain(self.spares.len().min(1)..).collect()
+    }
+
     pub(crate) fn take_reached(&mut self) -> Reached {
         self.reached.take()
     }

@@ -80,7 +80,8 @@ fn fingerprints_and_a_reused_id_have_golden_bytes() {
     let (named, content) = (Some(NamedRequest { client, sequence: 4 }), Some(Content::Value(VALUE)));
     let update =
         Update { version: version(), request_id: REQUEST, named, key: key(), content, expiry: None, is_met: true };
-    let mut changes = Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), Default::default());
+    let mut changes =
+        Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), &Default::default());
     let mut results = changes.remove(&client).flatten().unwrap();
     results.add_fingerprint(&update);
     let row = results.encode();
@@ -157,6 +158,7 @@ fn reads_of_metadata_and_damage_reports_survive_the_wire_and_the_released_input(
     let request = KeyRequest { id: None, key: key(), timeout: None, consistency: Consistency::One, command };
     let mut inputs = vec![
         Input::ValueDamaged { partition: PARTITION, key: key() },
+        Input::RowsLost(vec![crate::io::storage_op::LostRows { number: 1, first: "a".into(), last: "b".into() }]),
         Input::Client { call: CallId { connection: 1, sequence: 2 }, request: request.into() },
     ];
 
