@@ -6,8 +6,10 @@
 use crate::options::options;
 use quorate_checker::{Source, run};
 
-const PAGES: &str =
-    concat!(include_str!("../../runtime/docs/checker.md"), include_str!("../../runtime/docs/checker-transactions.md"));
+const PAGES: &str = concat!(
+    include_str!("../../runtime/docs/simulator/checker.md"),
+    include_str!("../../runtime/docs/simulator/checker-transactions.md")
+);
 
 /// One example: the attributes after its code fence, and the file contents.
 struct Example {

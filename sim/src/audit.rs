@@ -14,6 +14,8 @@ use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Guarantee, Invariant, Property, RequestCounts, UNDETECTED_DISK_LOSS};
 use crate::pairs::PairCounts;
 use quorate_node::coverage_points::ALL_COVERAGE_POINTS;
+use quorate_node::types::limits::Limit;
+use quorate_node::types::scaling::FixedLimit;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -217,9 +219,10 @@ impl Audit {
         self.points.iter().map(|(point, coverage)| (&**point, count(coverage))).collect()
     }
 
-    /// Returns all coverage points in a fixed order: the core's, then the simulator's.
+    /// Returns all coverage points in a fixed order: the core's, the simulator's, and one for each fixed limit.
     pub fn all_coverage_points() -> impl Iterator<Item = &'static str> {
-        ALL_COVERAGE_POINTS.iter().chain(&[UNDETECTED_DISK_LOSS]).chain(SIM_COVERAGE_POINTS).copied()
+        let limits = Limit::ALL.iter().map(|limit| limit.coverage_point());
+        ALL_COVERAGE_POINTS.iter().chain(&[UNDETECTED_DISK_LOSS]).chain(SIM_COVERAGE_POINTS).copied().chain(limits)
     }
 
     /// Returns the coverage points that were never reached.

@@ -84,9 +84,9 @@ macro_rules! exemptions {
 }
 
 exemptions! {
-    /// A disk has lost durable data without any sign. That excuses its node, its keys, all chain keys, and findings without a key.
+    /// A disk has lost durable data without any sign. That excuses its node, the keys that it has held or that have moved, its chains (all chains if there are read leases), and findings without a key.
     UndetectedLoss "undetected-loss" Impossible counted,
-    /// An operator has given up a majority with `recover`, which may lose any write.
+    /// An operator has given up a majority with `recover`, which may lose any earlier write.
     ForcedRecovery "forced-recovery" Impossible counted,
     /// Reads need not return a write once the disks that had to hold it are damaged.
     LostHolders "lost-holders" Impossible counted,
@@ -148,13 +148,15 @@ exemptions! {
     UnconfirmedVoter "unconfirmed-voter" Weakness counted,
     /// A chain whose last member loses its disk is not restored from its former members. The run ends there.
     LastChainMember "last-chain-member" Weakness counted,
-    /// Unreadable rows are repaired only once an operator restarts their node. Its hints, its anti-entropy and some moves wait until then.
-    DamageNeedsRestart "damage-needs-restart" Weakness counted,
+    /// A chain write that returns what it has found may fail, or be indeterminate, if its head changes while it is open. Only the old head knew that value.
+    ChangedHead "changed-head" Weakness counted,
 
     /// Single requests have no deadline in runs whose timeouts are scaled to their network, or that have full send queues, read errors, damaged values, slow reads, triggers or an operator. A lossy network lifts all deadlines while it lasts.
     UnmeasuredFaults "unmeasured-faults" Unchecked fixed,
     /// A new hint restarts the deadline of its target's hints. After a slow link, only the work that needs a slow member has a deadline, and after a fault of unknown effect no background work has.
     LapsedDeadlines "lapsed-deadlines" Unchecked fixed,
+    /// The search for an order of a key's operations stops after 2 million states, which a long run with hundreds of indeterminate writes on one key can reach. Its responses since the last finished search are then not checked for linearizability.
+    SearchBudget "search-budget" Unchecked counted,
 
     /// Damage to a tree is a range of rows or single values, never a file, an overwritten version or the node's own metadata.
     RowDamage "row-damage" ModelGap fixed,
@@ -162,7 +164,7 @@ exemptions! {
     TreeSpace "tree-space" ModelGap fixed,
     /// Nodes have no addresses, and neither dial nor authenticate each other.
     Dialling "dialling" ModelGap fixed,
-    /// Only the scenario `resp` runs the request path. It has no lost disks, membership changes, logins, gRPC or HTTP.
+    /// Only the scenario `resp` runs the request path. It has no logins, gRPC or HTTP.
     RequestPath "request-path" ModelGap fixed,
     /// A simulated operator readmits a member that has lost its disk, in place of `replace_after`.
     ReplaceAfter "replace-after" ModelGap fixed,
@@ -178,7 +180,7 @@ exemptions! {
 
 impl Exemption {
     /// The names of earlier releases whose failures are no longer excused. Turning one off changes nothing.
-    const WITHDRAWN: [&str; 1] = ["overtaken-write"];
+    const WITHDRAWN: [&str; 2] = ["overtaken-write", "damage-needs-restart"];
 
     /// Checks the name of an exemption that a plan turns off.
     ///

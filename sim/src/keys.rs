@@ -1,7 +1,7 @@
 //! The key table of a run: numbers each key of the plan and holds its placement and consistency rules.
 
 use bytes::Bytes;
-use quorate_node::cluster::ClusterState;
+use quorate_node::cluster::{ClusterState, KeyLocation};
 use quorate_node::types::config::BootstrapConfig;
 use quorate_node::types::id::{Key, PartitionRef};
 use quorate_node::types::keyspace::{Keyspace, Levels, Versions};
@@ -40,6 +40,22 @@ pub(crate) struct KeyInfo {
 }
 
 impl KeyInfo {
+    /// Returns the information about a key whose history is not checked, if it belongs to a keyspace.
+    fn of(key: &Key, cluster: &ClusterState) -> Option<Self> {
+        let KeyLocation { keyspace, group, partition } = cluster.locate(key)?;
+        Some(Self {
+            key: key.clone(),
+            partition: PartitionRef::new(group, partition),
+            name: format!("{key:?}"),
+            replicas: cluster.replicas(group, partition).replicas().map(|replica| replica.node.0 - 1).collect(),
+            fallbacks: cluster.fallbacks(group, partition).into_iter().map(|node| node.0 - 1).collect(),
+            is_register: keyspace.rules().levels == Levels::Majority,
+            versions: keyspace.rules().versions,
+            linearizable: false,
+            keyspace: keyspace.clone(),
+        })
+    }
+
     /// Returns the row under which a replica stores the key.
     pub(crate) fn row(&self) -> Row {
         let PartitionRef { group, id: partition } = self.partition;
@@ -102,9 +118,17 @@ impl Keys {
         *self = Self::from(entries);
     }
 
+    /// Adds a key, and returns whether it is new and belongs to a keyspace.
+    pub(crate) fn add(&mut self, key: &Key, cluster: &ClusterState) -> bool {
+        let is_new = self.index.find(&self.entries, key.bytes()).is_none();
+        let Some(info) = is_new.then(|| KeyInfo::of(key, cluster)).flatten() else { return false };
+        *self = Self::from(self.entries.iter().cloned().chain([info]).collect::<Vec<_>>());
+        true
+    }
+
     /// Returns the number of `key`.
     pub(crate) fn index_of(&self, key: &[u8]) -> usize {
-        self.index.find(&self.entries, key)
+        self.index.find(&self.entries, key).expect("key does not occur in the run's plan")
     }
 }
 
@@ -144,13 +168,8 @@ fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> R
     let special = ttl_and_transaction_ops(plan, steps);
     let info = keys.into_iter().map(|bytes| {
         let key = Key::new(bytes.clone()).map_err(|error| format!("invalid key in an operation: {error}"))?;
-        let partition = cluster.locate(&key).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
-        let keyspace = partition.keyspace;
-        let replicas = cluster
-            .replicas(partition.group, partition.partition)
-            .replicas()
-            .map(|replica| replica.node.0 - 1)
-            .collect();
+        let info = KeyInfo::of(&key, cluster).ok_or_else(|| format!("key {key} does not belong to any keyspace"))?;
+        let keyspace = &info.keyspace;
         let matches = |known: &KeyspacePlan| known.prefix.as_bytes() == &keyspace.prefix[..];
         let number = plan
             .shape
@@ -159,28 +178,13 @@ fn collect_key_info(plan: &Plan, steps: &PlanSteps, cluster: &ClusterState) -> R
             .iter()
             .position(matches)
             .expect("the cluster's keyspaces were built from the plan");
-        let is_register = keyspace.rules().levels == Levels::Majority;
         let needs_log = keyspace.rules().versions == Versions::Head && special.iter().any(|op| op.key.0 == *bytes);
-        let linearizable = !needs_log && (is_register || plan.shape.cluster.keyspaces[number].linearizable);
+        let linearizable = !needs_log && (info.is_register || plan.shape.cluster.keyspaces[number].linearizable);
         if let Some(op) = special.iter().find(|op| linearizable && op.key.0 == *bytes && op.lasts.is_some()) {
             // No ordering of the writes could explain why an expired value disappeared.
             return Err(format!("op {}: a value with a TTL cannot be checked for linearizability", op.op));
         }
-        Ok(KeyInfo {
-            partition: PartitionRef::new(partition.group, partition.partition),
-            name: format!("{key:?}"),
-            replicas,
-            fallbacks: cluster
-                .fallbacks(partition.group, partition.partition)
-                .into_iter()
-                .map(|node| node.0 - 1)
-                .collect(),
-            is_register,
-            versions: keyspace.rules().versions,
-            linearizable,
-            keyspace: keyspace.clone(),
-            key: key.clone(),
-        })
+        Ok(KeyInfo { linearizable, ..info })
     });
     info.collect()
 }
@@ -211,14 +215,16 @@ impl KeyIndex {
     }
 
     /// Returns the number of `key`.
-    fn find(&self, keys: &[KeyInfo], key: &[u8]) -> usize {
+    fn find(&self, keys: &[KeyInfo], key: &[u8]) -> Option<usize> {
         let mask = self.slots.len() - 1;
         let mut at = hash(key) & mask;
         loop {
             let number = self.slots[at];
-            assert!(number != EMPTY_SLOT, "key does not occur in the run's plan");
+            if number == EMPTY_SLOT {
+                return None;
+            }
             if keys[number as usize].key.bytes()[..] == *key {
-                return number as usize;
+                return Some(number as usize);
             }
             at = (at + 1) & mask;
         }

@@ -96,10 +96,13 @@ pub mod internal {
     pub use crate::audit::{coverage_counts, exemption_counts, guarantee_counts, pair_counts, request_counts};
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
-    pub use crate::explain::failure::describe_faults;
+    pub use crate::explain::calls::describe_calls;
+    pub use crate::explain::fault_periods::{FaultPeriod, describe_faults, fault_periods};
     pub use crate::export::export_history;
+    pub use crate::generate::limits::choose_limits;
+    pub use crate::generate::realistic::application::{Target, Tolerance, add_application_faults};
     pub use crate::generate::realistic::deployment::{Deployment, Hardware};
-    pub use crate::generate::realistic::frontend::CLIENTS_START;
+    pub use crate::generate::realistic::frontend::{CLIENTS_START, add_cluster_changes, without_member_change};
     pub use crate::generate::realistic::{REALISTIC, REALISTIC_ABOUT, generate_realistic};
     pub use crate::live::{Findings, LiveProcess, LiveRun, Recording};
     pub use crate::measure::{Measurement, measure};

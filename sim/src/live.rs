@@ -13,8 +13,9 @@ use crate::world::{Hosts, World};
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
 use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{CallId, NodeId, StoreToken};
+use quorate_node::types::id::{CallId, Key, NodeId, StoreToken};
 use quorate_node::types::time::{Instant, Now};
+use quorate_node::types::version::Record;
 use quorate_node::{Input, Node};
 use quorate_traces::internal::{FrontendEnd, FrontendInput, FrontendPlan};
 use quorate_traces::{Plan, WorkloadStep};
@@ -44,6 +45,8 @@ pub struct Findings {
     pub checked: Vec<Guarantee>,
     /// The exemptions that have excused a failure.
     pub exemptions: Vec<Exemption>,
+    /// The coverage points that the front ends have reached.
+    pub coverage_points: Vec<&'static str>,
     /// The first violation.
     pub violation: Option<(Guarantee, String)>,
 }
@@ -141,6 +144,12 @@ impl LiveRun {
         self.calls().responses.replace(Vec::new()).expect("a live run keeps its responses")
     }
 
+    /// Takes the records that replicas have stored, or chains have committed, since the last call, with their times. The first call starts to
+    /// collect them.
+    pub fn take_stored_records(&mut self) -> Vec<(u64, Key, Record)> {
+        std::mem::take(&mut self.calls().stored.get_or_insert_default().records)
+    }
+
     /// Ends the run. `traffic` is a hash of the bytes on the clients' connections.
     pub fn finish(mut self, findings: Findings, traffic: u64) -> (Recording, Report) {
         let at = self.world.cx.now;
@@ -154,6 +163,7 @@ impl LiveRun {
         schedule_next(&mut self.world.cx);
         self.advance(at);
 
+        findings.coverage_points.into_iter().for_each(|point| self.world.cx.count_event(point));
         let oracles = &mut self.world.cx.oracles;
         for guarantee in findings.checked {
             oracles.checked.insert(Invariant::from(guarantee));
@@ -195,7 +205,7 @@ fn without_recording(plan: &Plan) -> Plan {
         Some(WorkloadStep::Frontend(frontend)) => {
             Some(WorkloadStep::Frontend(FrontendPlan { end: None, ..frontend }).into())
         }
-        Some(WorkloadStep::FrontendInput(_)) => None,
+        Some(WorkloadStep::FrontendInput(_) | WorkloadStep::Application(_)) => None,
         Some(_) | None => Some(directive.clone()),
     });
     Plan { directives: directives.collect(), ..plan.clone() }

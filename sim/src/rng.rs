@@ -79,6 +79,8 @@ pub(crate) enum Purpose {
     Incidents = 33,
     /// Plan generation: a steady load of deletes and TTLs.
     Churn = 34,
+    /// Plan generation: the fixed limits that are lowered.
+    Limits = 35,
 }
 
 /// An independent stream of random numbers.

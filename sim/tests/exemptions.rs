@@ -12,7 +12,8 @@ fn manual_lists_exactly_the_exemptions() {
         let counted = if it.is_counted() { "yes" } else { "no" };
         format!("| `{}` | {} | {counted} | {} |", it.name(), it.class().name(), it.reason())
     };
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/exemptions.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/simulator/exemptions.md"))
+        .unwrap();
     let listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `")).collect();
     let expected: Vec<String> = Exemption::ALL.iter().map(row).collect();
     assert!(listed == expected, "exemptions.md must have these rows:\n{}", expected.join("\n"));

@@ -73,6 +73,8 @@ pub enum Connections {
     Node(#[serde(with = "names::node")] NodeId),
     /// Those of the clients on one of [`Connections::MACHINES`] machines, on which they are placed in turn.
     Machine(u32),
+    /// Those of one such machine to one node.
+    Between(u32, #[serde(with = "names::node")] NodeId),
 }
 
 /// The effect of a [`ConnectionFault`].
@@ -98,18 +100,29 @@ impl Connections {
 
 impl fmt::Display for ConnectionFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.of {
-            Connections::All => f.write_str("all client connections")?,
-            Connections::Node(node) => write!(f, "client connections to {node}")?,
-            Connections::Machine(number) => write!(f, "connections of client machine {number}")?,
+        write!(f, "{} {} until {}.{:06}s", self.of, self.kind, self.until / 1_000_000, self.until % 1_000_000)
+    }
+}
+
+impl fmt::Display for Connections {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str("all client connections"),
+            Self::Node(node) => write!(f, "client connections to {node}"),
+            Self::Machine(number) => write!(f, "connections of client machine {number}"),
+            Self::Between(number, node) => write!(f, "connections of client machine {number} to {node}"),
         }
-        let effect = match self.kind {
-            ConnectionFaultKind::Split => "split their data",
-            ConnectionFaultKind::StallRequests => "hold back requests",
-            ConnectionFaultKind::StallReplies => "hold back replies",
-            ConnectionFaultKind::LoseRequests => "reset during requests",
-            ConnectionFaultKind::LoseReplies => "reset during replies",
-        };
-        write!(f, " {effect} until {}.{:06}s", self.until / 1_000_000, self.until % 1_000_000)
+    }
+}
+
+impl fmt::Display for ConnectionFaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Split => "split their data",
+            Self::StallRequests => "hold back requests",
+            Self::StallReplies => "hold back replies",
+            Self::LoseRequests => "reset during requests",
+            Self::LoseReplies => "reset during replies",
+        })
     }
 }

@@ -11,6 +11,7 @@
 //! | plans | `plan`, `op`, `directive`, `operator`, `workload`, `trigger` | the cluster and its environment, client operations, directives for messages, operator steps, scans, transactions and triggers |
 //! | environments | `environment` | the failure domains of a real cluster, and the delays of an experiment |
 //! | front ends | `frontend` | the recorded inputs and the connection faults of a run through the request path |
+//! | applications | `application` | the calls and the task faults of an application test |
 //! | plan steps | `step_encoding` | how a plan stores operator and workload steps among its directives |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
@@ -22,6 +23,7 @@
 //! The names of release 0.1.0 remain available as hidden aliases.
 #![forbid(unsafe_code)]
 
+mod application;
 mod compat;
 pub mod corpus;
 mod directive;
@@ -64,6 +66,9 @@ pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadSte
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::application::{
+        ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds, TaskFault, TaskFaultKind,
+    };
     pub use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan, MessageDelays, Quantiles};
     pub use crate::frontend::{
         ConnectionFault, ConnectionFaultKind, Connections, FrontendEnd, FrontendInput, FrontendPlan,

@@ -4,6 +4,7 @@
 //! [`Plan::directives`] as a directive for a message from node 0, which no run sends, with the step's JSON as the
 //! message kind. In a trace file it has a line of its own. The simulator decodes a plan once, into [`PlanSteps`].
 
+use crate::application::{ApplicationEvent, TaskFault};
 use crate::directive::{Act, Directive, MessageName};
 use crate::environment::{ExperimentPlan, LayoutPlan};
 use crate::frontend::{ConnectionFault, FrontendInput, FrontendPlan};
@@ -12,6 +13,8 @@ use crate::plan::{Latency, Plan};
 use crate::trigger::TriggerPlan;
 use crate::workload::{OutagePlan, RealisticPlan, ScanPlan, TransactionPlan, WorkloadStep};
 use quorate_node::types::id::NodeId;
+use quorate_node::types::limits::{Limit, Limits};
+use quorate_node::types::scaling::FixedLimit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -67,6 +70,8 @@ pub struct PlanSteps {
     pub chain_clients_max: Option<u16>,
     /// See [`WorkloadStep::ValueLimit`].
     pub value_limits: Vec<(NodeId, u32)>,
+    /// See [`WorkloadStep::Limit`].
+    pub limits: Vec<(String, u32)>,
     /// See [`WorkloadStep::Outage`].
     pub outages: Vec<OutagePlan>,
     /// See [`WorkloadStep::DisksHangFrom`].
@@ -75,10 +80,16 @@ pub struct PlanSteps {
     pub down_after: Option<u64>,
     /// See [`WorkloadStep::Frontend`].
     pub frontend: Option<FrontendPlan>,
+    /// See [`WorkloadStep::NodeOracles`].
+    pub has_node_oracles: bool,
     /// See [`WorkloadStep::FrontendInput`].
     pub frontend_inputs: Vec<FrontendInput>,
     /// See [`WorkloadStep::ConnectionFault`].
     pub connection_faults: Vec<ConnectionFault>,
+    /// See [`WorkloadStep::TaskFault`].
+    pub task_faults: Vec<TaskFault>,
+    /// See [`WorkloadStep::Application`].
+    pub application: Vec<ApplicationEvent>,
 }
 
 impl PlanSteps {
@@ -103,6 +114,15 @@ impl PlanSteps {
         self.down_after.or(self.realistic.map(|settings| settings.down_after)).unwrap_or(0)
     }
 
+    /// Returns the nodes' fixed limits.
+    ///
+    /// # Errors
+    /// Describes a limit that does not exist, or whose value is out of range.
+    pub fn fixed_limits(&self) -> Result<Limits, String> {
+        let clients = self.chain_clients_max.map(|clients| (Limit::ChainClients.name(), clients.into()));
+        Limits::parse(self.limits.iter().map(|(name, value)| (name.as_str(), *value as usize)).chain(clients))
+    }
+
     /// Returns a node's own `storage.max_value`, if it has one.
     pub fn value_limit(&self, node: NodeId) -> Option<usize> {
         self.value_limits.iter().find(|(n, _)| *n == node).map(|(_, bytes)| *bytes as usize)
@@ -118,11 +138,15 @@ impl PlanSteps {
             WorkloadStep::ChainMembersMin(members) => self.chain_members_min = self.chain_members_min.or(Some(members)),
             WorkloadStep::ChainClientsMax(clients) => self.chain_clients_max = self.chain_clients_max.or(Some(clients)),
             WorkloadStep::ValueLimit { n, bytes } => self.value_limits.push((n, bytes)),
+            WorkloadStep::Limit { name, value } => self.limits.push((name, value)),
+            WorkloadStep::NodeOracles {} => self.has_node_oracles = true,
             WorkloadStep::DownAfter(micros) => self.down_after = self.down_after.or(Some(micros)),
             WorkloadStep::DisksHangFrom(micros) => self.disks_hang_from = self.disks_hang_from.or(Some(micros)),
             WorkloadStep::Frontend(plan) => drop(self.frontend.get_or_insert(plan)),
             WorkloadStep::FrontendInput(input) => self.frontend_inputs.push(input),
             WorkloadStep::ConnectionFault(fault) => self.connection_faults.push(fault),
+            WorkloadStep::TaskFault(fault) => self.task_faults.push(fault),
+            WorkloadStep::Application(event) => self.application.push(event),
             WorkloadStep::Outage(outage) => self.outages.push(outage),
             WorkloadStep::Strict(name) => self.strict.push(name),
             WorkloadStep::Scan(scan) => self.scans.push(scan),

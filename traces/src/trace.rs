@@ -245,6 +245,9 @@ impl PlanTrace {
                     scan.check(cluster.machines(), cluster.partitions).map_err(|problem| line.error(problem))?;
                 }
                 WorkloadStep::FrontendInput(input) => check_node(line, plan, input.n.0)?,
+                WorkloadStep::Application(event) => {
+                    event.nodes().into_iter().try_for_each(|node| check_node(line, plan, node.0))?;
+                }
                 WorkloadStep::Frontend(frontend) if frontend.end.is_none() => {
                     return Err(line.error("frontend.end is missing"));
                 }

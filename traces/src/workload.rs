@@ -1,5 +1,6 @@
 //! Workload steps: the client requests of cluster version 2, their finalization, slow reads, GC and triggers.
 
+use crate::application::{ApplicationEvent, TaskFault};
 use crate::environment::{ExperimentPlan, LayoutPlan, MemberPlan};
 use crate::frontend::{ConnectionFault, FrontendInput, FrontendPlan};
 use crate::names::{self, Blob};
@@ -115,6 +116,23 @@ pub enum WorkloadStep {
         /// Its limit.
         bytes: u32,
     },
+    /// One of the nodes' fixed limits on a size or a count is lower than in a server.
+    #[doc(hidden)]
+    Limit {
+        /// Its name.
+        name: String,
+        /// Its value.
+        value: u32,
+    },
+    /// In a run with a front end, the oracles that need no operations check the nodes.
+    #[doc(hidden)]
+    NodeOracles {},
+    /// A fault of an application test. Only its tasks meet it.
+    #[doc(hidden)]
+    TaskFault(TaskFault),
+    /// A record of the application's side of such a test.
+    #[doc(hidden)]
+    Application(ApplicationEvent),
 }
 
 /// A failure that never heals.
@@ -275,7 +293,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 26] = [
+    pub(crate) const FIELDS: [&str; 30] = [
         "finalize",
         "scan",
         "transaction",
@@ -302,6 +320,10 @@ impl WorkloadStep {
         "value-damage",
         "chain-clients-max",
         "value-limit",
+        "limit",
+        "node-oracles",
+        "task-fault",
+        "application",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -311,6 +333,8 @@ impl WorkloadStep {
             Self::FrontendInput(FrontendInput { at, .. }) | Self::ConnectionFault(ConnectionFault { at, .. }) => {
                 Some(*at)
             }
+            Self::TaskFault(fault) => Some(fault.at),
+            Self::Application(event) => Some(event.at()),
             Self::Outage(_) => Some(plan.shape.phases.heal_at),
             Self::Transaction(transaction) => plan.ops.iter().find(|op| op.op == transaction.of).map(|op| op.at),
             Self::SlowReads(_)
@@ -325,6 +349,8 @@ impl WorkloadStep {
             | Self::ChainMembersMin(_)
             | Self::ChainClientsMax(_)
             | Self::ValueLimit { .. }
+            | Self::Limit { .. }
+            | Self::NodeOracles {}
             | Self::DownAfter(_)
             | Self::Frontend(_)
             | Self::DisksHangFrom(_)
@@ -357,6 +383,8 @@ impl std::fmt::Display for WorkloadStep {
             Self::Frontend(_) => f.write_str("the requests were recorded at the server's front end"),
             Self::FrontendInput(FrontendInput { n, .. }) => write!(f, "{n} gets an input from its front end"),
             Self::ConnectionFault(fault) => fault.fmt(f),
+            Self::TaskFault(fault) => fault.fmt(f),
+            Self::Application(event) => event.fmt(f),
             Self::Realistic(RealisticPlan { region_bandwidth, down_after }) => {
                 write!(
                     f,
@@ -372,6 +400,8 @@ impl std::fmt::Display for WorkloadStep {
             Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
             Self::ChainClientsMax(clients) => write!(f, "a chain tracks {clients} client ids"),
             Self::ValueLimit { n, bytes } => write!(f, "{n} limits values to {bytes} bytes"),
+            Self::Limit { name, value } => write!(f, "the limit {} is lowered to {value}", name.escape_debug()),
+            Self::NodeOracles {} => f.write_str("oracles check the nodes"),
             Self::DownAfter(micros) => write!(f, "replicas move off a member that is down for {micros} µs"),
             Self::DisksHangFrom(micros) => write!(f, "a disk that is slower by {micros} µs hangs"),
             Self::Outage(outage) => write!(f, "at the end, {outage}"),

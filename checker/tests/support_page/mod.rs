@@ -1,6 +1,6 @@
-//! Maintains `runtime/docs/checker-support.md`. `levels.rs`, `forms.rs` and `fields.rs` each generate one section of it.
+//! Maintains `runtime/docs/simulator/checker-support.md`. `levels.rs`, `forms.rs` and `fields.rs` each generate one section of it.
 
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/checker-support.md");
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime/docs/simulator/checker-support.md");
 
 /// Asserts that the section under `heading` equals `body`. With `QUORATE_CHECKER_PAGE=write`, rewrites it instead.
 pub(crate) fn assert_section(heading: &str, body: &str) {

@@ -99,6 +99,9 @@ impl EventInfo {
             Event::Flushed { node, .. } => {
                 set("flushed", node_of(*node), format!("n{} has flushed its tree", node + 1))
             }
+            Event::Scrubbed { node, .. } => {
+                set("scrubbed", node_of(*node), format!("n{} gives up its unreadable rows", node + 1))
+            }
             Event::Read { node, .. } => set("read", node_of(*node), format!("n{} has read from its disk", node + 1)),
             Event::Restart { node, .. } => set("restart", node_of(*node), format!("n{} starts", node + 1)),
             Event::Resume { node } => set("resume", node_of(*node), format!("n{} resumes", node + 1)),

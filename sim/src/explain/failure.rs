@@ -1,12 +1,14 @@
 //! The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
 
+use super::calls::describe_calls;
+use super::fault_periods::describe_faults;
 use super::stale_read::explain_stale_read;
 #[doc(hidden)]
 use crate::history::{Ending, OpRecord};
 use crate::oracle::Violation;
 use crate::report::Report;
 use quorate_checker::escape;
-use quorate_traces::internal::PlanSteps;
+use quorate_traces::internal::{ApplicationEvent, PlanSteps};
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use quorate_traces::{Expect, OpKind, Origin, Plan, PlanTrace, VerdictWord};
@@ -47,12 +49,23 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
     if let Some(explanation) = explain_stale_read(plan, report) {
         line(format_args!("  because  {explanation}"));
     }
-    let is_recorded = PlanSteps::decode(&plan.directives).frontend.is_some();
+    let steps = PlanSteps::decode(&plan.directives);
+    let is_recorded = steps.frontend.is_some();
     let client_of_op: Vec<u32> = match is_recorded {
         true => report.history.iter().map(|record| record.client).collect(),
         false => plan.ops.iter().map(|op| op.client).collect(),
     };
-    let clients = client_of_op.iter().collect::<BTreeSet<_>>().len();
+    let mut clients = client_of_op.iter().collect::<BTreeSet<_>>().len();
+    if !steps.application.is_empty() {
+        // The nodes see a client for each connection.
+        clients = steps
+            .application
+            .iter()
+            .filter_map(ApplicationEvent::call)
+            .map(|call| &call.client)
+            .collect::<BTreeSet<_>>()
+            .len();
+    }
     let faults = describe_faults(plan);
     let from = shrunk_from_events.map(|events| format!("; shrunk from {events} events")).unwrap_or_default();
     line(format_args!(
@@ -69,6 +82,9 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
     if faults.len() > 6 {
         line(format_args!("    … and {} more faults", faults.len() - 6));
     }
+    for (index, call) in describe_calls(&steps.application).iter().enumerate() {
+        line(format_args!("  {:<8} {call}", if index == 0 { "calls" } else { "" }));
+    }
     if !trace_file.is_empty() {
         line(format_args!("  replay   quorate replay {trace_file}"));
         line(format_args!("  picture  quorate trace html {trace_file}"));
@@ -83,13 +99,6 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
         line(format_args!("  to keep it: cp {trace_file} traces/corpus/{name}.trace.jsonl"));
     }
     text
-}
-
-/// Formats the faults of the cluster and then those of its clients' connections, each with its start.
-pub fn describe_faults(plan: &Plan) -> Vec<String> {
-    let of_cluster = plan.faults.iter().map(|record| format!("{}s  {}", seconds(record.at), record.fault));
-    let of_clients = PlanSteps::decode(&plan.directives).connection_faults.into_iter();
-    of_cluster.chain(of_clients.map(|fault| format!("{}s  {fault}", seconds(fault.at)))).collect()
 }
 
 /// Formats the operations involved in a violation, one per line.

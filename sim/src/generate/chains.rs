@@ -37,10 +37,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         Scenario::Default => rng.one_in(2),
         _ => false,
     };
-    let may_go_unnoticed = |record: &FaultRecord| {
-        matches!(record.fault, Fault::Lying { .. } | Fault::Misdirect { .. } | Fault::Restore { marked: false, .. })
-    };
-    if !is_enabled || plan.faults.iter().any(may_go_unnoticed) || plan.shape.patience.election == 0 {
+    if !is_enabled || plan.shape.patience.election == 0 {
         return;
     }
     let keyspace = plan.shape.cluster.keyspaces.iter_mut().find(|keyspace| keyspace.mode == Mode::Register);

@@ -26,9 +26,10 @@ mod gossip;
 mod hints;
 mod incidents;
 mod large_counters;
+pub(crate) mod limits;
 mod load;
 mod operations;
-mod outages;
+pub(crate) mod outages;
 mod pacing;
 mod read_errors;
 pub(crate) mod realistic;
@@ -371,6 +372,7 @@ fn add_last_steps(options: &GenerateOptions, plan: &mut Plan) {
     value_damage::generate(options, plan, &mut Stream::new(seed, Purpose::SlowReads, 2));
     triggers::generate(options, plan, &mut Stream::new(seed, Purpose::Triggers, 0));
     outages::add_steps(options, plan);
+    limits::generate(plan);
 }
 
 /// Generates the workload and the faults for a shape.

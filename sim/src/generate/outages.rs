@@ -9,7 +9,7 @@ use quorate_traces::internal::{OutageKind, OutagePlan};
 use quorate_traces::{Fault, FaultKind, Plan, WorkloadStep};
 
 /// The latency of a slow disk that [`add_hang_step`] turns into a hang.
-pub(super) const HUNG_DISK_LATENCY: u64 = 60_000_000;
+pub(crate) const HUNG_DISK_LATENCY: u64 = 60_000_000;
 
 const KINDS: [(OutageKind, FaultKind); 3] = [
     (OutageKind::Stop, FaultKind::Crash),

@@ -51,7 +51,7 @@ impl Features {
     /// Chooses the keys of a run with scans. Must run directly after the operations are generated.
     pub(super) fn choose_keys(self, plan: &mut Plan) {
         let rng = &mut self.rng(1);
-        if self.has_scans && can_finalize(plan) && !rng.one_in(3) {
+        if self.has_scans && can_finalize(plan) && !rng.one_in(3) || super::limits::wants_packed_keys(plan.shape.seed) {
             scans::pack_keys(plan, rng);
         }
     }

@@ -98,7 +98,7 @@ fn generate_profile(options: &GenerateOptions, generated: &GeneratedShape, rng: 
         };
         let keyspace = &keyspaces[index];
         let name = match special {
-            0 => boundary_key(&keyspace.prefix, generated.shape.cluster.partitions, rng),
+            0 | 4 => boundary_key(&keyspace.prefix, generated.shape.cluster.partitions, rng),
             1 | 3 if number == 0 => long_key(&keyspace.prefix),
             2 if keyspace.prefix.is_empty() => ((b'a' + number as u8) as char).to_string(),
             _ => format!("{}k{number}", keyspace.prefix),

@@ -43,6 +43,10 @@ impl AckedWriteOracle {
         }
     }
 
+    pub(super) fn on_key_added(&mut self) {
+        self.entries.push(Vec::new());
+    }
+
     fn holders(&self, durable: &DurabilityOracle, key: usize, replicas: &[u32], write: &Summary) -> u16 {
         let intact = replicas.iter().enumerate().filter(|(_, replica)| !self.damaged.contains(&(**replica as usize)));
         let holding = intact.filter(|(_, replica)| durable.held(**replica as usize, key).covers(write));

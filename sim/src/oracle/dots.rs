@@ -32,6 +32,10 @@ impl DotOracle {
         }
     }
 
+    pub(super) fn on_key_added(&mut self) {
+        self.contents.push(BTreeMap::new());
+    }
+
     /// Records a version assigned by a coordinator, and checks that its actor's dots strictly increase.
     pub(crate) fn on_version_assigned(&mut self, version: Version) -> CheckResult {
         let dot = version.dot;

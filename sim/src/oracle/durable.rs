@@ -24,6 +24,8 @@ pub(crate) struct DurabilityOracle {
     hints: BTreeMap<(usize, usize), Summary>,
     /// The versions that fallback replicas held when their disks were lost.
     lost_hints: BTreeMap<(usize, usize), Summary>,
+    /// The nodes and keys that have ever been in `hints`.
+    ever_hinted: BTreeSet<(usize, usize)>,
     logs: Vec<WalState>,
     /// The nodes and keys for which damage leaves open what the next recovery finds.
     uncertain: BTreeSet<(usize, usize)>,
@@ -63,9 +65,15 @@ impl DurabilityOracle {
             disks: Table::filled(nothing, nodes * keys),
             hints: BTreeMap::new(),
             lost_hints: BTreeMap::new(),
+            ever_hinted: BTreeSet::new(),
             uncertain: BTreeSet::new(),
             logs: vec![WalState::default(); nodes],
         }
+    }
+
+    pub(super) fn on_key_added(&mut self) {
+        let nothing = DiskContents { now: Summary::ABSENT, ever: Summary::ABSENT, purged: Summary::ABSENT };
+        (0..self.nodes).for_each(|_| self.disks.push(nothing.clone()));
     }
 
     /// Returns the versions of `key` on the disk of `node`.
@@ -76,6 +84,11 @@ impl DurabilityOracle {
     /// Returns all versions of `key` that were ever on the disk of `node`.
     pub(crate) fn ever_held(&self, node: usize, key: usize) -> &Summary {
         &self.disks[key * self.nodes + node].ever
+    }
+
+    /// Returns whether `node` has ever stored a version of `key`, as a replica or as a fallback.
+    pub(crate) fn has_ever_held(&self, node: usize, key: usize) -> bool {
+        *self.ever_held(node, key) != Summary::ABSENT || self.ever_hinted.contains(&(node, key))
     }
 
     /// Records that `node` submitted an operation with these key writes to its WAL.
@@ -107,7 +120,10 @@ impl DurabilityOracle {
                 match written {
                     KeyWrite::Merged(summary) => self.record_held(node, key as usize, &summary),
                     KeyWrite::DotAssigned(version) => drop(self.logs[node].assigned.insert((key, version))),
-                    KeyWrite::HintStored(summary) => self.hints.entry((node, key as usize)).or_default().join(&summary),
+                    KeyWrite::HintStored(summary) => {
+                        self.ever_hinted.insert((node, key as usize));
+                        self.hints.entry((node, key as usize)).or_default().join(&summary);
+                    }
                     KeyWrite::HintDeleted => drop(self.hints.remove(&(node, key as usize))),
                     KeyWrite::ReplicaDropped => {
                         self.disks[key as usize * self.nodes + node].clear();

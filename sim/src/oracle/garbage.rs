@@ -12,6 +12,8 @@ pub(crate) enum Leftover {
     Expired { node: usize, key: usize },
     /// A record of a partition that has moved to other nodes.
     Moved { node: usize, key: usize },
+    /// The update log of a chain that has moved to other nodes.
+    MovedLog { node: usize, key: usize },
     /// A tombstone, in a run with GC.
     Tombstone { node: usize, key: usize },
     /// A key-only hint for this key's partition.
@@ -26,6 +28,7 @@ pub(super) fn report_leftover(leftover: Leftover) -> (Option<usize>, CheckResult
         Leftover::FalselyDead { by, node } => return (None, DetectionOracle::report_false_positive(by, node)),
         Leftover::Expired { node, key } => (node, key, "an expired value"),
         Leftover::Moved { node, key } => (node, key, "a record of a partition that has moved away"),
+        Leftover::MovedLog { node, key } => (node, key, "the update log of a chain that has moved away"),
         Leftover::Tombstone { node, key } => (node, key, "a tombstone"),
         Leftover::Hint { node, key } => (node, key, "a hint that is never replayed"),
         Leftover::Unindexed { node, key } => (node, key, "a partition without a complete, correct index"),

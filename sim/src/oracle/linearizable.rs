@@ -2,7 +2,7 @@
 //!
 //! The online checker is given each invocation and response, and verifies each response immediately. If it cannot,
 //! because the response is illegal or because repeated values make it ambiguous, the full checker examines the key's
-//! whole history, then and at every later response. A run therefore stops at its first illegal response, with an
+//! whole history, then and at later responses (`world/clients/full_checks.rs`). A violation comes with an
 //! explanation and a minimal set of operations. The online checker also uses versions, so it may reject a history whose
 //! values alone are linearizable.
 

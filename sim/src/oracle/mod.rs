@@ -15,6 +15,7 @@
 //! | clocks.rs | an HLC never goes back, even across restarts, and stays near the wall clock; only trusted wall clocks issue timestamps |
 //! | quorums.rs | a query phase reports every version whose store phase ended before it began |
 //! | ttl.rs | a value expires at its deadline, and not before |
+//! | read_modify_write.rs | a TTL change, and a put that keeps the TTL, act on the value that a read would see |
 //! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
 //! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
 //! | former_replicas.rs | the one exception to that: replicas that were dropped while they were cut off |
@@ -71,6 +72,7 @@ mod property;
 mod purges;
 mod quorums;
 mod raft_safety;
+mod read_modify_write;
 mod rebuild;
 mod regions;
 mod repair_rate;
@@ -156,6 +158,8 @@ use wal_loss::WalLossOracle;
 pub(crate) struct Oracles {
     pub(crate) exemptions: Exemptions,
     pub(crate) requests: RequestCounts,
+    /// Whether they follow the operations of clients. Those of a front end have oracles of their own.
+    has_operations: bool,
     rollbacks: Rollbacks,
     /// Whether a property has been violated. The run is then over, and the rest of its last event is not checked.
     is_over: bool,
@@ -231,6 +235,8 @@ struct OpState {
     /// The minimum that a read must return, and (`region_floor`) the minimum that its region requires.
     floor: Summary,
     region_floor: Summary,
+    /// The result of its last query phase.
+    queried: Option<Summary>,
     /// Whether former replicas that cannot know of their removal are enough to answer it.
     may_read_former_replicas: bool,
     outcome: Option<Ending>,
@@ -278,6 +284,7 @@ impl Oracles {
         Self {
             exemptions: Exemptions::without(&steps.strict),
             requests: RequestCounts::default(),
+            has_operations: steps.frontend.is_none(),
             rollbacks: Rollbacks::default(),
             is_over: false,
             findings: steps.experiment.as_ref().is_some_and(|it| it.allows_overload).then(BTreeMap::new),
@@ -315,6 +322,16 @@ impl Oracles {
             purges: PurgeOracle::default(),
             chain_log: ChainLogOracle::new(plan, keys),
         }
+    }
+
+    /// Makes room for a key that a front end has used for the first time. Only the oracles on the nodes follow it.
+    pub(crate) fn on_key_added(&mut self) {
+        self.dots.on_key_added();
+        self.durable.on_key_added();
+        self.values.on_key_added();
+        self.acked_writes.on_key_added();
+        self.monotonic.on_key_added();
+        self.quorums.on_key_added();
     }
 
     /// Passes an observation to the oracles that need it, and returns the violations it causes.
@@ -386,7 +403,10 @@ impl Oracles {
         let follows_loss = violation.relies_on_disks
             && match (disk_owner, violation.key) {
                 (Some(node), _) => self.rollbacks.affects_node(node),
-                (None, Some(key)) => self.rollbacks.affects_key(key),
+                (None, Some(key)) => {
+                    let is_lost = violation.invariant.property() == Property::NoLostAck;
+                    self.rollbacks.affects_write(key, violation.other.or(violation.op.filter(|_| is_lost)))
+                }
                 (None, None) => self.has_undetected_rollback(),
             };
         follows_loss || violation.exemption.is_some_and(|exemption| self.exemptions.apply(exemption))
@@ -452,7 +472,9 @@ impl Oracles {
             let floor = cluster.gc_floor(info.partition.group, info.partition.id);
             let epoch = cluster.partition_epoch(info.partition.group, info.partition.id);
             violations.record(key, None, self.purges.check_floor(key, epoch, floor));
-            self.chain_log.on_gc_floor(key, floor);
+            if self.has_operations {
+                self.chain_log.on_gc_floor(key, floor);
+            }
             self.former_replicas.on_applied(
                 key,
                 node as u32,

@@ -25,6 +25,10 @@ impl MonotonicReadOracle {
         Self { confirmed: Table::filled(Vec::new(), keys), restored: BTreeSet::new() }
     }
 
+    pub(super) fn on_key_added(&mut self) {
+        self.confirmed.push(Vec::new());
+    }
+
     /// Records that `replicas` replicas hold `seen`, after an acknowledged write or a read of at least a majority.
     pub(crate) fn record_confirmed(&mut self, key: usize, replicas: u8, seen: &Summary) {
         if replicas == 1 && self.restored.contains(&key) {

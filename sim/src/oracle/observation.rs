@@ -132,6 +132,8 @@ pub(crate) enum Observation<'a> {
     VersionWithdrawn { node: usize, counter: u64, version: Version },
     /// A phase of a register request is complete. `by` is the coordinator and its request counter.
     PhaseDone { by: (usize, u64), key: usize, phase: PhaseKind, summary: Summary, repliers: &'a [Actor] },
+    /// The query phase of any request has found these versions.
+    Queried { by: (usize, u64), found: &'a Summary },
     /// A phase of any request has ended under this configuration of its partition. `regional` lists the repliers that
     /// are in sync only for their region.
     QuorumReached {
@@ -206,7 +208,7 @@ pub(crate) enum Observation<'a> {
     /// state of it.
     ServingFromStaleDisk { node: usize, vouchers: usize },
     /// A node starts on a disk that lied: data reported as durable may be gone, with no sign of the loss.
-    UndetectedDiskLoss { node: usize },
+    UndetectedDiskLoss { node: usize, has_leases: bool },
     /// An operator has told `node` to continue without a majority, accepting that acknowledged writes may be lost.
     DataLossAccepted { node: usize },
     /// A node's disk is replaced by an empty one or by an earlier copy.

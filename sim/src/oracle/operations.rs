@@ -29,7 +29,7 @@ impl Oracles {
             self.values.attempted(key, value);
         }
         if record.what == OpKind::Expire {
-            self.steps.records.on_ttl_change_started(key);
+            self.steps.records.on_ttl_change_started(key, op, op_state.ttl);
         }
         if info.versions == Versions::Home {
             self.siblings.on_op_started(op, record, op_state.context.is_some());
@@ -121,6 +121,13 @@ impl Oracles {
                         returned.excused_by(Exemption::UnawareReplica, self.ops[op as usize].may_read_former_replicas);
                     violations.record(key, op, self.attach_writer(key, &floor, returned));
                 }
+                if record.hints == 0
+                    && record.what == OpKind::Expire
+                    && is_regional
+                    && keys[key].versions == Versions::Clock
+                {
+                    self.regions.confirmed(record.key, &keys[key], need, via, &seen);
+                }
                 if is_strict && is_regional {
                     let returned = if record.what == OpKind::Get {
                         RegionOracle::check_read(&region_floor, &seen)
@@ -137,6 +144,9 @@ impl Oracles {
             (Ending::Failed, _) => {
                 let Self { answers, values, .. } = self;
                 answers.versions_of(op).for_each(|version| values.failed(key, version));
+                if record.what == OpKind::Expire {
+                    self.steps.records.on_ttl_change_failed(key, op);
+                }
             }
             (Ending::Ok | Ending::Unknown, _) => {}
         }
@@ -169,6 +179,7 @@ impl Oracles {
         let hints = response.hints;
         violations.record(self.ops[op as usize].key as usize, op, self.check_ttl(keys, node, op, response));
         let OpState { key, must_serve, attempts: calls, .. } = self.ops[op as usize];
+        self.check_queried_value(keys, (node, op), response, violations);
         if hints > 0 && !keys[key as usize].keyspace.sloppy {
             let message =
                 format!("fallback replicas acknowledged for {hints} replicas in a keyspace with strict quorums");
@@ -283,7 +294,10 @@ impl Oracles {
             }
             (Versions::Clock, _) => {
                 violations.record(key, op, self.answers.check_reply_version(op, version));
-                response.context.summary().clone()
+                // The context adds the expiry, but the write is required even if the context leaves it out.
+                let mut write = response.context.summary().clone();
+                write.join(&Summary::of(version));
+                write
             }
             (Versions::Quorum | Versions::Home, _) => {
                 violations.record(key, op, self.answers.check_reply_version(op, version));
@@ -370,7 +384,8 @@ impl Oracles {
                 TtlOracle::check_ttl_update(*ttl, seen.expiry(), self.clocks.now(node) - invoke, wall_clocks)
             }
             (Versions::Clock | Versions::Quorum, Some(OpKind::Get), Outcome::Values(_)) => {
-                TtlOracle::check_read(version, seen.expiry(), true, wall_clocks)
+                TtlOracle::check_read(version, seen.expiry(), true, wall_clocks)?;
+                TtlOracle::check_remaining(response.ttl, seen.expiry(), wall_clocks)
             }
             (Versions::Clock | Versions::Quorum, Some(OpKind::Get), Outcome::Missing)
                 if self.dots.is_value(*key as usize, version) =>

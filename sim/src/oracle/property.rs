@@ -269,7 +269,19 @@ guarantees! {
 
     // Requests
     /// A node refuses a request only for a reason that is true.
-    JustifiedRefusal "justified-refusal" Available ["RU08"],
+    JustifiedRefusal "justified-refusal" Available ["RU08", "SL02"],
+    /// A request fails or is indeterminate before its deadline only after a refusal, a lost peer or a change of replicas.
+    JustifiedFailure "justified-failure" Available ["SL01"],
+    /// A request uses a fallback replica only for one that is in doubt, and hints overflow only at their limits.
+    JustifiedFallback "justified-fallback" NoStorm ["SL03"],
+    /// A quorum counts only replies to its own phase, and a call gets only the result of its own request.
+    FreshReply "fresh-reply" QuorumsMeet ["EV01"],
+    /// A chain member answers a read only after all others have confirmed a round whose number it has never used before.
+    FreshConfirmation "fresh-confirmation" MembersAlone ["EV02", "EV03"],
+    /// A lease runs from the request that it answers, and counts only from the epoch that it names.
+    FreshLease "fresh-lease" MembersAlone ["EV04"],
+    /// A TTL change, and a write that keeps the TTL, act on the value that a quorum has returned, as the client has asked.
+    TtlChange "ttl-change" EndsOnTime ["TC01", "TC02"],
     /// A write does not wait for a second renewal of the timestamp bound.
     TimestampRenewal "timestamp-renewal" Available ["J01"],
     /// A write is not forwarded to a silent replica while another answers.
@@ -333,13 +345,15 @@ guarantees! {
     /// Scenario `resp`: commands on a linearizable key take effect in real-time order, and in the order of their connection.
     CommandOrder "command-order" Linearizable ["RP01"],
     /// Scenario `resp`: a command, transaction or script takes effect whole and once, and not at all if it is refused.
-    CommandEffect "command-effect" OneEffect ["RP07", "RP08"],
+    CommandEffect "command-effect" OneEffect ["RP07", "RP08", "RG05"],
     /// Scenario `resp`: a session never reads less than it has seen, also after it resumes on another node.
     SessionCommands "session-commands" SessionReads ["RP02"],
     /// Scenario `resp`: a key expires when its command says, even through a node whose clock is known to be wrong.
     CommandExpiry "command-expiry" EndsOnTime ["RP03", "RP04", "RP05", "RP12"],
     /// Scenario `resp`: listings and commands on many keys cover exactly the keys that exist.
     ListedKeys "listed-keys" MonotonicReads ["RP10"],
+    /// Scenario `resp`: the replies of a range ascend, and have exactly the keys within its bounds, with their values.
+    RangeContents "range-contents" MonotonicReads ["RG01", "RG02", "RG03", "RG04"],
     /// Scenario `resp`: a script computes what Lua does, whichever scripts ran before it.
     ScriptResults "script-results" NoInventedValue ["RP06", "RP09"],
     /// Scenario `resp`: every command gets a reply of its type, and fails only from the first fault until 15 s after the last.

@@ -38,6 +38,11 @@ impl QuorumIntersectionOracle {
         }
     }
 
+    pub(super) fn on_key_added(&mut self) {
+        self.stored.push(Vec::new());
+        self.confirmed.push(Summary::ABSENT);
+    }
+
     /// Records that `node` has started. The requests of its previous process will never complete.
     pub(crate) fn on_node_started(&mut self, node: usize) {
         self.floors[node].clear();

@@ -20,6 +20,10 @@ pub(super) struct NewReplicaOracle {
     are_streamed: bool,
     /// The latest epoch that any node has applied.
     epoch: Epoch,
+    /// The epoch that was checked before it.
+    previous_epoch: Epoch,
+    /// The number of keys that have been checked. Behind a front end, a key is unknown until its first request.
+    known_keys: usize,
     /// Replicas that are not yet in sync, by key and node.
     transfers: BTreeMap<(usize, usize), PendingTransfer>,
     /// The keys whose partition is shrinking.
@@ -51,7 +55,9 @@ impl NewReplicaOracle {
     /// Records `epoch`, and returns whether it is applied for the first time and must be checked.
     pub(super) fn advance_epoch(&mut self, epoch: Epoch) -> bool {
         let before = self.epoch;
-        self.epoch = before.max(epoch);
+        if epoch > before {
+            (self.previous_epoch, self.epoch) = (before, epoch);
+        }
         self.are_streamed && epoch > before
     }
 
@@ -106,13 +112,17 @@ impl NewReplicaOracle {
         is_intact: impl Fn(usize) -> bool,
     ) -> CheckResult {
         let index = |replica: ReplicaSlot| replica.node.0 as usize - 1;
+        let is_new_key = key >= self.known_keys;
+        self.known_keys = self.known_keys.max(key + 1);
         for replica in replicas.replicas() {
             let transfer =
                 self.transfers.remove(&(key, index(replica))).filter(|transfer| transfer.generation == replica.life);
             if replicas.needs_rebuild(replica.node) {
                 let sources =
                     replicas.old_replicas().filter(|source| source.counted).map(index).filter(|at| is_intact(*at));
-                let required = sources.map(|source| (source, durable.held(source, key).clone()));
+                // No source has held a key that was first used after the transfer began.
+                let is_late = is_new_key && replica.life <= self.previous_epoch;
+                let required = sources.filter(|_| !is_late).map(|source| (source, durable.held(source, key).clone()));
                 // For a register it is enough to have the data of one source from every majority.
                 let others = replicas.old_replicas().filter(|other| other.node != replica.node).count();
                 let allowed_missing = if info.is_register {

@@ -1,36 +1,51 @@
-//! Tracks the nodes and keys that an undetected loss of durable data can affect. Only those are exempt from the
-//! properties that rely on disks, and only from then on.
+//! Tracks what an undetected loss of durable data, or a forced recovery, can affect. Only that is exempt from the properties
+//! that rely on disks, and only from then on.
 
+use super::OpState;
 use crate::keys::Keys;
+use crate::table::Table;
+use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rollbacks {
-    /// The nodes that started on a disk that had silently lost data.
+    /// The nodes that started on a disk that had silently lost data, or through which a recovery was forced.
     nodes: BTreeSet<usize>,
-    /// The keys that are exempt if there is such a node.
+    /// The keys that are exempt if a disk has lied.
     keys: BTreeSet<usize>,
-    /// Whether a disk has lied. Otherwise the only loss is one that an operator has accepted.
     pub(super) has_lying_disk: bool,
+    /// The keys that were written before the last forced recovery.
+    given_up: BTreeSet<usize>,
+    /// The number of operations that had begun by then.
+    earlier_ops: u32,
 }
 
 impl Rollbacks {
-    /// Exempts a node and the keys that it may store. Chains depend on leases, which a node may have forgotten.
-    pub(super) fn on_rolled_back(&mut self, keys: &Keys, node: usize) {
+    /// Exempts a node and the keys that it has held. A chain member holds the position of every key of its chain, and any
+    /// node may have forgotten a lease that it granted.
+    pub(super) fn on_rolled_back(
+        &mut self,
+        keys: &Keys,
+        node: usize,
+        has_leases: bool,
+        has_held: impl Fn(usize) -> bool,
+    ) {
         self.nodes.insert(node);
         self.has_lying_disk = true;
         for (key, info) in keys.iter().enumerate() {
-            if info.replicas.contains(&(node as u32)) || info.keyspace.sloppy || info.is_chained() {
+            if has_held(key) || info.is_chained() && (has_leases || info.replicas.contains(&(node as u32))) {
                 self.keys.insert(key);
             }
         }
     }
 
-    /// Exempts every key, because an operator has given up a majority through `node`.
-    pub(super) fn on_loss_accepted(&mut self, keys: &Keys, node: usize) {
+    /// Exempts the operations so far, because an operator has given up a majority through `node`.
+    pub(super) fn on_loss_accepted(&mut self, node: usize, ops: &Table<OpState>) {
         self.nodes.insert(node);
-        self.keys.extend(0..keys.len());
+        self.earlier_ops = ops.len() as u32;
+        let writes = ops.iter().filter(|op| op.what.is_some_and(|what| what != OpKind::Get));
+        self.given_up.extend(writes.map(|op| op.key as usize));
     }
 
     /// A node that was rolled back may assign a version twice.
@@ -52,6 +67,12 @@ impl Rollbacks {
     }
 
     pub(super) fn affects_key(&self, key: usize) -> bool {
-        !self.is_empty() && self.keys.contains(&key)
+        self.affects_write(key, None)
+    }
+
+    /// Returns whether a write of a key may be lost. Without `op`, that may be any of its writes.
+    pub(super) fn affects_write(&self, key: usize, op: Option<u32>) -> bool {
+        self.has_lying_disk && self.keys.contains(&key)
+            || self.given_up.contains(&key) && op.is_none_or(|op| op < self.earlier_ops)
     }
 }

@@ -50,7 +50,14 @@ impl Oracles {
             }
             Observation::Final { key, held, must_be_equal: alike } if is_chained(*key) => {
                 if *alike {
-                    violations.record(*key, None, self.check_converged(*key, held));
+                    // No anti-entropy finds an update that a member's disk has dropped.
+                    let relies_on_disks = self.rollbacks.has_lying_disk;
+                    let result = self.check_converged(*key, held);
+                    violations.record(
+                        *key,
+                        None,
+                        result.map_err(|found| PendingViolation { relies_on_disks, ..found }),
+                    );
                 }
             }
             Observation::Recovered { key, .. } | Observation::FinalUnread { key, .. } => {
@@ -70,6 +77,7 @@ impl Oracles {
             Observation::Node { .. } | Observation::Clock { .. } => unreachable!("`observe` handles these"),
             Observation::Checked(_) => {}
             Observation::Service { at, event } => self.on_service_event(keys, at, event, violations),
+            Observation::Chain(_) if !self.has_operations => {}
             Observation::Chain(event) => self.on_chain_event(keys, event, violations),
             Observation::OpStarted { .. }
             | Observation::WrongId { .. }
@@ -89,6 +97,7 @@ impl Oracles {
             | Observation::VersionAssigned { .. }
             | Observation::VersionWithdrawn { .. }
             | Observation::PhaseDone { .. }
+            | Observation::Queried { .. }
             | Observation::QuorumReached { .. } => self.dispatch_coordinator(keys, seen, violations),
             Observation::HintUsage { .. }
             | Observation::RoundTripMeasured { .. }
@@ -238,6 +247,7 @@ impl Oracles {
                     violations.record(key, None, self.quorums.check_query(by, key, &found, repliers))
                 }
             },
+            Observation::Queried { by, found } => self.on_queried(by, found),
             Observation::QuorumReached { by: (node, counter), phase, config, regional, repliers } => {
                 if let Some(op) = self.answers.op_of(node, counter) {
                     let key = self.ops[op as usize].key as usize;
@@ -394,14 +404,14 @@ impl Oracles {
                 violations.record(key, None, self.durable.check_recovered(node, key, held, may_be_older));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
-            Observation::UndetectedDiskLoss { node } => {
+            Observation::UndetectedDiskLoss { node, has_leases } => {
                 if self.exemptions.apply(Exemption::UndetectedLoss) {
-                    self.rollbacks.on_rolled_back(keys, node);
+                    self.rollbacks.on_rolled_back(keys, node, has_leases, |key| self.durable.has_ever_held(node, key));
                 }
             }
             Observation::DataLossAccepted { node } => {
                 if self.exemptions.apply(Exemption::ForcedRecovery) {
-                    self.rollbacks.on_loss_accepted(keys, node);
+                    self.rollbacks.on_loss_accepted(node, &self.ops);
                 }
             }
             Observation::ServingFromStaleDisk { node, vouchers } => {

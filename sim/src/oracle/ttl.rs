@@ -98,6 +98,28 @@ impl TtlOracle {
         fail_check(Property::EndsOnTime, message)
     }
 
+    /// Checks the remaining TTL that a read reports with a value.
+    pub(crate) fn check_remaining(
+        reported: Option<Duration>,
+        expiry: Option<&Expiry>,
+        wall_clocks: WallClockRange,
+    ) -> CheckResult {
+        let expires_at = expiry.and_then(|expiry| expiry.ends);
+        let is_valid = match reported.zip(expires_at) {
+            Some((ttl, at)) => {
+                (wall_clocks.min.earlier_by(SLACK).later_by(ttl)..=wall_clocks.max.later_by(SLACK + ttl)).contains(&at)
+            }
+            None => reported.is_none() && expires_at.is_none(),
+        };
+        if is_valid {
+            return Ok(());
+        }
+        fail_check(
+            Property::EndsOnTime,
+            format!("a read reports the TTL {reported:?} for a value that expires at {expires_at:?}"),
+        )
+    }
+
     /// Checks a read of a version that wrote a value. `is_present` is true if the read returned the value, and false if
     /// it treated it as expired.
     pub(crate) fn check_read(

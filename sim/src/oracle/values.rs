@@ -32,6 +32,12 @@ impl ValueOracle {
         }
     }
 
+    pub(super) fn on_key_added(&mut self) {
+        self.attempted.push(BTreeSet::new());
+        self.failed.push(Vec::new());
+        (0..self.nodes).for_each(|_| self.reported.push(Summary::ABSENT));
+    }
+
     /// Records that a client is about to write `value`.
     pub(crate) fn attempted(&mut self, key: usize, value: u64) {
         self.attempted[key].insert(value);

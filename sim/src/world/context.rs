@@ -14,19 +14,19 @@ use crate::history::OpRecord;
 use crate::keys::Keys;
 use crate::layout::Layout;
 use crate::oracle::{
-    Invariant, Observation, Oracles, PendingViolation, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
+    Invariant, Observation, Oracles, PendingViolation, Property, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
 };
 use crate::rng::{Purpose, SplitMix, Stream};
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::ClientResponse;
-use quorate_node::types::id::{CallId, Epoch, Incarnation, NodeId};
+use quorate_node::types::id::{CallId, Epoch, Incarnation, Key, NodeId};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// A coverage point that should never be reached: the checker ran out of budget on a history.
+/// A coverage point that no sweep has to reach: the checker ran out of budget on a history.
 pub(crate) const CHECKER_GAVE_UP: &str = "checker: search budget exhausted";
 
 const FAST_SYNC: Latency = Latency::Uniform { min: 500, max: 1_000 };
@@ -159,7 +159,14 @@ impl Context {
 
     /// Returns whether the oracles follow the run. If not, the key table is empty.
     pub(crate) fn has_oracles(&self) -> bool {
-        self.frontend.is_none()
+        self.frontend.as_ref().is_none_or(|calls| calls.has_node_oracles)
+    }
+
+    /// Adds a key of a front end's request to the key table, unless it is there or belongs to no keyspace.
+    pub(crate) fn add_key(&mut self, key: &Key, cluster: &ClusterState) {
+        if self.has_oracles() && self.keys.add(key, cluster) {
+            self.oracles.on_key_added();
+        }
     }
 
     /// Reports an observation to the oracles. A violation ends the run.
@@ -188,7 +195,7 @@ impl Context {
         if !self.oracles.has_undetected_rollback() {
             self.hit_coverage_point(UNDETECTED_DISK_LOSS);
         }
-        self.observe(Observation::UndetectedDiskLoss { node });
+        self.observe(Observation::UndetectedDiskLoss { node, has_leases: self.plan.shape.patience.lease > 0 });
     }
 
     fn record_violations(&mut self, found: Vec<PendingViolation>) {
@@ -206,7 +213,14 @@ impl Context {
         match check_linearizable(history, &self.keys, wanted) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
-            Err(()) => self.count_event(CHECKER_GAVE_UP),
+            Err(()) => {
+                self.count_event(CHECKER_GAVE_UP);
+                if !self.is_exempt(Exemption::SearchBudget) {
+                    let (property, at) = (Property::Linearizable, self.now);
+                    let words = "the search for an order of the operations has used up its budget".to_owned();
+                    self.violations.push(Violation { property, key: None, words, at, ops: Vec::new() });
+                }
+            }
         }
     }
 

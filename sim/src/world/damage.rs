@@ -1,19 +1,17 @@
-//! Unreadable rows: the moves that must end despite them, and the restart that lets a node repair them.
+//! Unreadable rows: the host's report of them, and the moves that must end before it.
 
 use super::context::Context;
+use super::event::Event;
 use super::machine::hosts::Hosts;
-use crate::exemption::Exemption;
+use quorate_node::Input;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
 use quorate_node::storage::store::Tree;
 use quorate_node::types::id::PartitionRef;
 use quorate_node::types::keyspace::Keyspace;
 use quorate_node::types::row::RowRange;
-use quorate_traces::DiskFate;
-
-const RESTART_DOWNTIME: u64 = 1_000;
 
 impl Hosts {
-    /// Returns whether a member has unreadable rows that its store did not report as lost when it was opened.
+    /// Returns whether a member has unreadable rows that its store has not reported as lost.
     pub(super) fn has_unreported_damage(&self, node: usize) -> bool {
         let host = &self.all[node];
         let (Some(running), Some(cluster)) = (host.running(), host.cluster()) else { return false };
@@ -26,10 +24,21 @@ impl Hosts {
         !lost.is_empty() && self.is_member(node) && cluster.each_partition().any(is_unreported)
     }
 
-    /// Restarts a node with unreadable rows, as its log and the status tell an operator to.
-    pub(super) fn restart_damaged(&mut self, cx: &mut Context, node: usize) {
-        if cx.is_exempt(Exemption::DamageNeedsRestart) {
-            self.crash(cx, node, DiskFate::KeepUnsynced, RESTART_DOWNTIME);
+    /// Plans the report of rows that have just become unreadable. A read may find them at once, and the scrub much later.
+    pub(super) fn schedule_scrub(&mut self, cx: &mut Context, node: usize) {
+        let host = &mut self.all[node];
+        let latest = cx.plan.shape.phases.heal_at.saturating_sub(cx.now).max(2);
+        let delay = if host.rng.one_in(3) { latest } else { host.rng.log_uniform(1, latest) };
+        cx.schedule_at(cx.now + delay, node, Event::Scrubbed { node: node as u32, generation: host.generation });
+    }
+
+    pub(super) fn report_lost_rows(&mut self, cx: &mut Context, node: usize) {
+        let Some(running) = self.all[node].running_mut() else { return };
+        let tree = running.store.tree();
+        let known = std::mem::replace(&mut running.reported_losses, tree.losses());
+        let lost: Vec<_> = tree.lost().into_iter().filter(|rows| rows.number as usize >= known).collect();
+        if !lost.is_empty() {
+            self.feed_input(cx, node, Input::RowsLost(lost));
         }
     }
 

@@ -24,6 +24,8 @@ pub(crate) enum Event {
     Prepared { node: u32, generation: u32 },
     /// A flush of the tree completes.
     Flushed { node: u32, generation: u32, position: LogPosition },
+    /// The store gives up the rows that have become unreadable.
+    Scrubbed { node: u32, generation: u32 },
     /// A slow read or scan completes.
     Read { node: u32, generation: u32, token: StoreToken },
     /// A machine that is down starts a process.
@@ -153,6 +155,7 @@ impl Event {
             Self::Idle { node, generation } => encode(5, u64::from(*node), u64::from(*generation)),
             Self::Prepared { node, generation } => encode(6, u64::from(*node), u64::from(*generation)),
             Self::Flushed { node, generation, .. } => encode(7, u64::from(*node), u64::from(*generation)),
+            Self::Scrubbed { node, generation } => encode(43, u64::from(*node), u64::from(*generation)),
             Self::Restart { node, generation } => encode(8, u64::from(*node), u64::from(*generation)),
             Self::Resume { node } => encode(9, u64::from(*node), 0),
             Self::FaultBegins { fault: number } => encode(10, fault(*number), 0),
@@ -196,6 +199,7 @@ impl Event {
             Self::Flushed { position, .. } => position.0,
             Self::FrontendEnd { traffic } => *traffic,
             Self::Wake { .. }
+            | Self::Scrubbed { .. }
             | Self::Sync { .. }
             | Self::Idle { .. }
             | Self::Prepared { .. }
@@ -236,6 +240,7 @@ impl Event {
             | Self::Prepared { node, generation }
             | Self::Read { node, generation, .. }
             | Self::Closed { node, generation, .. }
+            | Self::Scrubbed { node, generation }
             | Self::Flushed { node, generation, .. } => Some((*node as usize, Some(*generation))),
             Self::CallArrives { call } | Self::ClientGone { call } => Some((call.node as usize, None)),
             Self::Notify { node } | Self::Scan { step: ScanStep::Arrive { node }, .. } => Some((*node as usize, None)),

@@ -398,6 +398,7 @@ fn rot_tree(cx: &mut Context, hosts: &mut Hosts, node: usize, first: usize, more
         }
     };
     hosts.all[node].tree_mut().damage(first, last);
+    hosts.schedule_scrub(cx, node);
     for (_, key) in range {
         cx.observe(Observation::RecordDamaged { node, key: *key });
     }

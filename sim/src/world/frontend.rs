@@ -45,6 +45,10 @@ pub(super) fn on_input(cx: &mut Context, hosts: &mut Hosts, index: u32, node: us
     if hosts.all[node].running().is_some() && hosts.all[node].paused_until.is_none() {
         if let Input::Client { call, request: Request::Key(request) } = &input {
             calls.on_request(cx.now, index, (node, *call), request);
+            // The keyspaces of such a run never change, so any node's metadata will do.
+            if let Some(cluster) = hosts.all[node].cluster() {
+                cx.add_key(&request.key, cluster);
+            }
         }
         hosts.feed_input(cx, node, input);
     }

@@ -1,8 +1,9 @@
 //! The calls of a run whose requests come from the server's front end: its inputs, and their responses.
 //!
-//! The oracles need the keys and operations of a plan in advance, so they are off in such a run, and its key table is
-//! empty. The front end's clients judge it instead.
+//! The front end's clients judge its results, in place of the oracles on operations. If the plan asks for the oracles on
+//! the nodes, the key table grows with the requests. Otherwise it stays empty.
 
+use super::stored_records::StoredRecords;
 use crate::digest::Digest;
 use crate::history::{Ending, OpRecord};
 use quorate_node::Input;
@@ -21,11 +22,15 @@ pub(crate) struct FrontendCalls {
     pub(crate) plan: Arc<FrontendPlan>,
     #[serde(with = "crate::as_json")]
     pub(crate) inputs: Arc<Vec<FrontendInput>>,
+    pub(crate) has_node_oracles: bool,
     /// The number of inputs that have been delivered.
     pub(crate) delivered: usize,
     pub(crate) response_digest: Digest,
     /// The responses that the front ends have not taken yet, with their nodes. `None` in a replay.
     pub(crate) responses: Option<Vec<(usize, CallId, ClientResponse)>>,
+    /// Set only in the live run of an application test.
+    #[serde(skip)]
+    pub(crate) stored: Option<StoredRecords>,
     /// The requests for keys, as their coordinators saw them. Each has the number of its input.
     pub(crate) history: Vec<OpRecord>,
     /// The position in `history` of each unanswered call.
@@ -40,9 +45,11 @@ impl FrontendCalls {
         Some(Box::new(Self {
             plan: Arc::new(steps.frontend.clone()?),
             inputs: Arc::new(steps.frontend_inputs.clone()),
+            has_node_oracles: steps.has_node_oracles,
             delivered: 0,
             response_digest: Digest::default(),
             responses: None,
+            stored: None,
             history: Vec::new(),
             open: BTreeMap::new(),
             key_numbers: BTreeMap::new(),

@@ -21,6 +21,7 @@
 //! | load.rs | the counters of inputs and of traffic between regions |
 //! | network/ | the latency, loss and duplication of each message |
 //! | machine/ | the machines: clocks, disks, the tree below each WAL, and the processes |
+//! | stored_records.rs | the records that are stored during an application test |
 //! | frontend_calls.rs | the calls of a run whose requests come from the server's front end |
 //! | context.rs | the state that all components share |
 //! | step.rs, delivery.rs, heartbeats.rs | handling one input on one node, message delivery, and peer reachability |
@@ -65,6 +66,7 @@ mod rollback_detection;
 mod service;
 mod step;
 mod store_ops;
+mod stored_records;
 mod triggers;
 mod value_damage;
 
@@ -134,6 +136,7 @@ impl World {
             return Err(format!("outage.n is {}, but must be one of n1 to n{}", outage.n, cluster.machines()));
         }
         steps.strict.iter().try_for_each(|name| Exemption::parse_strict(name).map(drop))?;
+        steps.fixed_limits()?;
         frontend::check(plan, &steps)?;
         let bootstrap = bootstrap_config_of(plan.shape.seed, cluster, &steps)?;
         let config = config_of(&plan.shape, &steps)?;
@@ -268,6 +271,7 @@ impl World {
             Event::Idle { node, .. } => hosts.write_commit_marker(cx, node as usize),
             Event::Prepared { node, .. } => hosts.on_segment_prepared(cx, node as usize),
             Event::Flushed { node, position, .. } => hosts.flushed(cx, node as usize, position),
+            Event::Scrubbed { node, .. } => hosts.report_lost_rows(cx, node as usize),
             Event::Read { node, token, .. } => hosts.complete_read(cx, node as usize, token),
             Event::Restart { node, generation } => hosts.restart(cx, node as usize, generation),
             Event::Resume { node } => hosts.resume(cx, node as usize),
@@ -346,8 +350,9 @@ impl World {
         self.phase.run_final_checks(&mut self.cx, &self.clients, &self.hosts, &self.service);
     }
 
-    /// Rebuilds the online linearizability checker after a snapshot is loaded.
-    pub(crate) fn rebuild_online_checker(&mut self) {
+    /// Restores what a snapshot does not hold: the shared limits, and the online linearizability checker.
+    pub(crate) fn on_loaded(&mut self) {
+        self.hosts.all.iter_mut().for_each(machine::host::Host::share_limits);
         let Self { cx, clients, .. } = self;
         let mut oracles = cx.oracles.clone();
         oracles.rebuild_online_checker(cx.keys.len(), |op| clients.record_of(cx, op));

@@ -7,7 +7,7 @@ use crate::oracle::{ChainEvent, Observation, ServiceEvent};
 use quorate_node::cluster::{ClusterState, ClusterVersion, Metadata};
 use quorate_node::io::effect::{
     ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
-    MembershipNotice, Notice,
+    MembershipNotice, Notice, PhaseKind,
 };
 use quorate_node::types::id::{Key, NodeId, PartitionRef};
 use quorate_node::types::version::Actor;
@@ -23,7 +23,7 @@ impl Hosts {
                 }
                 on_identity_notice(cx, node, notice);
             }
-            Notice::Coordinator(_) if !cx.has_oracles() => {}
+            Notice::Coordinator(_) if cx.frontend.is_some() => {}
             Notice::Coordinator(notice) => self.on_coordinator_notice(cx, node, notice),
             Notice::Configuration(notice) => self.on_configuration_notice(cx, node, &notice),
             Notice::ConfigLog(ConfigLogNotice::Leads { term, .. }) => {
@@ -116,6 +116,9 @@ impl Hosts {
                     let is_regional = |node: &NodeId| cluster.is_in_sync_for_region(partition, *node);
                     let regional: &Vec<NodeId> = &replicas.iter().copied().filter(is_regional).collect();
                     cx.observe(Observation::QuorumReached { by, phase, config, regional, repliers: &replicas });
+                }
+                if phase == PhaseKind::Query {
+                    cx.observe(Observation::Queried { by, found: &summary });
                 }
                 let key = key_number(cx, &key);
                 if cx.keys[key].is_register {

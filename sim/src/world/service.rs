@@ -24,7 +24,7 @@ use super::context::{Context, NodeOutput};
 use super::event::Event;
 use super::machine::hosts::Hosts;
 use super::operations::Operations;
-use super::operator::Operator;
+use super::operator;
 use crate::history::Ending;
 use crate::oracle::Observation;
 use quorate_node::Input;
@@ -60,7 +60,8 @@ pub(crate) struct ConfigService {
     pending_changes: Vec<Change>,
     /// Whether the planned removal of a member has been requested, or found impossible.
     has_requested_leave: bool,
-    operator: Option<Operator>,
+    /// Whether a member that is out of service gets an empty disk.
+    replaces_disks: bool,
     /// The operator of a plan with operator steps. The service then only tracks the committed changes.
     pub(super) operations: Option<Operations>,
 }
@@ -89,7 +90,7 @@ impl ConfigService {
                 true => ReplacementStage::Waiting,
                 false => ReplacementStage::Done,
             },
-            operator: plan.as_ref().is_some_and(|plan| plan.mends).then(Operator::default),
+            replaces_disks: plan.as_ref().is_some_and(|plan| plan.mends),
             plan,
             cluster: ClusterState::bootstrapped(bootstrap.clone()),
             changes: Vec::new(),
@@ -123,7 +124,7 @@ impl ConfigService {
         let is_settled = self.pending_changes.is_empty()
             && (self.has_requested_leave || !self.is_operator())
             && !self.cluster.members().any(is_ready_to_leave);
-        let is_repaired = self.operator.as_ref().is_none_or(|operator| operator.is_done(hosts, &self.cluster));
+        let is_repaired = !self.replaces_disks || operator::is_done(hosts, &self.cluster);
         self.stage == ReplacementStage::Done
             && is_settled
             && is_repaired
@@ -422,8 +423,8 @@ impl ConfigService {
         if let Some(operations) = &mut self.operations {
             return operations.step(cx, hosts, &self.cluster);
         }
-        if let Some(operator) = &mut self.operator {
-            operator.apply_repairs(cx, hosts, &self.cluster);
+        if self.replaces_disks {
+            operator::replace_disks(cx, hosts, &self.cluster);
         }
         if self.is_operator() {
             // Keep stepping, because nodes may ask to join until the end of the run.

@@ -14,7 +14,7 @@ use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::{ClientResponse, ClockNotice, Notice, Outcome};
 use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
 use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{CallId, NodeId};
+use quorate_node::types::id::{CallId, NodeId, Owner};
 use quorate_node::types::time::{Instant, Now};
 use quorate_node::{Effect, Effects, IdentityStatus, Input, Service};
 use quorate_traces::names::Blob;
@@ -265,7 +265,9 @@ fn is_about_identity(message: &Message) -> bool {
 fn is_real_work(effect: &Effect) -> bool {
     match effect {
         Effect::Send { message, .. } => !is_about_identity(message),
-        Effect::Store { .. } | Effect::Reply { .. } => true,
+        // The backfill advances after any input.
+        Effect::Store { token, .. } => token.owner != Owner::Backfill,
+        Effect::Reply { .. } => true,
         Effect::Notice(_) => false,
     }
 }

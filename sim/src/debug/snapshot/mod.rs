@@ -158,7 +158,7 @@ fn restore(header: Header, state: Option<&[u8]>) -> Result<(Session, Option<Reru
     if let Some(mut world) = state.and_then(|state| postcard::from_bytes::<Box<World>>(state).ok())
         && (world.events, world.digest.value()) == (events, digest)
     {
-        world.rebuild_online_checker();
+        world.on_loaded();
         return Ok((Session { world, edits }, None));
     }
     let Ok(mut session) = Session::new(&plan) else { return Err(SnapshotError::OtherBuild { core }) };

@@ -1,14 +1,14 @@
 //! Generates the faults of a run whose requests come from the server's front end.
 //!
-//! Its clients cannot tell which losses the manual allows, so the store keeps all its promises under these faults: no disk
-//! loses durable data, clocks keep their rate, and at most one clock is wrong.
+//! Its clients cannot tell which losses the manual allows, so the store keeps all its promises under these faults: at most
+//! one disk is lost, clocks keep their rate, and at most one clock is wrong.
 
 use super::faults::{START, bad_disk, crash};
 use super::{MS, SECOND};
 use crate::generate::GenerateOptions;
-use crate::rng::Stream;
+use crate::rng::{Purpose, Stream};
 use quorate_node::types::id::NodeId;
-use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections};
+use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, MemberPlan};
 use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan, WorkloadStep};
 
 /// The time at which the clients start.
@@ -21,7 +21,7 @@ pub(super) fn add_faults(span: u64, options: &GenerateOptions, plan: &mut Plan, 
 
     for _ in 0..rng.pick(&[0, 1, 1, 2, 3, 4]) {
         let (at, until) = period(span, rng);
-        let fault = cluster_fault(cluster, at, until, rng);
+        let fault = cluster_fault(cluster, any_node(cluster, rng), (at, until), rng);
         if options.allows(fault.kind()) {
             heal_at = heal_at.max(until);
             plan.faults.push(FaultRecord { at, fault });
@@ -39,22 +39,128 @@ pub(super) fn add_faults(span: u64, options: &GenerateOptions, plan: &mut Plan, 
     // It takes a majority to tell which clock is wrong.
     if cluster.nodes >= 3 && rng.one_in(3) && options.allows(FaultKind::ClockStep) {
         let at = if rng.one_in(3) { period(span, rng).0 } else { START / 2 };
-        let by = rng.log_uniform(5 * SECOND, 3_600 * SECOND) as i64 * rng.pick(&[1, -1]);
+        let by = clock_step(rng);
         plan.faults.push(FaultRecord { at, fault: Fault::ClockStep { n: any_node(cluster, rng), by } });
     }
     plan.faults.sort_by_key(|record| record.at);
     plan.shape.phases.heal_at = heal_at + 1;
 }
 
-/// Returns the start and the end of a fault. Half of them outlast an election, and some the client's default timeout.
-fn period(span: u64, rng: &mut Stream) -> (u64, u64) {
-    let at = START + rng.between(0, span);
-    let shortest = rng.pick(&[20 * MS, 2 * SECOND]);
-    (at, at + rng.log_uniform(shortest, 12 * SECOND))
+/// Adds what a cluster meets over its life to a plan of [`add_faults`]: GC, a lost disk, a new member, moves, a removal,
+/// and partitions that divide the clients too. It also turns on the oracles on the nodes.
+pub fn add_cluster_changes(span: u64, options: &GenerateOptions, plan: &mut Plan) {
+    let rng = &mut Stream::new(plan.shape.seed, Purpose::Realistic, 4);
+    plan.directives.push(WorkloadStep::NodeOracles {}.into());
+    if rng.one_in(2) {
+        plan.directives.push(WorkloadStep::Gc { delay: rng.pick(&[SECOND, 3 * SECOND]) }.into());
+    }
+    if options.allows(FaultKind::ClientGone) {
+        divide_clients(plan, rng);
+    }
+
+    let (at, until) = period(span, rng);
+    if plan.shape.cluster.nodes < 3 {
+        return;
+    }
+    if chains_keep_two_copies(plan) && rng.one_in(3) && options.allows(FaultKind::Wipe) {
+        let fault = Fault::Wipe { n: any_node(&plan.shape.cluster, rng), down: until - at };
+        plan.faults.push(FaultRecord { at, fault });
+        plan.faults.sort_by_key(|record| record.at);
+        plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(until + 1);
+    } else if rng.one_in(4) && options.nodes.is_none() {
+        let leaver = rng.one_in(2).then(|| any_node(&plan.shape.cluster, rng));
+        change_members(at, leaver, plan);
+    }
 }
 
-fn cluster_fault(cluster: &Cluster, at: u64, until: u64, rng: &mut Stream) -> Fault {
-    let n = any_node(cluster, rng);
+/// With a lower minimum, a chain that faults have shortened may acknowledge a write on one disk alone.
+pub(super) fn chains_keep_two_copies(plan: &Plan) -> bool {
+    plan.workload_steps().any(|step| matches!(step, WorkloadStep::ChainMembersMin(2..)))
+}
+
+/// Puts each machine of the clients on one side of some partitions. Its packets to the other side wait, as in TCP.
+fn divide_clients(plan: &mut Plan, rng: &mut Stream) {
+    for FaultRecord { at, fault } in &plan.faults {
+        let &Fault::Partition { ref a, ref b, until } = fault else { continue };
+        if rng.one_in(3) {
+            continue;
+        }
+        for machine in 0..Connections::MACHINES {
+            for node in rng.pick(&[a, b]) {
+                let stall = |kind| ConnectionFault { at: *at, until, of: Connections::Between(machine, *node), kind };
+                let stalls = [ConnectionFaultKind::StallRequests, ConnectionFaultKind::StallReplies].map(stall);
+                plan.directives.extend(stalls.map(|fault| WorkloadStep::ConnectionFault(fault).into()));
+            }
+        }
+    }
+}
+
+/// Lets a new member join at `at` and take one replica of each partition. The `leaver` is then removed.
+pub(super) fn change_members(at: u64, leaver: Option<NodeId>, plan: &mut Plan) {
+    let shape = &mut plan.shape;
+    let service = shape.service.as_mut().expect("a realistic plan has an operator");
+    (service.at, service.moves_nothing) = (at, false);
+    service.leaves = leaver.map_or(0, |node| node.0);
+    service.told_after.push(0);
+    shape.cluster.joins.push(at);
+    shape.clocks.push(shape.clocks[0]);
+    shape.phases.heal_at = shape.phases.heal_at.max(at + 1);
+
+    for directive in &mut plan.directives {
+        if let Some(WorkloadStep::Layout(mut layout)) = directive.workload_step() {
+            let name = format!("n{}", shape.cluster.machines());
+            layout.members.push(MemberPlan { name, ..layout.members[0].clone() });
+            *directive = WorkloadStep::Layout(layout).into();
+        }
+    }
+}
+
+/// Returns a plan without the removal of a member if it has one, and otherwise without its new member, if any.
+pub fn without_member_change(plan: &Plan) -> Option<Plan> {
+    let mut smaller = plan.clone();
+    let shape = &mut smaller.shape;
+    let service = shape.service.as_mut()?;
+    if std::mem::take(&mut service.leaves) > 0 {
+        return Some(smaller);
+    }
+
+    shape.cluster.joins.pop()?;
+    service.moves_nothing = true;
+    service.told_after.pop();
+    shape.clocks.pop();
+    for directive in &mut smaller.directives {
+        if let Some(WorkloadStep::Layout(mut layout)) = directive.workload_step() {
+            layout.members.pop();
+            *directive = WorkloadStep::Layout(layout).into();
+        }
+    }
+    Some(smaller)
+}
+
+/// Returns the start and the end of a fault.
+fn period(span: u64, rng: &mut Stream) -> (u64, u64) {
+    let at = START + rng.between(0, span);
+    (at, at + duration(rng))
+}
+
+/// Returns the length of a fault. Half of them outlast an election, and some the client's default timeout.
+pub(super) fn duration(rng: &mut Stream) -> u64 {
+    let shortest = rng.pick(&[20 * MS, 2 * SECOND]);
+    rng.log_uniform(shortest, 12 * SECOND)
+}
+
+/// Returns the size of a clock's step.
+pub(super) fn clock_step(rng: &mut Stream) -> i64 {
+    rng.log_uniform(5 * SECOND, 3_600 * SECOND) as i64 * rng.pick(&[1, -1])
+}
+
+pub(super) fn connection_fault_kind(rng: &mut Stream) -> ConnectionFaultKind {
+    use ConnectionFaultKind::{LoseReplies, LoseRequests, Split, StallReplies, StallRequests};
+    rng.pick(&[Split, StallRequests, StallReplies, LoseRequests, LoseReplies])
+}
+
+/// Returns a fault of node `n`, of its links, or of the whole cluster.
+pub(super) fn cluster_fault(cluster: &Cluster, n: NodeId, (at, until): (u64, u64), rng: &mut Stream) -> Fault {
     let others: Vec<NodeId> = (1..=cluster.nodes).map(NodeId).filter(|other| *other != n).collect();
     let down = until - at;
     let kinds = if cluster.regions > 1 { 18 } else { 15 };
@@ -81,16 +187,15 @@ fn cluster_fault(cluster: &Cluster, at: u64, until: u64, rng: &mut Stream) -> Fa
 }
 
 fn connection_fault(cluster: &Cluster, span: u64, rng: &mut Stream) -> ConnectionFault {
-    use ConnectionFaultKind::{LoseReplies, LoseRequests, Split, StallReplies, StallRequests};
     let (at, until) = period(span, rng);
     let of = match rng.below(5) {
         0 => Connections::All,
         1 | 2 => Connections::Node(any_node(cluster, rng)),
         _ => Connections::Machine(rng.below(Connections::MACHINES.into()) as u32),
     };
-    ConnectionFault { at, until, of, kind: rng.pick(&[Split, StallRequests, StallReplies, LoseRequests, LoseReplies]) }
+    ConnectionFault { at, until, of, kind: connection_fault_kind(rng) }
 }
 
-fn any_node(cluster: &Cluster, rng: &mut Stream) -> NodeId {
+pub(super) fn any_node(cluster: &Cluster, rng: &mut Stream) -> NodeId {
     NodeId(rng.below(cluster.nodes.into()) as u32 + 1)
 }

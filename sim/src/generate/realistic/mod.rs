@@ -5,6 +5,7 @@
 //! voters. One long fault holds a few others (faults.rs), and the pauses between them are long enough for the service
 //! level oracle to require answers. A run lasts up to a minute, so it has few partitions and few requests (workload.rs).
 
+pub(crate) mod application;
 mod churn;
 pub(crate) mod deployment;
 mod domains;
@@ -180,6 +181,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     super::sockets::generate(options, &mut plan);
     plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
     super::outages::add_steps(options, &mut plan);
+    super::limits::generate(&mut plan);
     plan
 }
 

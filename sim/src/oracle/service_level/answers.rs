@@ -5,22 +5,17 @@ use super::conditions::index;
 use super::costs::LARGE_BYTES_MIN;
 use super::requests::{Assessment, Duty, EXEMPTIONS, Request};
 use crate::exemption::{Exemption, ExemptionSet};
-use crate::keys::Keys;
+use crate::keys::{KeyInfo, Keys};
 use crate::oracle::ViolationSink;
 use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::Outcome;
-use quorate_node::types::id::PartitionRef;
+use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::keyspace::Versions;
 
 impl ServiceLevelOracle {
-    pub(super) fn on_arrived(
-        &mut self,
-        keys: &Keys,
-        (call, mut request): (usize, Request),
-        bytes: u64,
-        cluster: &ClusterState,
-    ) {
+    pub(super) fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), cluster: &ClusterState) {
+        let bytes = request.bytes;
         if !request.is_read {
             self.progress.on_write(keys[request.key].key.bytes().len() as u64, bytes);
         }
@@ -83,9 +78,14 @@ impl ServiceLevelOracle {
             Duty::RefuseAtOnce => Guarantee::FailFast,
             Duty::RefuseLevel => Guarantee::ConfirmedReplicas,
         });
+        let has_lost_head = request.head.is_some() && request.head != head_of(cluster, &keys[request.key]);
         let is_exclusion_slow = 2 * self.conditions.timeouts.election > self.conditions.timeouts.request;
         let mut result = check_outcome(at, &request, duty, outcome)
-            .excused_by(Exemption::FullChainMember, request.meets_full_member && is_exclusion_slow);
+            .excused_by(Exemption::FullChainMember, request.meets_full_member && is_exclusion_slow)
+            .excused_by(
+                Exemption::ChangedHead,
+                has_lost_head && at < request.at + self.conditions.timeouts.request / 2,
+            );
         if self.is_fault_free {
             found.checked.insert(Guarantee::LocalLatency);
             result = result.and_then(|()| {
@@ -154,6 +154,10 @@ impl ServiceLevelOracle {
             is_prompt: false,
         }
     }
+}
+
+pub(super) fn head_of(cluster: &ClusterState, info: &KeyInfo) -> Option<NodeId> {
+    info.is_chained().then(|| cluster.replicas(info.partition.group, info.partition.id).chain().head())?
 }
 
 fn is_failure(outcome: &Outcome) -> bool {

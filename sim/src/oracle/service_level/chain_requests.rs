@@ -63,8 +63,10 @@ impl Assessment<'_> {
     fn is_chain_fast_enough(&self, nodes: &[usize], can_spare: bool) -> bool {
         let Self { conditions, request, .. } = *self;
         // A bad disk delays nothing, because it leaves the chain, unless the chain needs it or the others are slow too.
-        // A chain also waits for the only member that can take a replica, while that joins.
-        let is_target = |node: usize| self.is_prompt && self.replicas().chain().joins.map(index) == Some(node);
+        // A chain also waits for the only member that can take a replica, while that joins. One that rejoins is not needed.
+        let joins =
+            self.replicas().chain().joins.filter(|node| self.replicas().old_replicas().all(|slot| slot.node != *node));
+        let is_target = |node: usize| self.is_prompt && joins.map(index) == Some(node);
         let has_left =
             |node: usize| can_spare && !is_target(node) && nodes.iter().all(|&other| conditions.avoids(other, node));
         let members = self.replicas().replicas().map(|slot| index(slot.node)).chain([request.via]);

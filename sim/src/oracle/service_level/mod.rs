@@ -160,12 +160,14 @@ impl Oracles {
                     level,
                     is_read,
                     is_delete,
+                    bytes,
+                    head: answers::head_of(cluster, &keys[key]).filter(|_| state.what == Some(OpKind::Swap)),
                     has_ttl,
                     at,
                     transfer_time: 0,
                     meets_full_member: false,
                 };
-                oracle.on_arrived(keys, (call, request), bytes, cluster);
+                oracle.on_arrived(keys, (call, request), cluster);
             }
             ServiceEvent::Answered { call, outcome, cluster } => {
                 self.requests.with_deadline += u64::from(oracle.on_answered(keys, (at, call), outcome, cluster, found));

@@ -10,10 +10,13 @@ use crate::exemption::{Exemption, ExemptionSet};
 use crate::keys::KeyInfo;
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas, Stage};
+use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::{Need, Regional, Versions};
 use quorate_traces::Level;
 use serde::{Deserialize, Serialize};
 
+/// The bytes per second at which a node expects a value to reach another region, before it resends it.
+const REMOTE_RATE_MIN: u64 = 250_000;
 /// The time after a change from which a forwarded write must succeed.
 const FORWARD_SETTLE_TIME: u64 = 4 * SECOND;
 
@@ -44,6 +47,9 @@ pub(super) struct Request {
     pub(super) is_delete: bool,
     pub(super) has_ttl: bool,
     pub(super) at: u64,
+    pub(super) bytes: u64,
+    /// The head of its chain when it arrived, if it is a write that returns what it has found.
+    pub(super) head: Option<NodeId>,
     /// The time that its value, and those queued before it, take to cross the slowest link.
     pub(super) transfer_time: u64,
     /// Whether it writes a value to a chain that must first exclude a member with a full disk.
@@ -195,6 +201,15 @@ impl Assessment<'_> {
             && (!conditions.is_fast(via) || request.at < conditions.changed_at[via] + QUORUM_SETTLE_TIME);
 
         if !must_forward && !self.can_coordinate(via, 0) {
+            return false;
+        }
+        // A new member stores who its peers are before it hears that their disks are better.
+        let meeting_time = conditions.machines[via].sync.saturating_mul(3);
+        let may_be_unaware = conditions.is_bad(via)
+            && !conditions.machines[via].has_original_disk
+            && request.at < meeting_time.saturating_add(conditions.claims_since);
+        let may_time_out = meeting_time >= conditions.timeouts.request && !self.ignores(Exemption::SlowHardware);
+        if may_be_unaware && (self.is_prompt || may_time_out) {
             return false;
         }
         !(must_forward || may_forward) || self.has_settled(FORWARD_SETTLE_TIME) && self.has_delegate()
@@ -373,6 +388,8 @@ impl Assessment<'_> {
             true => self.chain_passes() * self.chain_hops() * (round_trip / 2 + 2 * sync),
             false => PHASES_MAX * (round_trip + 2 * sync) + 4 * sync,
         };
-        work + conditions.timeouts.resend.max(2 * conditions.round_trip)
+        let is_remote = round_trip > conditions.local_round_trip;
+        let transfer = if is_remote { request.bytes * 1_000_000 / REMOTE_RATE_MIN } else { 0 };
+        work + conditions.timeouts.resend.max(2 * conditions.round_trip) + transfer
     }
 }

@@ -4,6 +4,7 @@ use super::topics::{CHAIN, CONFIGURATION, SCAN, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{ChainBookkeeping, ScanTerminates};
 use quorate_node::Effect;
+use quorate_node::types::limits::Limit;
 
 use quorate_node::io::effect::{ChainNotice, Notice};
 use quorate_node::io::message::{Body, ChainId, ChainMessage, JoinBase, ScanMessage};
@@ -50,7 +51,11 @@ impl ChainStateOracle {
             }
             Some((_, Body::Scan(ScanMessage::Request(request)))) if !self.scans.contains_key(&request.id) => {
                 // A node that has many pages in progress drops the next request.
-                let has_capacity = self.scans.values().filter(|deadline| check.now() <= **deadline).count() < SCANS_MAX;
+                let open = self.scans.values().filter(|deadline| check.now() <= **deadline).count();
+                // One page can fill a lowered limit, and those that a node asks of itself are not seen here.
+                let is_lowered = |limit: Limit| check.limit(limit) < limit.server_value();
+                let is_tight = is_lowered(Limit::Scans) || is_lowered(Limit::ScanBytes);
+                let has_capacity = open < SCANS_MAX && !is_tight;
                 let deadline = check.now() + request.within.as_micros();
                 self.scans.insert(request.id, deadline);
                 let (last, committed) = self.progress.get(&request.of).copied().unwrap_or_default();
@@ -77,7 +82,12 @@ impl ChainStateOracle {
                 Notice::Chain(ChainNotice::Ordered { key, version, .. }) => {
                     let PartitionRef { group, id: partition } = check.keys[check.keys.index_of(key.bytes())].partition;
                     let epoch = check.cluster.partition_epoch(group, partition);
-                    self.on_update(ChainId { group, partition, epoch }, None, version.hlc.as_ticks());
+                    let chain = ChainId { group, partition, epoch };
+                    self.on_update(chain, None, version.hlc.as_ticks());
+                    // Without a successor, no message names the update's client.
+                    if check.cluster.replicas(group, partition).chain().serving.len() == 1 {
+                        self.client_updates.retain(|row, _| row.range != table_of(chain));
+                    }
                 }
                 _ => {}
             }
@@ -135,10 +145,23 @@ impl ChainStateOracle {
             Step::Put { row, .. } | Step::Delete { row } if is_client_row(row) => Some(row.clone()),
             _ => None,
         });
-        let count = client_rows(check, evicted.range).chain(changed).collect::<BTreeSet<Row>>().len();
-        let is_full = count > check.view.node.chain_clients_max().0;
+        let changed: BTreeSet<Row> = changed.collect();
+        let count = client_rows(check, evicted.range).chain(changed.clone()).collect::<BTreeSet<Row>>().len();
+        let is_full = count > check.limit(Limit::ChainClients);
         check.require(ChainBookkeeping, None, is_full, || format!("evicts one of only {count} clients"));
-        let Some((first, _)) = self.client_updates.get(evicted) else { return };
+        let applied = check.storage_steps().find_map(|step| match step {
+            Step::Settle { range, after, .. } if *range == evicted.range => Some(*after),
+            _ => None,
+        });
+        let Some(applied) = applied else { return };
+        // A client that this checkpoint has added is more recent than every client that it leaves unchanged.
+        let is_new = !client_rows(check, evicted.range).any(|row| row == *evicted);
+        let keeps_idle = client_rows(check, evicted.range).any(|row| !changed.contains(&row));
+        check.require(ChainBookkeeping, None, !(is_new && keeps_idle), || {
+            "evicts a client that it has just added, but keeps an idle one".to_owned()
+        });
+        // A client whose first known update is not applied yet may be evicted for an older one.
+        let Some((first, _)) = self.client_updates.get(evicted).filter(|(first, _)| *first <= applied) else { return };
         let is_evicted =
             |row: &Row| check.storage_steps().any(|step| matches!(step, Step::Delete { row: it } if it == row));
         let is_older =

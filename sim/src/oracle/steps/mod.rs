@@ -22,6 +22,8 @@
 //! | restore.rs | when the target of a move may do without a member that is down |
 //! | swim.rs | probes, suspicions and refutations |
 //! | refusals.rs | a coordinator refuses a request only for a true reason |
+//! | slow_paths.rs | a node gives up, sheds load or falls back only for a cause |
+//! | evidence.rs | each reply or grant that permits an answer belongs to the current request |
 //! | renewals.rs | a write gets its timestamp from the first lease renewal that begins while it waits |
 //! | requests.rs | slow peers, resent writes, late replies to a scan, and future timestamps |
 //! | replay.rs | the bookkeeping of hint replay |
@@ -48,6 +50,7 @@ mod chain_minimum;
 mod chain_state;
 mod cleanup;
 mod damaged_copies;
+mod evidence;
 mod exclusions;
 mod fallbacks;
 mod gc_rounds;
@@ -75,6 +78,7 @@ mod repair;
 mod replay;
 mod requests;
 mod restore;
+mod slow_paths;
 mod streams;
 mod swim;
 mod topics;
@@ -95,6 +99,7 @@ use quorate_node::io::storage_op::{Fact, Step, StoreOp};
 use quorate_node::types::coverage::CoveragePoint;
 use quorate_node::types::id::{CallId, Epoch, NodeId, Owner, PartitionRef, Term};
 use quorate_node::types::keyspace::Need;
+use quorate_node::types::limits::Limit;
 use quorate_node::types::row::{Row, RowValue};
 use quorate_node::types::version::{Record, Summary};
 use quorate_node::{Effect, IdentityStatus, Input};
@@ -139,6 +144,7 @@ struct AcrossBoots {
     lineages: handshake::Lineages,
     settings: lease_grants::BootSettings,
     replay_numbers: replay::ReplayNumbers,
+    used_rounds: evidence::UsedRounds,
 }
 
 /// The oracles that follow one process, and start again with the next.
@@ -150,6 +156,8 @@ struct ProcessOracles {
     rebuild: rebuild::RebuildOracle,
     swim: swim::SwimOracle,
     refusals: refusals::RefusalOracle,
+    slow_paths: slow_paths::SlowPathOracle,
+    evidence: evidence::EvidenceOracle,
     renewals: renewals::RenewalOracle,
     requests: requests::RequestOracle,
     replay: replay::ReplayOracle,
@@ -208,6 +216,8 @@ impl ProcessOracles {
             check.notify(&mut self.swim, |oracle| oracle.on_step(check));
         }
         check.notify(&mut self.refusals, |oracle| oracle.on_step(check));
+        check.notify(&mut self.slow_paths, |oracle| oracle.on_step(check));
+        check.notify(&mut self.evidence, |oracle| oracle.on_step(check, &mut across_boots.used_rounds));
         check.notify(&mut self.renewals, |oracle| oracle.on_step(check));
         check.notify(&mut self.requests, |oracle| oracle.on_step(check));
         check.notify(&mut self.partial_reads, |oracle| oracle.on_step(check));
@@ -246,6 +256,7 @@ impl Oracles {
         violations: &mut ViolationSink,
     ) {
         let Some(cluster) = view.node.cluster() else { return };
+        let has_operations = self.has_operations;
         let Self { steps, durable, ops, answers, siblings, ttl, purges, clocks, wal_loss, available, .. } = self;
         let StepOracles {
             records,
@@ -350,7 +361,11 @@ impl Oracles {
             }
             NodeEvent::Wrote { records: changes, has_raft_rows } => {
                 for change in changes {
-                    records.on_change(check, change, &records::History { ops, answers, siblings, ttl, purges });
+                    records.on_change(
+                        check,
+                        change,
+                        &records::History { has_operations, ops, answers, siblings, ttl, purges },
+                    );
                     fallbacks.on_change(check, change, is_any_disk_damaged());
                     repair.on_change(check, change);
                 }
@@ -423,6 +438,15 @@ impl<'a> Check<'a> {
             let unexcused = |found| PendingViolation { relies_on_disks: false, ..found };
             self.violations.borrow_mut().record(None, None, result.map_err(unexcused));
         }
+    }
+
+    /// Returns whether the node has crossed a lowered limit in this batch of steps.
+    fn has_crossed(&self, limit: Limit) -> bool {
+        self.view.node.limits().is_some_and(|limits| limits.is_crossed(limit))
+    }
+
+    fn limit(&self, limit: Limit) -> usize {
+        self.view.node.limits().expect("a node with a cluster state has an identity").get(limit)
     }
 
     fn is_serving(&self) -> bool {

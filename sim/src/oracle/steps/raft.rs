@@ -169,10 +169,13 @@ impl RaftOracle {
                 || format!("has replaced {old:?} with {new:?} on its disk"),
             );
         }
+        // A lagging node can fetch a committed entry that conflicts with its log, without entering a new term.
+        let has_fetched_conflict =
+            before.log.iter().any(|id| id.epoch == after.applied.epoch && id.term != after.applied.term);
         for id in before.log.iter().filter(|id| id.epoch > after.applied.epoch && !after.log.contains(id)) {
             // Only the leader of another term has a conflicting entry, and none after the term of the commit.
             let is_committed = self.applied.get(id).is_some_and(|term| *term <= old.term);
-            check.require(OneOrder, None, id.term < new.term && !is_committed, || {
+            check.require(OneOrder, None, (id.term < new.term || has_fetched_conflict) && !is_committed, || {
                 format!("has deleted {} in term {}, in which no entry conflicts with it", describe(*id), new.term)
             });
         }

@@ -7,13 +7,11 @@ use crate::oracle::property::Property::ReadsRepair;
 use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
 use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
 use quorate_node::types::id::{CallId, NodeId, RequestId};
+use quorate_node::types::limits::Limit;
 use quorate_node::types::version::{Hlc, Summary};
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// A process may skip repairs once it has sent this many bytes in them.
-const BUDGET_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReadRepairOracle {
@@ -100,7 +98,8 @@ impl ReadRepairOracle {
         }
         for read in due {
             read.repliers.iter().for_each(|replier| self.require_repair(check, &read, *replier));
-            self.answered.push(read);
+            // A read beyond that limit waits for no late reply.
+            self.answered.extend((!check.has_crossed(Limit::LingeringReads)).then_some(read));
         }
     }
 
@@ -108,7 +107,9 @@ impl ReadRepairOracle {
         let info = &check.keys[read.key];
         let is_peer_replica =
             replier != check.id && check.replicas(read.key).is_some_and(|all| all.replica_on(replier).is_some());
-        if !is_peer_replica || check.has_stored(replier, read.key, &read.result) || self.sent_bytes >= BUDGET_BYTES {
+        let is_budget_spent =
+            self.sent_bytes >= check.limit(Limit::ReadRepairBytes) || check.has_crossed(Limit::ReadRepairBytes);
+        if !is_peer_replica || check.has_stored(replier, read.key, &read.result) || is_budget_spent {
             return;
         }
         // A fallback replica may return a value whose tombstone has been purged.

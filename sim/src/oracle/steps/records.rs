@@ -10,6 +10,7 @@ use crate::digest::value_hash;
 use crate::oracle::OpState;
 use crate::oracle::clocks::ClockOracle;
 use crate::oracle::observation::RecordChange;
+use crate::oracle::property::Guarantee::TtlChange;
 use crate::oracle::property::Property::{EndsOnTime, NoInventedValue, NothingVanishes};
 use crate::oracle::purges::PurgeOracle;
 use crate::oracle::replies::ResponseOracle;
@@ -19,17 +20,18 @@ use crate::table::Table;
 use bytes::Bytes;
 use quorate_node::io::storage_op::Step;
 use quorate_node::types::row::{Row, RowKind, RowRange};
-use quorate_node::types::version::{Content, Hlc, Record, Sibling, Summary, Version, VersionedValue};
-use quorate_traces::OpKind;
+use quorate_node::types::time::Duration;
+use quorate_node::types::version::{Content, Expiry, Hlc, Record, Sibling, Summary, Version, VersionedValue};
+use quorate_traces::{OpKind, Ttl};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::oracle) struct RecordOracle {
     /// The operation that each version of each key was assigned to.
     writes: BTreeMap<(usize, Version), u32>,
-    /// The keys whose TTL a client has tried to change.
-    ttl_changes: BTreeSet<usize>,
+    /// The TTL changes of each key that have not failed, by operation. `None` removes the TTL.
+    ttl_changes: BTreeMap<usize, BTreeMap<u32, Option<Duration>>>,
     /// For each key, the siblings that a disk has held and none has replaced yet, with their operations.
     siblings: BTreeMap<usize, BTreeMap<Version, (u32, Sibling)>>,
     /// The latest time up to which any node has removed expired values.
@@ -40,6 +42,8 @@ pub(in crate::oracle) struct RecordOracle {
 
 /// What the other oracles know about the clients' operations.
 pub(super) struct History<'a> {
+    /// Whether the oracles follow the operations at all.
+    pub(super) has_operations: bool,
     pub(super) ops: &'a Table<OpState>,
     pub(super) answers: &'a ResponseOracle,
     pub(super) siblings: &'a SiblingOracle,
@@ -56,8 +60,18 @@ impl RecordOracle {
         self.writes.insert((key, version), op);
     }
 
-    pub(in crate::oracle) fn on_ttl_change_started(&mut self, key: usize) {
-        self.ttl_changes.insert(key);
+    pub(in crate::oracle) fn on_ttl_change_started(&mut self, key: usize, op: u32, ttl: Option<Ttl>) {
+        let span = if let Some(Ttl::For(micros)) = ttl { Some(Duration::from_micros(micros)) } else { None };
+        self.ttl_changes.entry(key).or_default().insert(op, span);
+    }
+
+    pub(in crate::oracle) fn on_ttl_change_failed(&mut self, key: usize, op: u32) {
+        self.ttl_changes.entry(key).or_default().remove(&op);
+    }
+
+    /// Returns the operation that a version was assigned to.
+    pub(in crate::oracle) fn op_of(&self, key: usize, version: Version) -> Option<u32> {
+        self.writes.get(&(key, version)).copied()
     }
 
     pub(in crate::oracle) fn on_read(&mut self, key: usize, wall_clock: Hlc) {
@@ -103,7 +117,7 @@ impl RecordOracle {
         let Some(record) = &change.after else { return };
         check_expiry_index(check, row, key, record);
         // The chain log oracle checks the updates of chains.
-        if check.cluster.is_chain(row.range.group) {
+        if check.cluster.is_chain(row.range.group) || !history.has_operations {
             return;
         }
         let Some(op) = self.writer(check, key, after.newest()) else { return };
@@ -114,7 +128,7 @@ impl RecordOracle {
     }
 
     fn writer(&self, check: &Check<'_>, key: usize, version: Version) -> Option<u32> {
-        let op = self.writes.get(&(key, version)).copied();
+        let op = self.op_of(key, version);
         check.require(NoInventedValue, key, op.is_some(), || format!("stores version {version}, which no write has"));
         op
     }
@@ -128,7 +142,15 @@ impl RecordOracle {
     ) {
         let (version, expires_at) = (stored.version, stored.expiry.as_ref().and_then(|expiry| expiry.ends));
         match &stored.content {
-            Content::Value(value) => self.check_value(check, (key, op), (version, value, expires_at), history),
+            Content::Value(value) => {
+                self.check_value(check, (key, op), (version, value), history);
+                match stored.expiry.as_deref().filter(|expiry| expiry.said != version.hlc) {
+                    Some(changed) if self.ttl_changes.contains_key(&key) => {
+                        self.check_ttl_change(check, (key, op), changed, history)
+                    }
+                    Some(_) | None => check_deadline(check, (key, op), (version, expires_at), history),
+                }
+            }
             Content::Tombstone => {
                 let is_justified =
                     history.ops[op as usize].what == Some(OpKind::Delete) || self.has_expired(expires_at);
@@ -152,7 +174,8 @@ impl RecordOracle {
             if known.get(&sibling.version).is_none_or(|(_, known)| known != sibling)
                 && let Some(op) = self.writer(check, key, sibling.version)
             {
-                self.check_value(check, (key, op), (sibling.version, &sibling.value, sibling.ends), history);
+                self.check_value(check, (key, op), (sibling.version, &sibling.value), history);
+                check_deadline(check, (key, op), (sibling.version, sibling.ends), history);
                 known.insert(sibling.version, (op, sibling.clone()));
             }
         }
@@ -178,10 +201,10 @@ impl RecordOracle {
         &self,
         check: &Check<'_>,
         (key, op): (usize, u32),
-        (version, value, expires_at): (Version, &Bytes, Option<Hlc>),
+        (version, value): (Version, &Bytes),
         history: &History<'_>,
     ) {
-        let OpState { what, number, attempts, ttl, value: written, .. } = history.ops[op as usize];
+        let OpState { what, number, value: written, .. } = history.ops[op as usize];
         let is_written = match what {
             // A sibling gets a new TTL by being written again.
             Some(OpKind::Expire) => history.siblings.put_of_value(key as u32, value).is_some(),
@@ -190,19 +213,46 @@ impl RecordOracle {
         check.require(NoInventedValue, key, is_written, || {
             format!("stores a value under version {version} that op {number} did not write")
         });
-        // The TTL of a retry counts from its own attempt.
-        let is_deadline_known = ttl.is_none() || attempts == 1 && history.answers.versions_of(op).eq([version]);
-        if is_deadline_known && (ttl.is_some() || expires_at.is_some()) && !self.ttl_changes.contains(&key) {
-            check.require(EndsOnTime, key, history.ttl.is_requested(op, expires_at), || {
-                format!(
-                    "stores version {version} with the expiry time {expires_at:?}, which op {number} did not ask for"
-                )
-            });
-        }
+    }
+
+    /// Checks that the expiry of a value is that of a TTL change which has not failed, or of a retry of its write.
+    fn check_ttl_change(&self, check: &Check<'_>, (key, op): (usize, u32), stored: &Expiry, history: &History<'_>) {
+        // A change that follows one from a clock which is ahead takes the successor of that one's timestamp.
+        let is_requested = |span: &Option<Duration>| match span.zip(stored.ends) {
+            Some((span, ends)) => ends <= stored.said.later_by(span),
+            None => span.is_none() && stored.ends.is_none(),
+        };
+        let is_own = history.ops[op as usize].ttl.is_some() && stored.ends.is_some();
+        check.require(TtlChange, key, is_own || self.ttl_changes[&key].values().any(is_requested), || {
+            format!("stores {stored:?}, which no client has asked for, or whose request has failed")
+        });
     }
 
     fn has_expired(&self, expires_at: Option<Hlc>) -> bool {
         expires_at.is_some_and(|expires_at| expires_at <= self.expired_up_to)
+    }
+}
+
+/// Checks that a value expires when its write has asked for it.
+fn check_deadline(
+    check: &Check<'_>,
+    (key, op): (usize, u32),
+    (version, expires_at): (Version, Option<Hlc>),
+    history: &History<'_>,
+) {
+    let OpState { what, number, attempts, ttl, .. } = history.ops[op as usize];
+    // The TTL of a retry counts from its own attempt.
+    let is_only_attempt = attempts == 1 && history.answers.versions_of(op).eq([version]);
+    let is_requested = match ttl {
+        None => expires_at.is_none(),
+        Some(_) if is_only_attempt && what == Some(OpKind::Put) => history.ttl.is_requested(op, expires_at),
+        Some(Ttl::For(_)) => expires_at.is_some(),
+        Some(Ttl::AsBefore) => true,
+    };
+    if ttl.is_some() || expires_at.is_some() {
+        check.require(EndsOnTime, key, is_requested, || {
+            format!("stores version {version} with the expiry time {expires_at:?}, which op {number} did not ask for")
+        });
     }
 }
 

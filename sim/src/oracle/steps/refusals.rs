@@ -8,6 +8,7 @@ use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::JustifiedRefusal;
 use quorate_node::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
 use quorate_node::io::input::{Command, Request};
+use quorate_node::io::message::{Body, IdentityMessage};
 use quorate_node::types::id::NodeId;
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,9 @@ impl RefusalOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>) {
         match check.input {
             Some(Input::PeerLost { peer }) => drop(self.unreachable.insert(*peer)),
+            // A node that asks to join serves no request.
+            Some(Input::Message { message, .. })
+                if matches!(message.body, Body::Identity(IdentityMessage::AskIn { .. })) => {}
             Some(Input::PeerBack { peer } | Input::Message { from: peer, .. }) => drop(self.unreachable.remove(peer)),
             _ => {}
         }

@@ -1,14 +1,16 @@
 //! Request oracle: how a node treats slow peers, resent writes, late replies to a scan, and future timestamps.
 
-use super::topics::{CLOCK, CONFIGURATION, CONNECTION, COORDINATOR, MEMBER_STATE, RECEIVED, REPLICA, SCAN, Topics};
+use super::topics::{
+    CLIENT, CLOCK, CONFIGURATION, CONNECTION, COORDINATOR, MEMBER_STATE, RECEIVED, REPLICA, ROUND_TRIP, SCAN, Topics,
+};
 use super::{Check, Subscriber};
-use crate::oracle::property::Guarantee::{DelegateChoice, JustifiedRefusal, ScanFresh};
+use crate::oracle::property::Guarantee::{DelegateChoice, JustifiedFallback, JustifiedRefusal, ScanFresh};
 use crate::oracle::property::Property::BoundedLoad;
 use quorate_node::io::effect::{ClockNotice, MembershipNotice, Notice};
 
 use quorate_node::io::message::scan::RowsReply;
 use quorate_node::io::message::{
-    Body, ForwardMessage, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route, ScanMessage,
+    Body, ForwardMessage, HintTargets, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route, ScanMessage,
 };
 use quorate_node::types::id::{Epoch, NodeId, Owner, RequestId};
 
@@ -28,11 +30,24 @@ pub(super) struct RequestOracle {
     slow: BTreeSet<NodeId>,
     /// The peers that have sent a message, and have been neither asked for anything nor doubted since.
     prompt: BTreeSet<NodeId>,
+    /// Those peers before the last client's request.
+    prompt_at_arrival: BTreeSet<NodeId>,
+    /// The peers of which a round trip has taken over a quarter of the request timeout.
+    distant: BTreeSet<NodeId>,
     is_clock_untrusted: bool,
 }
 
 impl Subscriber for RequestOracle {
-    const TOPICS: Topics = CLOCK | CONFIGURATION | CONNECTION | COORDINATOR | MEMBER_STATE | RECEIVED | REPLICA | SCAN;
+    const TOPICS: Topics = CLIENT
+        | CLOCK
+        | CONFIGURATION
+        | CONNECTION
+        | COORDINATOR
+        | MEMBER_STATE
+        | RECEIVED
+        | REPLICA
+        | ROUND_TRIP
+        | SCAN;
 
     fn needs_step(&self, _: &Check<'_>) -> bool {
         !self.queued.is_empty()
@@ -44,8 +59,14 @@ impl RequestOracle {
         match check.input {
             None | Some(Input::Stored { .. }) => self.queued.clear(),
             Some(Input::Message { from, message }) => self.on_message(check, *from, &message.body),
+            Some(Input::Client { .. }) => self.prompt_at_arrival.clone_from(&self.prompt),
             Some(Input::PeerLost { peer }) => drop(self.prompt.remove(peer)),
             Some(Input::PeerBack { peer }) => drop(self.slow.remove(peer)),
+            Some(Input::PeerWallClock { peer, within, .. })
+                if 4 * within.as_micros() > check.view.config.request_timeout.as_micros() =>
+            {
+                self.distant.insert(*peer);
+            }
             Some(_) => {}
         }
         for effect in check.effects {
@@ -101,7 +122,12 @@ impl RequestOracle {
     fn on_sent(&mut self, check: &Check<'_>, to: NodeId, body: &Body) {
         match body {
             Body::Scan(ScanMessage::Request(request)) => drop(self.scans.insert(request.id, request.of.epoch)),
-            Body::Replica(_) => drop(self.prompt.remove(&to)),
+            Body::Replica(request) => {
+                if let ReplicaRequest::Store { keep_for, .. } = request {
+                    self.check_fallback(check, to, keep_for);
+                }
+                self.prompt.remove(&to);
+            }
             Body::ReplicaReply(ReplicaReply::Refused { refusal: ReplicaRefusal::ClockAhead { .. }, .. }) => {
                 check.require(JustifiedRefusal, None, !self.is_clock_untrusted, || {
                     format!("refuses a timestamp of {to} as too high, but does not trust its own clock")
@@ -120,14 +146,27 @@ impl RequestOracle {
         }
     }
 
+    /// Checks that a write which has just arrived goes to a fallback only if it cannot count on all its replicas.
+    fn check_fallback(&self, check: &Check<'_>, fallback: NodeId, keep_for: &HintTargets) {
+        if keep_for.is_empty() || !matches!(check.input, Some(Input::Client { .. })) {
+            return;
+        }
+        let is_in_doubt = |node: &NodeId| {
+            !self.prompt_at_arrival.contains(node) || check.knows_faulty_disk(*node) || self.distant.contains(node)
+        };
+        check.require(JustifiedFallback, None, keep_for.iter().any(is_in_doubt), || {
+            format!("sends a write to the fallback {fallback}, although {keep_for:?} answer promptly")
+        });
+    }
+
     /// Checks the first choice of a replica for a forwarded write. With regions, the distance counts too.
     fn check_delegate(&self, check: &Check<'_>, chosen: NodeId, key: usize) {
         if !self.slow.contains(&chosen) || check.cluster.has_regions() {
             return;
         }
         let mut replicas = check.replicas(key).into_iter().flat_map(|all| all.old_replicas());
-        let prompt = replicas
-            .find(|slot| slot.counted && self.prompt.contains(&slot.node) && !check.knows_faulty_disk(slot.node));
+        let is_fast = |node: NodeId| !check.knows_faulty_disk(node) && !self.distant.contains(&node);
+        let prompt = replicas.find(|slot| slot.counted && self.prompt.contains(&slot.node) && is_fast(slot.node));
         check.require(DelegateChoice, key, prompt.is_none(), || {
             format!("forwards a write to {chosen}, which has not answered the last, instead of {prompt:?}")
         });

@@ -64,7 +64,11 @@ fn of_input(input: &Input) -> Topics {
         Input::PeerWallClock { .. } => ROUND_TRIP,
         Input::HandOver => RAFT,
         Input::Compare => REPAIR,
-        Input::DiskVersionRaised(_) | Input::DiskFull(_) | Input::DiskFailed | Input::ValueDamaged { .. } => DISK,
+        Input::DiskVersionRaised(_)
+        | Input::DiskFull(_)
+        | Input::DiskFailed
+        | Input::ValueDamaged { .. }
+        | Input::RowsLost(_) => DISK,
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod bursts;
 mod failover;
+mod full_checks;
 mod request_ids;
 mod requests;
 mod scans;
@@ -561,29 +562,12 @@ impl Clients {
             cx.observe(Observation::Chain(ChainEvent::OpEnded { op, has_failed, before }));
             self.remember_chain_value(op, ending);
         }
-        // The online checker is not told the order that a chain's head assigns, so chain keys always get the full
-        // check.
-        let needs_full_check = cx.keys[key as usize].is_chained() || cx.oracles.needs_full_check(key);
-        let is_due = needs_full_check && self.think_times.is_none();
-        if is_due && !cx.has_violation() && cx.oracles.must_be_linearizable(&cx.keys, key) {
-            let of_key = self.started_ops().filter(|op| self.op_keys[*op as usize] == key);
-            let history: Vec<OpRecord> = of_key.map(|op| self.record_of(cx, op)).collect();
-            cx.check_history(&history, |checked| checked == key);
-        }
+        self.check_history_after(cx, op);
         let pause = self.think_times.as_ref().and_then(|times| times.get(client.checked_rem(times.len())?));
         let client = &mut self.clients[client];
         (client.active, client.ready_at) = (None, cx.now.saturating_add(pause.copied().unwrap_or(0)));
         if let Some(next) = client.waiting.pop_front() {
             self.op_due(cx, hosts, next);
-        }
-    }
-
-    /// Checks the linearizable keys of an experiment. A check after each response would take quadratic time.
-    pub(crate) fn check_deferred_histories(&self, cx: &mut Context) {
-        if self.think_times.is_some() && !cx.has_violation() {
-            let wanted: Vec<bool> =
-                (0..cx.keys.len() as u32).map(|key| cx.oracles.must_be_linearizable(&cx.keys, key)).collect();
-            cx.check_history(&self.history(cx), |key| wanted[key as usize]);
         }
     }
 

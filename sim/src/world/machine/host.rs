@@ -18,8 +18,8 @@ use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{MapTree, OpenError, Store};
 use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
 use quorate_node::types::config::{BootstrapConfig, Config};
-use quorate_node::types::dedup::ClientsMax;
 use quorate_node::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
+use quorate_node::types::limits::Limits;
 use quorate_node::types::row::Row;
 use quorate_node::types::time::Duration;
 use quorate_node::{Effect, IdentityStatus, Node};
@@ -91,8 +91,8 @@ pub(crate) struct Host {
     pub(crate) slow_write: Option<Duration>,
     /// See [`Node::set_chain_members_min`].
     pub(crate) chain_members_min: u8,
-    /// See [`Node::set_chain_clients_max`].
-    pub(crate) chain_clients_max: ClientsMax,
+    /// The fixed limits of the node and its store, which record their crossings here.
+    pub(crate) limits: Limits,
     /// The node's own limit on the size of a value.
     pub(crate) value_bytes_max: Option<usize>,
     /// See [`Node::enable_partial_reads`].
@@ -151,6 +151,8 @@ pub(crate) struct Running {
     pub(crate) reads: BTreeMap<StoreToken, PendingRead>,
     /// The rows with a damaged value that the host has found, and is about to report.
     pub(crate) unreported_values: Vec<Row>,
+    /// The number of the tree's losses that the node knows.
+    pub(crate) reported_losses: usize,
     /// The time of the next scheduled wake-up.
     pub(crate) wake: Option<u64>,
     pub(crate) is_marker_scheduled: bool,
@@ -234,7 +236,7 @@ impl Host {
             disk_hung_until: 0,
             has_met_slow_disk: false,
             chain_members_min: 1,
-            chain_clients_max: ClientsMax::default(),
+            limits: Limits::default(),
             value_bytes_max: None,
             has_partial_reads: true,
             slow_inputs: (0, 0),
@@ -319,7 +321,7 @@ impl Host {
             panic!("a machine can be started only while it is down")
         };
         let options = log_options(plan, self.rng.next_u64(), config.counters_from);
-        let (store, opened) = Store::open(&mut self.disk, tree.clone(), options)?;
+        let (store, opened) = Store::open_with_limits(&mut self.disk, tree.clone(), options, self.limits.clone())?;
         self.open_failures = 0;
         self.is_created = true;
         // Each process gets its own random numbers, as a real one does. They distinguish two processes that claim the
@@ -350,7 +352,7 @@ impl Host {
         node.set_down_after(self.down_after);
         self.slow_write.into_iter().for_each(|limit| node.set_slow_write(limit));
         node.set_chain_members_min(self.chain_members_min);
-        node.set_chain_clients_max(self.chain_clients_max);
+        node.set_limits(self.limits.clone());
         if self.has_partial_reads {
             node.enable_partial_reads();
         }
@@ -360,6 +362,8 @@ impl Host {
         }
         self.process = Process::Up(Box::new(Running {
             node,
+            // Only a node that has an identity takes the losses from its store.
+            reported_losses: if start == Start::Recovered { store.tree().losses() } else { 0 },
             store,
             batch: None,
             preparing: None,
@@ -378,6 +382,14 @@ impl Host {
             sent_hashes: None,
         }));
         Ok((start, opened.lost))
+    }
+
+    /// Lets a process that has been loaded from a snapshot use the machine's limits again.
+    pub(crate) fn share_limits(&mut self) {
+        if let Process::Up(running) = &mut self.process {
+            running.node.set_limits(self.limits.clone());
+            running.store.set_limits(self.limits.clone());
+        }
     }
 
     /// Returns the previous durable WAL position and the recovered one, if this process recovered less than the last

@@ -13,7 +13,6 @@ use crate::world::load::Load;
 use crate::world::network::Network;
 use crate::world::rollback_detection::RollbackDetection;
 use quorate_node::types::config::{BootstrapConfig, Config, SLOW_WRITE_DEFAULT};
-use quorate_node::types::dedup::ClientsMax;
 use quorate_node::types::id::{Epoch, NodeId, Term};
 use quorate_node::types::row::{Row, RowKind, RowRange};
 use quorate_node::types::time::Duration;
@@ -111,7 +110,6 @@ impl Hosts {
         // A node measures a slow disk until it recovers, so a run whose disks are always slow would never become idle.
         let slow_write = SLOW_WRITE_DEFAULT.max(Duration::from_micros(2 * longest_batch(shape)));
         let chain_members_min = steps.chain_members_min.unwrap_or(1);
-        let chain_clients_max = steps.chain_clients_max.map_or_else(ClientsMax::default, |it| ClientsMax(it.into()));
 
         Self {
             all: (0..nodes)
@@ -119,7 +117,7 @@ impl Hosts {
                     down_after,
                     slow_write: steps.realistic.map(|_| slow_write),
                     chain_members_min,
-                    chain_clients_max,
+                    limits: steps.fixed_limits().expect("the plan has been checked"),
                     value_bytes_max: steps.value_limit(NodeId(node + 1)),
                     has_partial_reads,
                     ..Host::new(shape, node, gc_delay)

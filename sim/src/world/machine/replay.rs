@@ -41,7 +41,7 @@ pub(super) fn check_replay_with_read_faults(cx: &mut Context, node: usize, host:
         disk.disarm();
         disk.set_capacity(u64::MAX);
         tree.read_fault = Some(Box::new(ReadFault::Version(row.clone(), error)));
-        match Store::open(&mut disk, tree, options.clone()) {
+        match Store::open_with_limits(&mut disk, tree, options.clone(), host.limits.clone()) {
             Ok((mut store, _)) => {
                 let points = store.take_reached().names();
                 points.filter(|point| point.contains("replay")).for_each(|point| cx.hit_coverage_point(point));

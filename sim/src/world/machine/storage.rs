@@ -21,6 +21,7 @@ use quorate_node::storage::wal::{self, DiskError};
 use quorate_node::types::config::Config;
 use quorate_node::types::id::{LogPosition, NodeId, StoreToken};
 use quorate_node::types::non_empty::NonEmpty;
+use quorate_node::types::scaling::FixedLimit;
 use quorate_node::types::version::{Record, Summary};
 use quorate_traces::{CrashPoint, DiskFate, FaultKind};
 
@@ -88,6 +89,7 @@ impl Hosts {
                 reached.names().for_each(|point| cx.hit_coverage_point_as(role, point));
             }
         }
+        host.limits.take_crossed().for_each(|limit| cx.hit_coverage_point_as(host.role(), limit.coverage_point()));
         for fault in host.disk.take_triggered() {
             cx.fault_had_effect(fault_kind_of(&fault));
         }
@@ -184,6 +186,9 @@ impl Hosts {
             running.store.set_full(host.disk.is_full());
             cx.fault_had_effect(FaultKind::DiskFull);
             cx.observe(Observation::UnsyncedRefused { node });
+        }
+        if let Some(stored) = cx.frontend.as_mut().and_then(|calls| calls.stored.as_mut()) {
+            stored.on_written(cx.now, &records);
         }
         self.report_node_event(cx, node, NodeEvent::Wrote { records: &records, has_raft_rows });
         self.report_completed(cx, node, completed);
@@ -402,6 +407,7 @@ impl Hosts {
         // The first tick starts the boot sequence.
         self.feed_input(cx, node, Input::Tick);
         self.scrub(node);
+        self.report_lost_rows(cx, node);
     }
 
     /// Flushes a tree in which replay has marked rows as lost, as a server does.

@@ -48,7 +48,7 @@ use idle::{IDLE_DURATION, await_cleanup, enter_idle, latest_epoch};
 use outages::Outage;
 use quorate_node::types::id::{Epoch, NodeId};
 use quorate_traces::{FaultKind, LastReads};
-use readiness::{describe_pending, is_only_busy, is_ready, may_back_off};
+use readiness::{describe_pending, is_ready, may_back_off};
 use replicas::{check_final_records, check_hinted_handoff, has_future_version, is_repaired};
 use requests::{
     allow_for_slow_chains, retry_until_acknowledged, start_closing_write, start_final_read, start_final_write,
@@ -140,14 +140,7 @@ impl Phase {
                 let awaited_expiry = chain_log::awaited_expiry(cx);
                 let awaited_repair = hosts.awaited_repair(cx, service);
                 let is_settled = awaited_repair.is_none() && is_ready(cx, clients, hosts) && service.is_done(hosts);
-                // Without a Raft log, no replica can be given up and rebuilt.
-                let damaged =
-                    (0..hosts.len()).find(|node| hosts.has_unreported_damage(*node) && hosts.uses_elections());
-                let is_due = || is_settled || awaited_repair.is_none() && is_only_busy(cx, clients, hosts, service);
-                if let Some(node) = damaged.filter(|_| is_due() && is_repaired(cx, hosts, service)) {
-                    hosts.restart_damaged(cx, node);
-                }
-                let is_settled = is_settled && damaged.is_none();
+                let is_settled = is_settled && !(0..hosts.len()).any(|node| hosts.has_unreported_damage(node));
                 if is_settled && awaited_expiry.is_none() {
                     check_hinted_handoff(cx, hosts);
                     *self = Self::Repairing { deadline };

@@ -21,13 +21,6 @@ pub(super) fn is_ready(cx: &Context, clients: &Clients, hosts: &Hosts) -> bool {
     nodes_ready && is_quiet(cx, hosts) && clients.are_done()
 }
 
-/// Returns whether half of the time for healing has passed, and the cluster has no work left but is not quiet. A node with
-/// many damaged chains is always reopening one of them.
-pub(super) fn is_only_busy(cx: &Context, clients: &Clients, hosts: &Hosts, service: &ConfigService) -> bool {
-    let is_late = cx.plan.shape.phases.live_within.is_some_and(|within| cx.now - hosts.healed.0 >= within / 2);
-    is_late && clients.are_done() && service.is_done(hosts)
-}
-
 /// Returns whether a member that a chain has excluded repeatedly may still be waiting before it asks to rejoin.
 pub(super) fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
     /// The longest wait, in election timeouts.

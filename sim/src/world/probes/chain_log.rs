@@ -58,10 +58,13 @@ impl Hosts {
     /// Reports each position through `up_to` that no tail has committed before. A tail with a stale epoch counts too:
     /// all members of its chain hold those updates, and so does every later chain.
     pub(in crate::world) fn report_chain_commit(&self, cx: &mut Context, tail: usize, id: ChainId, up_to: u64) {
+        let chain = PartitionRef::new(id.group, id.partition);
+        if let Some(stored) = cx.frontend.as_mut().and_then(|calls| calls.stored.as_mut()) {
+            stored.on_committed(cx.now, chain, up_to, |position| update_at(self.all[tail].tree(), id, position));
+        }
         if !cx.oracles.follows_chain_logs() {
             return;
         }
-        let chain = PartitionRef::new(id.group, id.partition);
         for position in cx.oracles.chain_log.committed(chain) + 1..=up_to {
             let update = update_at(self.all[tail].tree(), id, position);
             cx.observe(Observation::Chain(ChainEvent::Committed { chain, update: update.as_ref(), at: cx.now }));

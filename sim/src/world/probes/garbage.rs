@@ -66,13 +66,21 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
         (hints.next().is_some() && !host.is_disk_damaged && must_delete_hints(node))
             .then_some(Leftover::Hint { node, key })
     };
+    let leftover_log = |node: usize, key: usize| {
+        let (host, PartitionRef { group, id: partition }) = (&hosts.all[node], cx.keys[key].partition);
+        let has_moved = host.cluster()?.replicas(group, partition).replica_on(host.id).is_none();
+        let has_log = host.tree().rows(RowRange { kind: RowKind::Chain, group, partition }).next().is_some();
+        (has_moved && has_log && is_cleanup_fast && !host.is_disk_damaged).then_some(Leftover::MovedLog { node, key })
+    };
     let unindexed = |node: usize| {
         let partition = cx.keys.partitions(0).find(|partition| hosts.all[node].is_backfill_due(*partition))?;
         Some(Leftover::Unindexed { node, key: cx.keys.iter().position(|info| info.partition == partition)? })
     };
     (0..hosts.len()).find_map(|node| {
         (0..cx.keys.len())
-            .find_map(|key| leftover_record(node, key).or_else(|| leftover_hint(node, key)))
+            .find_map(|key| {
+                leftover_record(node, key).or_else(|| leftover_hint(node, key)).or_else(|| leftover_log(node, key))
+            })
             .or_else(|| unindexed(node))
     })
 }

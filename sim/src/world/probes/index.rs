@@ -1,12 +1,15 @@
-//! Index probes: compare the stored Merkle leaves, hash entries and tombstone entries of a disk with its data rows.
+//! Index probes: compare all rows that a store derives from its records with a recomputation. Those are the Merkle leaves,
+//! the hash entries, the tombstone entries and their count, and the expiry index.
 
 use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
+use bytes::Bytes;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::storage::store::{IndexStatus, check_index};
 use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::{RowKind, RowRange};
+use quorate_node::types::row::{RowKind, RowRange, RowValue};
+use std::collections::BTreeSet;
 
 impl Host {
     /// Checks the indexes of `count` of the partitions that clients use, starting at number `from`.
@@ -44,10 +47,20 @@ impl Host {
 
     fn index_status(&self, partition: PartitionRef) -> IndexStatus {
         let data = RowRange::data(partition.group, partition.id);
-        check_index(
-            partition.into(),
-            self.tree().rows(RowRange { kind: RowKind::Index, ..data }),
-            self.tree().rows(data),
-        )
+        let index = self.tree().rows(RowRange { kind: RowKind::Index, ..data });
+        match check_index(partition.into(), index, self.tree().rows(data)) {
+            IndexStatus::Complete => self.wrong_expiry_entry(data).map_or(IndexStatus::Complete, IndexStatus::Wrong),
+            status => status,
+        }
+    }
+
+    /// Returns an entry of a partition's expiry index that is missing or surplus.
+    fn wrong_expiry_entry(&self, data: RowRange) -> Option<Bytes> {
+        let entry = |(key, value): (&Bytes, &RowValue)| {
+            Some(Bytes::from([&value.record()?.earliest_expiry()?.as_ticks().to_be_bytes()[..], key].concat()))
+        };
+        let mut expected: BTreeSet<Bytes> = self.tree().rows(data).filter_map(entry).collect();
+        let mut stored = self.tree().rows(RowRange { kind: RowKind::Expiry, ..data }).map(|(key, _)| key);
+        stored.find(|key| !expected.remove(*key)).or(expected.first()).cloned()
     }
 }
