@@ -4,8 +4,10 @@
 //! Storage threads raise each alarm once and clear it when the condition ends; any thread may read them. Alarms are
 //! informational only. The storage engine itself decides which operations to reject.
 //!
-//! State: the active alarms, at most `ALARMS_MAX`, and the total number raised.
+//! State: the active alarms, at most `ALARMS_MAX`, the total number raised, and the failures of compaction. Those are no
+//! [`AlarmKind`], because the stored data is intact and requests succeed.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -58,7 +60,7 @@ impl AlarmKind {
         match self {
             Self::SpaceLow | Self::DiskFull => "free space or enlarge the disk; no restart is needed",
             Self::Damaged => {
-                "check the disk; if this lasts ten minutes, restart this member: data that has other replicas is rebuilt automatically"
+                "check the disk; data that has other replicas is rebuilt automatically; if that has not begun in ten minutes, restart this member"
             }
             Self::WritingStopped => "check the disk and how it is mounted, then restart this node",
         }
@@ -107,6 +109,8 @@ pub struct Alarms(Arc<Mutex<AlarmState>>);
 struct AlarmState {
     active: Vec<Alarm>,
     total_raised: u64,
+    /// The error of each kind of compaction whose last step has failed.
+    compaction_failures: BTreeMap<&'static str, String>,
 }
 
 impl Alarms {
@@ -172,6 +176,24 @@ impl Alarms {
     /// Returns the number of alarms raised since startup.
     pub fn total_raised(&self) -> u64 {
         self.state().total_raised
+    }
+
+    pub(crate) fn begin_compaction_failure(&self, work: &'static str, error: String) {
+        let message =
+            format!("compaction is failing: {work} {error}; it is retried, and no data is affected; check the disk");
+        if self.state().compaction_failures.insert(work, message.clone()).is_none() {
+            warn!(ev = "disk.compaction", "{message}");
+        }
+    }
+
+    pub(crate) fn end_compaction_failure(&self, work: &'static str) {
+        if self.state().compaction_failures.remove(work).is_some() {
+            info!(ev = "disk.compaction", "{work} works again");
+        }
+    }
+
+    pub(crate) fn compaction_failures(&self) -> Vec<String> {
+        self.state().compaction_failures.values().cloned().collect()
     }
 
     fn state(&self) -> MutexGuard<'_, AlarmState> {

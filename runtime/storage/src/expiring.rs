@@ -13,6 +13,10 @@ pub struct ExpiringKeys {
 }
 
 impl ExpiringKeys {
+    pub(crate) fn new(count: u64, total_millis: u128) -> Self {
+        Self { count, total_millis }
+    }
+
     /// Returns the number of keys.
     pub fn count(self) -> u64 {
         self.count

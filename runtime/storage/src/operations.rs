@@ -6,7 +6,7 @@ use crate::tree::builtin::blobs;
 use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake};
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::effect::Effect;
-use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_node::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome};
 use quorate_node::storage::store::Opened;
 use quorate_node::storage::wal::Disk;
 use quorate_node::types::id::StoreToken;
@@ -47,6 +47,12 @@ pub trait Operations {
 
     /// Returns the data rows whose value has proved unreadable since the last call, and which the node can repair.
     fn take_damaged_values(&mut self) -> Vec<Row>;
+
+    /// Returns the rows that the repair of a table has given up since the last call, and which the node must rebuild.
+    fn take_lost_rows(&mut self) -> Vec<LostRows>;
+
+    /// Returns a message for each kind of compaction whose last step has failed.
+    fn compaction_failures(&self) -> Vec<String>;
 
     /// Reports the disk version that the data directory durably records, so that the engine may use its formats.
     fn on_disk_version(&self, version: ClusterVersion);
@@ -115,6 +121,20 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
     fn take_damaged_values(&mut self) -> Vec<Row> {
         match self {
             Self::Disk(store) => store.take_damaged_values(),
+            Self::Memory(_) => Vec::new(),
+        }
+    }
+
+    fn take_lost_rows(&mut self) -> Vec<LostRows> {
+        match self {
+            Self::Disk(store) => store.take_lost_rows(),
+            Self::Memory(_) => Vec::new(),
+        }
+    }
+
+    fn compaction_failures(&self) -> Vec<String> {
+        match self {
+            Self::Disk(store) => store.compaction_failures(),
             Self::Memory(_) => Vec::new(),
         }
     }

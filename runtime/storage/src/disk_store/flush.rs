@@ -62,6 +62,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.preparer.send(AllocatorJob::Delete(segment));
         }
         self.compaction.on_flushed();
+        self.repair.on_flushed();
     }
 
     /// Handles a failed flush. The memtable is kept, and so is the part of the WAL that it covers.

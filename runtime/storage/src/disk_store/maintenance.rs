@@ -23,8 +23,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.next_check = Instant::now() + INTERVAL;
         if !self.is_checking {
             self.is_checking = true;
-            // A pending flush or a rewrite gets any freed space before the reserve is refilled.
-            let needs_space = self.must_retry_flush || self.store.is_full() && self.compaction.is_reclaiming();
+            // A pending flush or a compaction gets any freed space first, until there is enough for it and the reserve.
+            let is_short = self.store.is_full() && self.stats.space.free_bytes < 2 * self.reserve_bytes;
+            let needs_space = self.must_retry_flush || is_short && self.compaction.is_writing();
             let segments = self.store.segments().collect();
             self.preparer.send(AllocatorJob::Check { refill: !needs_space, segments });
         }
@@ -32,6 +33,8 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.has_metadata_backup = true;
             self.flusher.send(FlushJob::BackUpMetadata(self.metadata_backup(self.applied)));
         }
+        self.compaction.watch_deletions(self.store.tree().deletions(), self.store.tree().keys());
+        self.check_tables();
         if !self.scrubbing {
             self.scrubbing = true;
             self.scrubber.send(self.scrub_interval);
@@ -56,7 +59,6 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         self.is_checking = false;
         self.stats.space = space.unwrap_or_default();
         self.has_reserve = reserve == ReserveState::Allocated;
-        let reserve_bytes = self.reserve_bytes();
         let percent = self.options.full_percent;
         let is_over_limit = self.stats.space.is_used_beyond(percent);
         if is_over_limit && !self.store.is_full() {
@@ -69,7 +71,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             self.alarms.clear(AlarmKind::DiskFull);
         }
         self.is_check_stale = false;
-        let is_low = space.is_some_and(|space| space.is_low(percent, reserve_bytes));
+        let is_low = space.is_some_and(|space| space.is_low(percent, self.reserve_bytes));
         if is_low || reserve == ReserveState::NoSpace {
             let free = self.stats.space.free_bytes >> 20;
             self.alarms.raise(
@@ -94,10 +96,6 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             warn!(ev = "disk.corrupt", segments = missing.len(), "log segment {first} {what}");
             self.send_flush(self.applied);
         }
-    }
-
-    pub(super) fn reserve_bytes(&self) -> u64 {
-        self.options.memtable_bytes + u64::from(self.options.log.segment_bytes)
     }
 
     pub(super) fn release_reserve(&mut self) {

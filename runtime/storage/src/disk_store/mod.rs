@@ -13,7 +13,7 @@
 //!   stays in the memtable and in the WAL.
 //! - After an I/O error during a write, reads continue, but nothing is written until a restart. A failed sync is never
 //!   retried, because the kernel may have discarded the dirty pages.
-//! - Unreadable data fails row by row.
+//! - Unreadable data fails row by row, until its table is repaired.
 //! - If a write cannot read a row for lack of file descriptors or memory, all writes wait until it can.
 //!
 //! State: the store; the disk handle (here, or at the sync thread together with the batch in flight); the memtable
@@ -24,6 +24,7 @@ mod compaction;
 mod flush;
 mod maintenance;
 mod read_pool;
+mod table_repair;
 mod write_stall;
 
 use std::num::NonZeroUsize;
@@ -47,12 +48,13 @@ use crate::repair::recovery::{self, DiskOptions, StartError};
 use crate::tree::backend::{CompactionJob, Progress};
 use crate::tree::disk_engine::DiskEngine;
 use crate::tree::fault::Fault;
-use crate::tree::lsm::{Cursor, Detail, LsmTree, ScanDetail, TreeSnapshot};
-use crate::tree::scrub_pass;
+use crate::tree::lsm::{CountJob, CountResult, Cursor, Detail, LsmTree, ScanDetail, TreeSnapshot};
+use crate::tree::{scrub_pass, sizing};
 use crate::worker::{Priority, Wake, Worker};
 use compaction::Compaction;
 use flush::{FlushJob, FlushResult};
 use read_pool::ReadPool;
+use table_repair::TableRepair;
 
 /// A storage failure that must stop the process. All other faults are tolerated; see the module documentation.
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +119,10 @@ pub struct DiskStore<D> {
     /// Dropped before the next two, to interrupt their long jobs before their threads are joined.
     compaction: Compaction,
     flusher: Worker<FlushJob, FlushResult>,
-    compactor: Worker<(CompactionJob, LogPosition), Progress>,
+    compactor: Worker<CompactionJob, Progress>,
+    repair: TableRepair,
+    /// Dropped after the store, which ends its job.
+    counter: Worker<CountJob, CountResult>,
     scrubber: Worker<Duration, ()>,
     scrub_interval: Duration,
     scanner: Worker<ScanJob, ScanEnd>,
@@ -149,6 +154,7 @@ pub struct DiskStore<D> {
     is_check_stale: bool,
     /// Whether the last check found the space reserve allocated.
     has_reserve: bool,
+    reserve_bytes: u64,
     scrubbing: bool,
     /// Whether the metadata backup has been written since startup, or is being written.
     has_metadata_backup: bool,
@@ -198,7 +204,11 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         claim.add(tree_folder)?;
         let [flushing, compacting, scrubbing] = [(); 3].map(|()| store.tree().backend());
         let (compaction, folder) = (Compaction::new(store.tree().backend()), tree_folder.to_owned());
-        let reserve = Reserve::beside(tree_folder, options.memtable_bytes + u64::from(options.log.segment_bytes));
+        let table_bytes = sizing::table_bytes(Space::of_folder(tree_folder).map(|space| space.total_bytes));
+        store.tree().backend().set_table_bytes(table_bytes);
+        // One flush, one segment for deletes, and the rewrite of one table.
+        let reserve_bytes = options.memtable_bytes + u64::from(options.log.segment_bytes) + table_bytes;
+        let reserve = Reserve::beside(tree_folder, reserve_bytes);
         let mut allocator = SegmentAllocator { disk: second, folder: tree_folder.to_owned(), claim, reserve };
         let applied = store.applied();
         let start = StartError::Thread;
@@ -209,12 +219,14 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             Worker::start("log-segments", Priority::Foreground, Arc::clone(wake), allocate).map_err(start)?;
         let flush = move |job: FlushJob| job.run(&*flushing, &folder);
         let flusher = Worker::start("tree-flush", Priority::Background, Arc::clone(wake), flush).map_err(start)?;
-        let compact = move |(job, applied)| compacting.compact(job, applied);
+        let compact = move |job| compacting.compact(job);
         let compactor =
             Worker::start("tree-compact", Priority::Background, Arc::clone(wake), compact).map_err(start)?;
         let scrub = move |interval| scrubbing.scrub(interval);
         let scrubber = Worker::start("tree-scrub", Priority::Background, Arc::clone(wake), scrub).map_err(start)?;
         let scanner = Worker::start("tree-scans", Priority::Background, Arc::clone(wake), scan).map_err(start)?;
+        let counter =
+            Worker::start("tree-count", Priority::Background, Arc::clone(wake), CountJob::run).map_err(start)?;
         let store = Self {
             store,
             disk: Some(disk),
@@ -225,6 +237,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
             flusher,
             compactor,
             compaction,
+            repair: TableRepair::new(),
+            counter,
+            reserve_bytes,
             scrubber,
             scrub_interval: scrub_pass::DEFAULT_INTERVAL,
             scanner,
@@ -314,7 +329,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 
     pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
-        self.store.tree().warm_cpu_cache(rows);
+        self.store.tree().warm_cpu_cache(rows, |_| {});
     }
 
     pub(crate) fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>) {
@@ -431,6 +446,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
         }
         self.collect_flushes(completions);
         self.advance_compaction();
+        self.advance_repair(completions);
         self.scrubbing &= self.scrubber.take().is_none();
         if Instant::now() >= self.next_check {
             self.run_periodic_checks();
@@ -455,6 +471,9 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     fn collect_reads(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) {
         if let Some(pool) = &mut self.read_pool {
             pool.collect(self.store.tree_mut(), completions);
+            if let Some(synced) = &self.synced {
+                pool.on_synced(self.store.tree(), self.store.waiting().take(synced.batch.records() as usize));
+            }
             if pool.is_prefetching() {
                 return;
             }
@@ -518,6 +537,10 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     pub fn disk_reads(&self) -> DiskReads {
         let in_pool = self.read_pool.as_ref().map_or(0, ReadPool::completed);
         DiskReads { in_pool, blocking: self.store.tree().blocking_reads() }
+    }
+
+    pub(crate) fn compaction_failures(&self) -> Vec<String> {
+        self.alarms.compaction_failures()
     }
 
     pub(crate) fn expiring_keys(&self) -> ExpiringKeys {

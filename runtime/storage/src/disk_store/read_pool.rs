@@ -4,6 +4,9 @@
 //! synced. The store applies the batch only after both, and nothing else changes the tree meanwhile, so a prefetched row
 //! cannot be out of date. Prefetching is best effort: the driver itself reads what is missing.
 //!
+//! Finding out which rows are cached costs a miss of the CPU's cache for each, and after the sync the store would pay that
+//! again. So while all rows are cached, that check waits for the end of the sync.
+//!
 //! Prefetches go first, so that writes do not wait for a backlog of reads. A read joins a queued read of the same row,
 //! which has not started and so sees every earlier write. Resent requests therefore add no work. A queued read
 //! whose requests have all timed out is dropped.
@@ -29,6 +32,8 @@ use crate::worker::{Priority, Wake, Worker};
 const READS_MAX: usize = 16_384;
 /// Minimum rows per prefetch job. Most are found absent by a Bloom filter, which is faster than waking a thread.
 const PREFETCH_ROWS_MIN: usize = 16;
+/// The cached rows in a row after which the check waits. A miss then delays its batch by a read, so that must be rare.
+const HITS_BEFORE_LATE_CHECK: usize = if cfg!(test) { 8 } else { 1_024 };
 /// A larger row is not kept after its prefetch, to bound memory. The driver then finds it in the page cache.
 const PREFETCH_ROW_BYTES_MAX: usize = 64 << 10;
 /// A scan for sorted rows gives way to point reads once it has read this much for each, because those are then cheaper.
@@ -45,6 +50,10 @@ pub(crate) struct ReadPool {
     prefetches: usize,
     /// The number of jobs' rows and pages that have been read so far.
     completed: u64,
+    /// The written rows that were cached, since the last batch that had one that was not.
+    hits: usize,
+    /// Whether the rows of the batch in flight have yet to be checked.
+    is_check_due: bool,
 }
 
 /// The jobs that have not started.
@@ -121,7 +130,7 @@ impl ReadPool {
             job.map(|job| run(&reader, job))
         };
         let worker = Worker::start_pool("tree-reads", threads, Priority::Foreground, wake, work)?;
-        Ok(Self { worker, queue, threads, reads: 0, prefetches: 0, completed: 0 })
+        Ok(Self { worker, queue, threads, reads: 0, prefetches: 0, completed: 0, hits: 0, is_check_due: false })
     }
 
     /// Submits a point read. Returns its outcome if the row is in memory.
@@ -169,24 +178,32 @@ impl ReadPool {
                 self.send_prefetch(Job::PrefetchSorted(tree.snapshot(), sorted));
             }
         }
-        let mut rows = Vec::new();
-        for step in steps {
-            match step {
-                Step::Delete { row } | Step::Put { row, .. } if row.range.kind != RowKind::Data => {}
-                Step::Merge { row, .. }
-                | Step::AssignDot { row, .. }
-                | Step::Delete { row }
-                | Step::Put { row, .. }
-                | Step::Purge { row, .. } => {
-                    rows.extend((!tree.is_cached(row)).then(|| row.clone()));
-                }
-                Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. } | Step::Settle { .. } => {
-                    self.send_prefetch(Job::Rehearse(tree.snapshot_for(step.range()), step.clone()));
-                }
-                Step::Fact(_) | Step::WriteOff(_) => {}
+        for step in &steps {
+            if let Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. } | Step::Settle { .. } = step {
+                self.send_prefetch(Job::Rehearse(tree.snapshot_for(step.range()), Step::clone(step)));
             }
         }
-        for rows in rows.chunks(rows.len().div_ceil(self.threads).max(PREFETCH_ROWS_MIN)) {
+        self.is_check_due = self.hits >= HITS_BEFORE_LATE_CHECK;
+        if !self.is_check_due {
+            self.prefetch_uncached(tree, steps.into_iter());
+        }
+    }
+
+    /// Starts the reads that [`Self::prefetch`] has put off for the same operations, if it has.
+    pub(crate) fn on_synced<'a>(&mut self, tree: &LsmTree, operations: impl Iterator<Item = &'a NonEmpty<Step>>) {
+        if std::mem::take(&mut self.is_check_due) {
+            let unsorted = |operation: &'a NonEmpty<Step>| operation.iter().skip(sorted_merges(operation).len());
+            self.prefetch_uncached(tree, operations.flat_map(unsorted));
+        }
+    }
+
+    fn prefetch_uncached<'a>(&mut self, tree: &LsmTree, steps: impl Iterator<Item = &'a Step>) {
+        let mut missing = Vec::new();
+        tree.warm_cpu_cache(steps.filter_map(row_read_by).inspect(|_| self.hits += 1), |row| missing.push(row.clone()));
+        if !missing.is_empty() {
+            self.hits = 0;
+        }
+        for rows in missing.chunks(missing.len().div_ceil(self.threads).max(PREFETCH_ROWS_MIN)) {
             self.send_prefetch(Job::Prefetch(rows.to_vec()));
         }
     }
@@ -266,6 +283,16 @@ fn read_each(reader: &TreeSnapshot, rows: &[Row]) -> Prefetched {
     recorder.read.borrow_mut().rows.reserve(rows.len());
     rows.iter().for_each(|row| drop(recorder.get_metadata(row)));
     recorder.read.into_inner()
+}
+
+/// Returns the row that a step reads, if it reads only one.
+fn row_read_by(step: &Step) -> Option<&Row> {
+    match step {
+        Step::Delete { row } | Step::Put { row, .. } => (row.range.kind == RowKind::Data).then_some(row),
+        Step::Merge { row, .. } | Step::AssignDot { row, .. } | Step::Purge { row, .. } => Some(row),
+        Step::DeleteRange { .. } | Step::Backfill(_) | Step::Expire { .. } | Step::Settle { .. } => None,
+        Step::Fact(_) | Step::WriteOff(_) => None,
+    }
 }
 
 /// Returns the rows of the merges that an operation starts with, if they are many and ascend within one range.

@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use crate::tree::backend::OVERLAPPING_TABLES_MAX;
+use crate::tree::backend::{OVERLAPPING_TABLES_MAX, OVERLAPPING_TABLES_SLOW};
 
 /// Delay between batches at the maximum lag. It is well below the request timeout.
 const DELAY_MAX: Duration = Duration::from_millis(200);
-/// Writes are limited from this many overlapping tables on, and to this rate. Each further table halves it.
-const OVERLAPPING_TABLES_SLOW: usize = 9;
+/// The limit on writes at [`OVERLAPPING_TABLES_SLOW`] tables. Each further table halves it.
 const SLOW_BYTES_PER_SECOND: u32 = 32_000_000;
 
 /// The data accumulated since the current flush began.

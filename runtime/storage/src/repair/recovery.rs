@@ -37,9 +37,9 @@ use super::table_trailer;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 use crate::log::disk::DirectoryError;
-use crate::tree::builtin::MemtableKind;
 use crate::tree::builtin::blobs::{self, damaged_blobs};
-use crate::tree::builtin::scrub::{checksum_of, table_path};
+use crate::tree::builtin::scrub::checksum_of;
+use crate::tree::builtin::table_path;
 use crate::tree::disk_engine::DiskEngine;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::loss::LostRange;
@@ -189,7 +189,7 @@ pub(crate) fn open_tree(
     alarms: &Alarms,
 ) -> Result<LsmTree, TreeOpenError> {
     match engine {
-        DiskEngine::Lsm => LsmTree::open_builtin(folder, &options.tree, MemtableKind::Own, alarms),
+        DiskEngine::Lsm => LsmTree::open_builtin(folder, &options.tree, alarms),
         #[cfg(feature = "rocksdb")]
         DiskEngine::RocksDb => {
             let backend = Rocks::open(folder, &options.tree, options.memtable_bytes, alarms)?;
@@ -400,7 +400,7 @@ fn check_files(folder: &Path, options: &LsmOptions) -> Result<(), Fault> {
 }
 
 /// Returns whether every partition of every keyspace has more than one replica.
-fn is_fully_replicated(backup: &MetadataBackup) -> bool {
+pub(crate) fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     let mut facts = DurableState::default();
     // The backup also holds lost ranges, whose bytes may happen to decode.
     let stored =

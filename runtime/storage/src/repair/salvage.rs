@@ -18,7 +18,8 @@ use super::table_trailer;
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
 use crate::tree::builtin::blobs::{self, BlobFiles, DamagedBlob, damaged_blobs};
-use crate::tree::builtin::scrub::{checksum_of, table_path};
+use crate::tree::builtin::scrub::checksum_of;
+use crate::tree::builtin::table_path;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::loss::LostRange;
 use crate::tree::lsm::{self, LsmOptions, LsmTree};
@@ -45,7 +46,7 @@ pub(crate) fn salvage(old: &Path, new: &Path, backup: &MetadataBackup, options: 
     };
     let Some(Damage { lost, unreadable_rows }) = damage else { return Ok(false) };
     let alarms = Alarms::default();
-    let mut tree = LsmTree::open(new, options, &alarms).map_err(|error| Fault::damaged(error.to_string()))?;
+    let mut tree = LsmTree::open_builtin(new, options, &alarms).map_err(|error| Fault::damaged(error.to_string()))?;
     // These deletions must be newer than any row. They do not hide the next batch, which cannot write a lost row.
     let after_all = tree.cut().map_err(|error| Fault::damaged(error.to_string()))?.max(table_index.cut).next();
     tree.backend().write(&mut unreadable_rows.into_iter().map(|key| (key, None)), after_all)?;

@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::tree::builtin::scrub::table_path;
+use crate::tree::builtin::table_path;
 use crate::tree::fault::Fault;
 use crate::tree::table_index::TableIndex;
 

@@ -17,9 +17,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::corruption::{apply, identity_with_replicas, lose_the_newest_table};
 use crate::alarms::{AlarmKind, Alarms};
 use crate::directory::read_only::TreeView;
-use crate::tests::TestStore;
+use crate::tests::manual_tree::{AMPLE, spare};
+use crate::tests::{TestStore, next_manifest, with_library};
 use crate::tree::backend::{CompactionJob, Progress};
-use crate::tree::builtin::MemtableKind;
 use crate::tree::lsm::{LsmOptions, LsmTree, ScanDetail};
 use crate::tree::table_index;
 
@@ -27,8 +27,8 @@ const KEYS: u64 = 100;
 const VALUE_BYTES: u64 = 40_000;
 const OPTIONS: LsmOptions =
     LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
-const SURVEY: CompactionJob = CompactionJob::Survey { spare_bytes: 0 };
-const RECLAIM: CompactionJob = CompactionJob::Reclaim { spare_bytes: 0 };
+const SURVEY: CompactionJob = CompactionJob::Survey(spare(0));
+const RECLAIM: CompactionJob = CompactionJob::Reclaim(spare(0));
 
 fn range(key: u64) -> RowRange {
     RowRange::data(GroupId(0), PartitionId((key / 10) as u16))
@@ -77,7 +77,7 @@ struct ManualTree {
 impl ManualTree {
     fn open(folder: TempDir) -> Self {
         let alarms = Alarms::default();
-        let tree = LsmTree::open_builtin(&folder.path().join("tree"), &OPTIONS, MemtableKind::Own, &alarms).unwrap();
+        let tree = LsmTree::open_builtin(&folder.path().join("tree"), &OPTIONS, &alarms).unwrap();
         Self { tree, alarms, folder }
     }
 
@@ -108,7 +108,7 @@ impl ManualTree {
     }
 
     fn step(&self, job: CompactionJob) -> Progress {
-        self.tree.backend().compact(job, self.tree.cut().unwrap())
+        self.tree.backend().compact(job)
     }
 
     fn reclaim(&self) {
@@ -143,10 +143,14 @@ fn values_of_any_size_are_read_back_from_old_tables_and_blob_files() {
     let expected_bytes = 4 * ((1 << 20) + 20_000 + 8_000);
     assert!(tree.bytes().abs_diff(expected_bytes) < 20_000, "{} bytes", tree.bytes());
     let written = fs::metadata(&blob_files(tree.folder.path())[0]).unwrap().modified().unwrap();
-    tree.tree.inner().major_compact(u64::MAX, SeqNo::MAX).unwrap();
+    for round in 0..4 {
+        tree.write([(90, Some(record_of(round + 1, vec![1])))].into_iter());
+        tree.flush();
+        while tree.step(CompactionJob::Level(AMPLE)) == Progress::Changed {}
+    }
     let tree = tree.reopen();
     assert_eq!(fs::metadata(&blob_files(tree.folder.path())[0]).unwrap().modified().unwrap(), written);
-    assert_eq!(tree.tree.table_bytes(), tree.tree.inner().disk_space() + tree.bytes());
+    assert_eq!(tree.tree.table_bytes(), with_library(tree.folder.path(), |tree| tree.disk_space()) + tree.bytes());
     let view = TreeView::of(&tree.folder.path().join("tree")).unwrap();
     for reader in [&tree.tree, &LsmTree::open(view.folder(), &OPTIONS, &tree.alarms).unwrap()] {
         for key in (0..10).chain(60..80) {
@@ -177,14 +181,17 @@ fn space_of_dead_blobs_returns_after_a_flush_without_free_space() {
     tree.write((0..KEYS).map(|key| (key, None)));
     tree.flush();
     tree.reclaim();
-    assert_eq!((blob_files(tree.folder.path()), tree.tree.table_bytes()), (vec![], tree.tree.inner().disk_space()));
+    assert_eq!(
+        (blob_files(tree.folder.path()), tree.tree.table_bytes()),
+        (vec![], with_library(tree.folder.path(), |tree| tree.disk_space()))
+    );
     tree.tree.backend().scrub(Duration::ZERO);
     assert_eq!(tree.alarms.active(), []);
 }
 
 #[test]
 fn few_dead_blobs_beside_large_tables_cause_no_flush() {
-    let survey = CompactionJob::Survey { spare_bytes: u64::MAX };
+    let survey = CompactionJob::Survey(AMPLE);
     let mut tree = ManualTree::open(tempfile::tempdir().unwrap());
     tree.tree.backend().allow_blob_files();
     tree.write((100..1_100).map(|key| (key, Some(record_of(1, noise(key, 4_000))))));
@@ -253,10 +260,10 @@ fn damaged_index_loses_no_value_and_its_file_is_still_freed() {
 #[test]
 fn failed_flush_leaves_no_blob_file_and_its_retry_succeeds() {
     let mut tree = ManualTree::filled();
-    let (before, folder) = (blob_files(tree.folder.path()), tree.folder.path().join("tree"));
+    let before = blob_files(tree.folder.path());
     tree.write((0..KEYS).map(|key| (key, Some(record(key, 2)))));
     // The manifest is written after the blob file has its name.
-    let manifest = folder.join(format!("v{}", tree.tree.inner().current_version().id() + 1));
+    let manifest = next_manifest(tree.folder.path());
     fs::create_dir(&manifest).unwrap();
     assert!(tree.tree.flush(tree.tree.cut().unwrap()).is_err());
     assert_eq!(blob_files(tree.folder.path()), before);
@@ -436,7 +443,7 @@ fn read_of_metadata_leaves_no_empty_value_in_a_cache() {
 #[test]
 fn pointer_without_metadata_is_resolved_and_its_damage_is_left_to_a_restart() {
     let mut tree = ManualTree::filled();
-    let pointer = tree.tree.inner().get(row(0).encode(), SeqNo::MAX).unwrap().unwrap();
+    let pointer = with_library(tree.folder.path(), |tree| tree.get(row(0).encode(), SeqNo::MAX).unwrap().unwrap());
     let released = (row(0).encode(), Some(pointer[..33].to_vec().into()));
     tree.tree.backend().write(&mut [released].into_iter(), tree.tree.cut().unwrap()).unwrap();
     tree.flush();

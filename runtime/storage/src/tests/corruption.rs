@@ -51,7 +51,7 @@ const CORRUPTIONS: [(&str, Corruption); 11] = [
 ];
 
 /// Returns the path of the largest table.
-fn largest_table(tree: &Path) -> PathBuf {
+pub(super) fn largest_table(tree: &Path) -> PathBuf {
     let tables = fs::read_dir(tree.join("tables")).unwrap().map(|entry| entry.unwrap().path());
     tables.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
 }
@@ -61,7 +61,7 @@ pub(super) fn manifest_path(tree: &Path) -> PathBuf {
     tree.join(format!("v{}", u64::from_le_bytes(version)))
 }
 
-fn flip(path: &Path, part: usize, of: usize) {
+pub(super) fn flip(path: &Path, part: usize, of: usize) {
     let mut bytes = fs::read(path).unwrap();
     let at = bytes.len() * part / of;
     bytes[at] ^= 0x10;
@@ -75,7 +75,7 @@ fn inflate_section_count(path: &Path) {
     fs::write(path, bytes).unwrap();
 }
 
-fn truncate(path: &Path) {
+pub(super) fn truncate(path: &Path) {
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
 }

@@ -1,9 +1,11 @@
 //! Full-disk tests on a small dedicated file system. If none can be mounted, they print a notice and pass.
 
 use crate::alarms::AlarmKind;
-use crate::tests::{TestStore, merge, row};
+use crate::tests::{TestStore, manual_tree, merge, row};
 use quorate_node::io::storage_op::StoreError;
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::row::RowRange;
 use quorate_node::types::version::{Content, Hlc, Record, Version};
 use std::fs;
 use std::path::Path;
@@ -137,5 +139,86 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
             assert_eq!(rig.version_of(name).hlc.as_ticks(), newest(name).unwrap_or(0), "{options}: key {name}");
         }
         assert!(matches!(rig.submit(StoreOp::Read { row: row(1) }), Some(StoreOutcome::Found { value: Some(_) })));
+    }
+}
+
+/// Writes a batch of changes, of which `None` is a deletion. Returns whether all were applied.
+fn change(rig: &mut TestStore, keys: impl Iterator<Item = u64>, ticks: u64, bytes: Option<u64>) -> bool {
+    let content = |key: u64| {
+        bytes.map_or(Content::Tombstone, |bytes| Content::Value(manual_tree::noise(key ^ ticks << 20, bytes)))
+    };
+    let merge = |key: u64| {
+        let range = RowRange::data(GroupId(0), PartitionId(key as u16 % 64));
+        StoreOp::step(Step::Merge {
+            row: range.row(key.to_string().into()),
+            record: manual_tree::record(ticks, content(key)),
+        })
+    };
+    let outcomes: Vec<Option<StoreOutcome>> = keys.map(|key| rig.submit(merge(key))).collect();
+    let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
+    while completed.len() < outcomes.iter().filter(|outcome| outcome.is_none()).count() {
+        rig.store.commit_writes(true, &mut completed).unwrap();
+        rig.store.collect_completions(&mut completed).unwrap();
+        assert!(Instant::now() < deadline, "the store must keep responding on a full disk");
+        std::thread::yield_now();
+    }
+    let mut outcomes = outcomes.into_iter().flatten().chain(completed.into_iter().map(|(_, outcome)| outcome));
+    outcomes.all(|outcome| matches!(outcome, StoreOutcome::Applied { .. }))
+}
+
+/// Polls the store until `attempt` succeeds, or the time is up.
+fn succeeds_within(rig: &mut TestStore, seconds: u64, mut attempt: impl FnMut(&mut TestStore) -> bool) -> bool {
+    let deadline = Instant::now() + Duration::from_secs(seconds);
+    while !attempt(rig) {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        rig.store.collect_completions(&mut Vec::new()).unwrap();
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    true
+}
+
+#[test]
+#[ignore = "slow"]
+fn deletes_free_a_disk_that_writes_have_filled() {
+    const VALUE_BYTES: u64 = 4_000;
+    type Selection = fn(u64, u64) -> bool;
+    let selections: [(&str, Selection); 3] = [
+        ("newest", |key, keys| key >= keys * 2 / 3),
+        ("oldest", |key, keys| key < keys / 3),
+        ("scattered", |key, _| xxhash_rust::xxh3::xxh3_64(&key.to_le_bytes()).is_multiple_of(3)),
+    ];
+    for (name, is_deleted) in selections {
+        let Some(small) = SmallFileSystem::mount("size=16m") else { return };
+        let (mut rig, _) = TestStore::open(small.0.path());
+        let mut keys = 0;
+        while succeeds_within(&mut rig, 3, |rig| change(rig, keys..keys + 10, 1, Some(VALUE_BYTES))) {
+            keys += 10;
+        }
+        let before = rig.store.stats().tree_bytes;
+        assert!(keys * VALUE_BYTES > 12 << 20, "{name}: only {keys} keys fit");
+
+        let deleted: Vec<u64> = (0..keys).filter(|key| is_deleted(*key, keys)).collect();
+        for batch in deleted.chunks(100) {
+            assert!(succeeds_within(&mut rig, 60, |rig| change(rig, batch.iter().copied(), 2, None)), "{name}");
+        }
+        let goal = before - deleted.len() as u64 * VALUE_BYTES * 7 / 10;
+        let is_free = succeeds_within(&mut rig, 120, |rig| {
+            rig.store.stats().tree_bytes <= goal && !rig.alarms.has(AlarmKind::DiskFull)
+        });
+        assert!(is_free, "{name}: {:?} instead of {goal} bytes", rig.store.stats());
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn overwrites_alone_do_not_fill_a_disk_for_good() {
+    let Some(small) = SmallFileSystem::mount("size=16m") else { return };
+    let (mut rig, _) = TestStore::open(small.0.path());
+    // The live values take three quarters of the disk.
+    for (round, first) in (1..=3).flat_map(|round| (0..300).map(move |first| (round, first))) {
+        let write = |rig: &mut TestStore| change(rig, (first..3_000).step_by(300), round, Some(4_000));
+        assert!(succeeds_within(&mut rig, 120, write), "round {round}: {:?}", rig.store.stats());
     }
 }

@@ -8,6 +8,8 @@ mod conformance;
 mod corruption;
 mod disk_full;
 mod expiry_index;
+mod manual_tree;
+mod merges;
 mod read_pool;
 mod reclaim;
 mod replay;
@@ -15,6 +17,7 @@ mod replay;
 mod rocks;
 mod scrub;
 mod small_files;
+mod table_repair;
 
 use super::*;
 use crate::alarms::{AlarmKind, Alarms};
@@ -174,6 +177,18 @@ fn open_tree(engine: DiskEngine, folder: &Path, alarms: &Alarms) -> crate::LsmTr
         full_percent: 100,
     };
     crate::repair::recovery::open_tree(engine, &folder.join("tree"), &options, alarms).unwrap()
+}
+
+/// Opens the tables of the tree in `folder` with the library, without changing them.
+fn with_library<T>(folder: &Path, read: impl FnOnce(lsm_tree::AnyTree) -> T) -> T {
+    let view = crate::directory::read_only::TreeView::of(&folder.join("tree")).unwrap();
+    let options = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: false };
+    read(crate::LsmTree::open(view.folder(), &options, &Alarms::default()).unwrap().inner())
+}
+
+/// Returns the path of the manifest that the next change of the tree in `folder` writes.
+fn next_manifest(folder: &Path) -> std::path::PathBuf {
+    folder.join(format!("tree/v{}", crate::tree::table_index::current_version(&folder.join("tree")).unwrap() + 1))
 }
 
 pub(super) fn row(name: u64) -> Row {

@@ -90,6 +90,20 @@ fn writes_read_nothing_from_the_disk_on_the_callers_thread() {
 }
 
 #[test]
+fn miss_after_many_cached_writes_is_read_in_the_pool_too() {
+    for misses in [1, 40] {
+        let (mut rig, _folder) = cold_store();
+        (20..40).for_each(|at| drop(run(&mut rig, [merge(0, record(at))])));
+        for outcome in run(&mut rig, (1..=misses).map(|name| merge(name, record(5)))) {
+            let StoreOutcome::Applied { done, .. } = outcome else { panic!("{outcome:?}") };
+            assert_eq!(done.first, StepOutcome::Merged { old: record(10).summary(), new: record(10).summary() });
+        }
+        let reads = rig.store.disk_reads();
+        assert_eq!((reads.in_pool, reads.blocking), (1 + misses, 0));
+    }
+}
+
+#[test]
 fn merge_does_not_use_a_prefetched_row_that_an_earlier_batch_replaced() {
     let (mut rig, _folder) = cold_store();
     // A deleted row is not in the record cache, and most of the others have left it by the next batch.

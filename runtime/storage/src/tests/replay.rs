@@ -54,7 +54,7 @@ fn crashed_replica(replicas: u8) -> TempDir {
 /// Gives key 1 the pointer that release 0.3.0 writes, so that a merge must read its blob.
 fn remove_metadata(folder: &Path) {
     let tree = open_tree(DiskEngine::Lsm, folder, &Alarms::default());
-    let pointer = tree.inner().get(row(1).encode(), SeqNo::MAX).unwrap().unwrap();
+    let pointer = super::with_library(folder, |tree| tree.get(row(1).encode(), SeqNo::MAX).unwrap().unwrap());
     let flushed = tree.cut().unwrap();
     tree.backend().write(&mut [(row(1).encode(), Some(pointer[..33].to_vec().into()))].into_iter(), flushed).unwrap();
     tree.flush(flushed).unwrap();

@@ -11,11 +11,14 @@ use lsm_tree::AnyTree;
 use quorate_node::types::id::LogPosition;
 
 use super::fault::Fault;
+use super::loss::LostRange;
 use super::metadata_backup::MetadataBackup;
 
 /// With this many overlapping tables at the top level, a flush waits for compaction. That stalls writes before reads have
 /// to search ever more tables.
 pub(crate) const OVERLAPPING_TABLES_MAX: usize = 12;
+/// From this many on, writes are limited while a compaction runs.
+pub(crate) const OVERLAPPING_TABLES_SLOW: usize = 9;
 
 /// Keys and values in key order. Nothing may be read after an error.
 pub(crate) type Rows<T = Bytes> = Box<dyn Iterator<Item = Result<(Bytes, T), Fault>> + Send>;
@@ -25,15 +28,38 @@ pub(crate) type MetadataRows = Rows<(Bytes, u64)>;
 /// Takes a key and its value, or `None` to delete it.
 pub(crate) type RowSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
-/// One step of compaction. A rewrite may write up to `spare_bytes`.
+/// One step of compaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CompactionJob {
     /// Keeps the levels within their sizes.
-    Level,
+    Level(SpareSpace),
     /// Determines whether `Reclaim` would free space after a flush.
-    Survey { spare_bytes: u64 },
+    Survey(SpareSpace),
     /// Frees the space of rows whose deletion or replacement has been flushed.
-    Reclaim { spare_bytes: u64 },
+    Reclaim(SpareSpace),
+    /// Replaces a corrupt table. The field says whether a flush has recorded [`Backend::unreadable_rows`] as lost.
+    Repair { is_loss_recorded: bool },
+}
+
+/// The disk space that a compaction step may use, and how soon more is needed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SpareSpace {
+    pub(crate) bytes: u64,
+    /// Whether values are being rejected for lack of space.
+    pub(crate) is_disk_full: bool,
+    /// Whether flushes are so frequent that a merge will soon free the rows that level 0 overwrites.
+    pub(crate) expects_merge: bool,
+}
+
+impl CompactionJob {
+    /// Returns the work that the step belongs to, for messages.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Level(_) => "the merge of tables",
+            Self::Survey(_) | Self::Reclaim(_) => "the removal of garbage",
+            Self::Repair { .. } => "the repair of a corrupt table",
+        }
+    }
 }
 
 /// The result of a [`CompactionJob`].
@@ -46,6 +72,8 @@ pub(crate) enum Progress {
     GarbageFound,
     /// `Reclaim` would free space, but a flush before it is not worthwhile.
     FlushedGarbageFound,
+    /// `Repair` would lose [`Backend::unreadable_rows`].
+    RowsUnreadable,
     /// The step lacked space, failed or was interrupted.
     Postponed,
 }
@@ -97,8 +125,21 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Writes the metadata backup, and returns once all writes up to the last rotation are durable.
     fn flush(&self, backup: MetadataBackup) -> Result<(), Fault>;
 
-    /// Runs one compaction step on a tree that has reached `applied`.
-    fn compact(&self, job: CompactionJob, applied: LogPosition) -> Progress;
+    /// Runs one compaction step.
+    fn compact(&self, job: CompactionJob) -> Progress;
+
+    /// Returns whether [`CompactionJob::Repair`] has work to do.
+    fn needs_repair(&self) -> bool {
+        false
+    }
+
+    /// Returns the rows that the last repair has found unreadable.
+    fn unreadable_rows(&self) -> Vec<LostRange> {
+        Vec::new()
+    }
+
+    /// Sets the size of new tables, if the backend chooses it.
+    fn set_table_bytes(&self, _: u64) {}
 
     /// Sets whether long work on other threads should end early.
     fn set_interrupted(&self, is_interrupted: bool);
@@ -129,8 +170,8 @@ pub(crate) trait Backend: Send + Sync + RefUnwindSafe {
     /// Records the tables of a tree that is flushed up to this position, if the backend can salvage single tables.
     fn index_tables(&self, _: LogPosition) {}
 
-    /// Returns the library's tree, if this is the built-in backend.
-    fn as_builtin(&self) -> Option<&AnyTree> {
+    /// Returns the tree of `lsm-tree`, if the backend leaves its tables to that.
+    fn as_library(&self) -> Option<&AnyTree> {
         None
     }
 }

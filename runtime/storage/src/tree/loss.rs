@@ -1,8 +1,9 @@
 //! Permanent data loss in an LSM tree, recorded as a range of row keys.
 //!
 //! A lost table may have shadowed older versions, and values that were deleted since, in the tables below it. Reading
-//! past the gap would resurrect them. Every key in the range is therefore reported as corrupt, whether or not the table
-//! contained it.
+//! past the gap would resurrect them. Every key in the range is therefore reported as corrupt, unless the table's Bloom
+//! filters are known and rule it out. With them, recording a loss fails hardly a read that the damage had not failed already,
+//! so two replicas can do that at once.
 //!
 //! The node may write off a loss for some partitions. The surviving rows of those partitions are then readable again.
 //! They may be stale, which is safe because the replica is not in sync until it has been rebuilt from other nodes.
@@ -12,6 +13,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use lsm_tree::table::filter::standard_bloom::{Builder, StandardBloomFilterReader};
 use quorate_node::types::id::{GroupId, PartitionId};
 use quorate_node::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
@@ -23,7 +25,7 @@ pub(crate) struct LostRange {
     pub(crate) first: Bytes,
     /// The key of the last row that may be lost.
     pub(crate) last: Bytes,
-    /// The file that held the rows, at the path to which it was set aside.
+    /// The file that held the rows, or the path to which it was set aside.
     pub(crate) file: PathBuf,
     /// The reason why the file was unusable.
     pub(crate) why: String,
@@ -31,6 +33,9 @@ pub(crate) struct LostRange {
     /// it.
     #[serde(skip)]
     pub(crate) written_off: BTreeSet<(GroupId, PartitionId)>,
+    /// Bloom filters, of which at least one has each lost key. Empty if they are unknown. Encoded last, if there are any.
+    #[serde(skip)]
+    filters: Vec<Bytes>,
 }
 
 impl LostRange {
@@ -39,7 +44,11 @@ impl LostRange {
         [[&[RowKind::Data as u8], &[RowKind::Fact as u8]], [&[RowKind::Missed as u8], &[0xff]]];
 
     pub(crate) fn new([first, last]: [Bytes; 2], file: PathBuf, reason: String) -> Self {
-        Self { first, last, file, why: reason, written_off: BTreeSet::new() }
+        Self { first, last, file, why: reason, written_off: BTreeSet::new(), filters: Vec::new() }
+    }
+
+    pub(crate) fn with_filters(self, filters: Vec<Bytes>) -> Self {
+        Self { filters, ..self }
     }
 
     /// Returns a loss that covers every row of every partition.
@@ -51,23 +60,39 @@ impl LostRange {
     /// Encodes the loss for storage in the tree.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let loss = postcard::to_allocvec(self).expect("serializing a loss cannot fail");
-        postcard::to_extend(&self.written_off, loss).expect("serializing partition ids cannot fail")
+        let loss = postcard::to_extend(&self.written_off, loss).expect("serializing partition ids cannot fail");
+        match self.filters.is_empty() {
+            true => loss,
+            false => postcard::to_extend(&self.filters, loss).expect("serializing bytes cannot fail"),
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (loss, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
-        let written_off = if rest.is_empty() { BTreeSet::new() } else { postcard::from_bytes(rest).ok()? };
-        Some(Self { written_off, ..loss })
+        let (written_off, rest) =
+            if rest.is_empty() { Default::default() } else { postcard::take_from_bytes(rest).ok()? };
+        let filters = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
+        Some(Self { written_off, filters, ..loss })
     }
 
     /// Returns whether the loss affects any row of `range` between `first` and `last`, inclusive.
     pub(crate) fn affects(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
-        self.overlaps(first, last) && !self.written_off.contains(&(range.group, range.partition))
+        self.overlaps(first, last)
+            && !self.written_off.contains(&(range.group, range.partition))
+            && (first != last || self.may_have_held(first))
     }
 
     /// Returns whether the loss includes all rows of `range` between `first` and `last`.
     pub(crate) fn includes(&self, range: RowRange, first: &[u8], last: &[u8]) -> bool {
-        self.affects(range, first, first) && self.affects(range, last, last)
+        self.affects(range, first, first)
+            && self.affects(range, last, last)
+            && (first == last || self.filters.is_empty())
+    }
+
+    fn may_have_held(&self, key: &[u8]) -> bool {
+        let hash = Builder::get_hash(key);
+        let has_key = |filter: &Bytes| StandardBloomFilterReader::new(filter).map_or(true, |it| it.contains_hash(hash));
+        self.filters.is_empty() || self.filters.iter().any(has_key)
     }
 
     fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {

@@ -1,4 +1,4 @@
-//! The default size of the block cache, from the size of the data and of the machine.
+//! The default size of the block cache and the size of tables, from the size of the data and of the machine.
 
 use std::fs;
 use std::path::Path;
@@ -10,6 +10,18 @@ use super::memory_limit::memory_limit;
 const TABLE_BYTES_PER_CACHE_BYTE: u64 = 24;
 /// The cache grows to at most this fraction of the memory.
 const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 4;
+
+const TABLE_BYTES_MIN: u64 = 256 << 10;
+pub(crate) const TABLE_BYTES_MAX: u64 = 64 << 20;
+/// Compaction needs free space for a few tables, so a small disk gets smaller ones.
+const TABLES_PER_DISK_MIN: u64 = 32;
+
+/// Returns the size of new tables on a file system of `disk_bytes`.
+pub(crate) fn table_bytes(disk_bytes: Option<u64>) -> u64 {
+    disk_bytes
+        .filter(|bytes| *bytes > 0)
+        .map_or(TABLE_BYTES_MAX, |bytes| (bytes / TABLES_PER_DISK_MIN).clamp(TABLE_BYTES_MIN, TABLE_BYTES_MAX))
+}
 
 /// Returns the size of a block cache for the LSM tree in `folder`, which need not exist. It is at least `least`.
 pub fn block_cache_bytes(folder: &Path, least: u64) -> u64 {

@@ -5,12 +5,13 @@
 //! records the version of the tree that it describes, and is invalid for any other.
 
 use quorate_node::types::id::LogPosition;
+use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, Slice, Table, TableId};
+use lsm_tree::{Slice, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::fault::{Fault, catch_faults};
@@ -80,27 +81,27 @@ pub(crate) fn replace_index(old: &Path, new: &Path) -> io::Result<()> {
 }
 
 /// Returns the id of the tree version that the library will open.
-fn current_version(tree: &Path) -> Option<u64> {
+pub(crate) fn current_version(tree: &Path) -> Option<u64> {
     Some(u64::from_le_bytes(*fs::read(tree.join("current")).ok()?.first_chunk()?))
 }
 
 impl TableIndex {
     /// Builds the index of a tree that is flushed up to `flushed`. Entries found in `known` are reused without reading
     /// their tables.
-    pub(crate) fn build(tree: &AnyTree, flushed: LogPosition, known: Option<&Self>) -> Result<Self, Fault> {
-        let describes = |entry: &&TableEntry, table: &Table| {
-            entry.table == table.id() && entry.checksum == table.checksum().into_u128()
+    pub(crate) fn build<'a>(
+        version: u64,
+        runs: impl Iterator<Item = &'a [Table]>,
+        flushed: LogPosition,
+        known: Option<&Self>,
+    ) -> Result<Self, Fault> {
+        let known: HashMap<TableId, &TableEntry> =
+            known.iter().flat_map(|index| index.runs.iter().flatten()).map(|entry| (entry.table, entry)).collect();
+        let entry_of = |table: &Table| match known.get(&table.id()) {
+            Some(&known) if known.checksum == table.checksum().into_u128() => Ok(known.clone()),
+            Some(_) | None => entry(table),
         };
-        let known = |table: &Table| known?.runs.iter().flatten().find(|entry| describes(entry, table)).cloned();
-        catch_faults(|| {
-            let version = tree.current_version();
-            let mut runs = Vec::new();
-            for run in version.iter_levels().flat_map(|level| level.iter()) {
-                let entries = run.iter().map(|table| known(table).map_or_else(|| entry(table), Ok));
-                runs.push(entries.collect::<lsm_tree::Result<_>>()?);
-            }
-            Ok(Self { version: version.id(), cut: flushed, runs })
-        })
+        let runs = catch_faults(|| runs.map(|run| run.iter().map(entry_of).collect()).collect())?;
+        Ok(Self { version, cut: flushed, runs })
     }
 
     /// Reads the index of the tree at `tree`. Returns `None` if it is missing, corrupt or describes another version.

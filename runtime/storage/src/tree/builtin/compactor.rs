@@ -1,389 +1,298 @@
 //! Flushes and compactions of the LSM tree. One of each may run at the same time, on different threads.
 //!
-//! Data is never discarded after a failure. A flush that runs out of disk space keeps the memtable and is retried. A
-//! compaction that hits corruption leaves its inputs in place and stops all further compaction, because merging around
-//! a corrupt table would hide the loss. Problems are reported as alarms (`Alarms`).
-//!
-//! The caller must not request a compaction step while a flush runs. That gives the flush priority, and ensures that no
-//! table is both created and replaced during one operation, which its cleanup would take for partial output.
+//! Data is never discarded after a failure. A flush that runs out of disk space keeps the memtable and is retried. A corrupt
+//! table stops all other compaction until it is repaired. Any other failure of a step is reported until one succeeds.
 
 use quorate_node::types::id::LogPosition;
-use std::cell::{Cell, RefCell};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use lsm_tree::{AbstractTree, AnyTree, SeqNo, SequenceNumberCounter};
-use quorate_console::debug;
+use lsm_tree::{Table, TableId};
+use quorate_console::warn;
 
 use super::blobs::{BlobFiles, BlobReclaimer, BlobWriter};
-use super::garbage::{self, Finding};
-use super::incremental_sync::with_incremental_sync;
+use super::garbage::{self, FREED_BYTES_MIN, Finding};
+use super::leveling::{self, Choice};
+use super::levels::{Edit, Levels};
+use super::output::{Output, StepError};
 use super::pacing::PausePermits;
-use super::rewrite::{Rewrite, Runs};
-use super::scrub::{report_corruption, table_path, tables};
-use super::tables::Tables;
-use super::unflushed::Unflushed;
-use crate::alarms::{Alarm, AlarmKind, Alarms};
-use crate::tree::backend::{CompactionJob, OVERLAPPING_TABLES_MAX, Progress};
+use super::rewrite::Rewrite;
+use super::run_writer::{RunWriter, TableFormat};
+use super::scrub::{corrupt_tables, report_if_corrupt};
+use super::table_repair::TableRepair;
+use super::tables::{LiveTables, table_path};
+use super::unflushed::{Unflushed, to_table_row};
+use crate::alarms::{AlarmKind, Alarms};
+use crate::tree::backend::{CompactionJob, OVERLAPPING_TABLES_MAX, OVERLAPPING_TABLES_SLOW, Progress, SpareSpace};
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
+use crate::tree::loss::LostRange;
 use crate::tree::metadata_backup::MetadataBackup;
-use crate::tree::table_index::TableIndex;
-
-/// A rewrite checks this often whether a flush has made it useless.
-const ROWS_PER_CHECK: u64 = 256;
-/// A rewrite must free at least a block, or the fixed size of a table would pass for garbage.
-const FREED_BYTES_MIN: u64 = 4 << 10;
+use crate::tree::table_index;
 
 /// The places that hold the rows of a tree. A clone shares them.
 #[derive(Clone)]
-pub(crate) struct TreeParts {
-    pub(crate) tree: AnyTree,
-    pub(crate) tables: Arc<dyn Tables>,
-    pub(crate) unflushed: Arc<Unflushed>,
-    pub(crate) blobs: Arc<BlobFiles>,
+pub(super) struct TreeParts {
+    pub(super) tables: Arc<LiveTables>,
+    pub(super) unflushed: Arc<Unflushed>,
+    pub(super) blobs: Arc<BlobFiles>,
 }
 
 /// See the module documentation.
-pub(crate) struct Compactor {
-    tree: AnyTree,
-    tables: Arc<dyn Tables>,
-    unflushed: Arc<Unflushed>,
-    blobs: Arc<BlobFiles>,
+pub(super) struct Compactor {
+    parts: TreeParts,
     blob_reclaimer: Mutex<BlobReclaimer>,
     folder: PathBuf,
     alarms: Alarms,
-    /// The tree's flushed position and its tables. A flush holds the lock throughout, so that a compaction cannot record
-    /// the flush's tables with the position from before it.
-    table_index: Mutex<Option<TableIndex>>,
-    /// Held shared while tables are written, and exclusively to wait until none are.
-    writers: RwLock<()>,
-    version_counter: SequenceNumberCounter,
+    /// Held by the compaction step in progress.
+    step: Mutex<()>,
+    /// The rows that the last repair has found unreadable.
+    unreadable: Mutex<Vec<LostRange>>,
+    pub(super) format: TableFormat,
     pub(super) pauses: PausePermits,
-    /// Whether a rewrite should end early.
+    /// Whether a compaction step should end early.
     pub(super) is_interrupted: AtomicBool,
 }
 
 impl Compactor {
-    /// `version_counter` numbers the tree's versions, and `pauses` is its compaction filter.
-    pub(crate) fn new(
-        TreeParts { tree, tables, unflushed, blobs }: TreeParts,
-        folder: &Path,
-        alarms: &Alarms,
-        version_counter: SequenceNumberCounter,
-        pauses: PausePermits,
-    ) -> Self {
+    pub(super) fn new(parts: TreeParts, format: TableFormat, folder: &Path, alarms: &Alarms) -> Self {
         Self {
-            tree,
-            blob_reclaimer: Mutex::new(BlobReclaimer::new(Arc::clone(&blobs), Arc::clone(&tables))),
-            tables,
-            unflushed,
-            blobs,
+            blob_reclaimer: Mutex::new(BlobReclaimer::new(Arc::clone(&parts.blobs), parts.tables.clone())),
+            parts,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
-            table_index: Mutex::new(TableIndex::read(folder)),
-            writers: RwLock::default(),
-            version_counter,
-            pauses,
+            step: Mutex::default(),
+            unreadable: Mutex::default(),
+            format,
+            pauses: PausePermits::default(),
             is_interrupted: AtomicBool::new(false),
         }
     }
 
-    /// Writes the table index of a tree that is flushed up to `position`.
-    pub(crate) fn index_tables(&self, position: LogPosition) {
-        self.update_table_index(&mut self.table_index.lock().unwrap_or_else(PoisonError::into_inner), position);
-    }
-
-    /// Flushes the rotated memtables, and may drop overwritten rows with a sequence number below `gc_watermark`. After a
-    /// failure, the same flush can be retried.
+    /// Flushes the rotated memtables. After a failure, the same flush can be retried.
     ///
     /// The metadata backup is written first: the tree may lag behind it, because the log has the rest.
-    pub(crate) fn flush(
-        &self,
-        backup: MetadataBackup,
-        gc_watermark: SeqNo,
-        mut blobs: BlobWriter<'_>,
-    ) -> Result<(), Fault> {
-        if catch_faults(|| Ok(self.tree.l0_run_count()))? >= OVERLAPPING_TABLES_MAX {
-            drop(self.writers.write());
+    pub(super) fn flush(&self, backup: MetadataBackup, mut blobs: BlobWriter<'_>) -> Result<(), Fault> {
+        if self.parts.tables.current().top().len() >= OVERLAPPING_TABLES_MAX {
+            drop(lock(&self.step));
         }
         backup.write(&self.folder)?;
-        let mut table_index = self.table_index.lock().unwrap_or_else(PoisonError::into_inner);
-        let flushed = self.with_cleanup_on_failure(|tree| {
-            tree.flush(&tree.get_flush_lock(), gc_watermark)?;
-            self.unflushed.flush_to(tree, &*self.tables, gc_watermark, &self.pauses, &mut blobs)
-        });
+
+        let mut may_be_durable = false;
+        let flushed = catch_faults(|| self.flush_memtables(backup.cut, &mut blobs, &mut may_be_durable));
         // A version that failed after it was made current on the disk needs the file at the next start.
-        if let Some(file) = blobs.finished().filter(|_| flushed.is_ok() || self.is_version_current()) {
-            self.blobs.add(file);
+        if let Some(file) = blobs.finished().filter(|_| !may_be_durable) {
+            self.parts.blobs.add(file);
             if flushed.is_err() {
                 // A retry writes its own file. After an error here, a later pass frees this one.
-                let _ = catch_faults(|| self.blob_reclaimer().reclaim_file(file));
+                let _ = catch_faults(|| lock(&self.blob_reclaimer).reclaim_file(file));
             }
         }
-        flushed?;
-        self.update_table_index(&mut table_index, backup.cut);
+        flushed
+    }
+
+    fn flush_memtables(
+        &self,
+        position: LogPosition,
+        blobs: &mut BlobWriter<'_>,
+        may_be_durable: &mut bool,
+    ) -> lsm_tree::Result<()> {
+        let TreeParts { tables, unflushed, .. } = &self.parts;
+        let is_flushed = unflushed.flush_with(|rows| {
+            let (mut writer, mut pacer) = (RunWriter::for_flush(&self.format, tables), self.pauses.pacer());
+            for row in rows {
+                pacer.on_row();
+                writer.write(to_table_row(row?, |key, value| blobs.separate(key, value))?)?;
+            }
+            blobs.finish()?;
+
+            let applied = tables.apply(Edit { removed: Vec::new(), added: writer.take()?, level: 0 }, Some(position));
+            applied.inspect_err(|failed| *may_be_durable = failed.may_be_durable).map_err(|failed| failed.error.into())
+        })?;
+        if !is_flushed {
+            tables.index_tables(position);
+        }
         Ok(())
     }
 
-    fn blob_reclaimer(&self) -> MutexGuard<'_, BlobReclaimer> {
-        self.blob_reclaimer.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn has_corrupt_table(&self) -> bool {
+        self.alarms.has(AlarmKind::Damaged) && !corrupt_tables(&self.parts.tables.current(), &self.alarms).is_empty()
     }
 
-    /// Returns whether the next start would open the version of the tree that is in use.
-    fn is_version_current(&self) -> bool {
-        let Ok(version) = catch_faults(|| Ok(self.tree.current_version().id())) else { return false };
-        fs::read(self.folder.join("current")).is_ok_and(|current_file| current_file.starts_with(&version.to_le_bytes()))
-    }
-
-    /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
-    fn update_table_index(&self, table_index: &mut Option<TableIndex>, position: LogPosition) {
-        let Ok(index) = TableIndex::build(&self.tree, position, table_index.as_ref()) else { return };
-        if let Err(error) = index.write(&self.folder) {
-            debug!("could not write the table index: {error}");
-        }
-        *table_index = Some(index);
-    }
-
-    /// Returns whether a table of this tree is corrupt. Losses from an earlier tree do not count: reads of those rows
-    /// are rejected individually, so compaction cannot hide them.
-    fn is_damaged(&self) -> bool {
-        let is_in_this_tree = |alarm: &Alarm| alarm.kind == AlarmKind::Damaged && alarm.path.starts_with(&self.folder);
-        self.alarms.active().iter().any(|alarm| is_in_this_tree(alarm) && !self.blobs.is_subject_of(alarm))
+    pub(super) fn unreadable_rows(&self) -> Vec<LostRange> {
+        lock(&self.unreadable).clone()
     }
 
     /// Runs one compaction step.
-    pub(crate) fn compact(&self, job: CompactionJob, gc_watermark: SeqNo) -> Progress {
-        if self.is_damaged() {
+    pub(super) fn compact(&self, job: CompactionJob) -> Progress {
+        if !matches!(job, CompactionJob::Repair { .. }) && self.has_corrupt_table() {
             return Progress::Unchanged;
         }
-        let result = match job {
-            CompactionJob::Level => self.level(gc_watermark),
-            CompactionJob::Survey { spare_bytes } => catch_faults(|| self.survey(spare_bytes)),
-            CompactionJob::Reclaim { spare_bytes } => self.reclaim(spare_bytes, gc_watermark),
-        };
-        result.unwrap_or_else(|fault| {
-            match fault.kind {
-                FaultKind::Passing => {
-                    self.alarms.raise(AlarmKind::SpaceLow, &self.folder, None, format!("compaction failed: {fault}"));
+        let _step = lock(&self.step);
+        let mut inputs = Vec::new();
+        let result =
+            catch_faults(|| Ok(self.run_step(job, &mut inputs))).unwrap_or_else(|panic| Err(StepError::Read(panic)));
+
+        self.forget_replaced(&inputs);
+
+        let failure = match result {
+            Ok(progress) => {
+                if matches!(progress, Progress::Changed | Progress::Unchanged) {
+                    self.alarms.end_compaction_failure(job.name());
                 }
-                FaultKind::Damaged | FaultKind::Refused => {
-                    report_corruption(&self.tree, &self.folder, &tables(&self.tree), &fault, &self.alarms);
-                }
+                return progress;
             }
-            Progress::Postponed
-        })
+            Err(StepError::Interrupted) => return Progress::Postponed,
+            Err(StepError::Read(fault)) if fault.kind != FaultKind::Passing && self.finds_corruption(job, &inputs) => {
+                return Progress::Postponed;
+            }
+            Err(StepError::Read(fault)) => format!("cannot read its input: {fault}"),
+            Err(StepError::Write(fault)) => format!("cannot write its output: {fault}"),
+        };
+        self.alarms.begin_compaction_failure(job.name(), failure);
+        Progress::Postponed
     }
 
-    fn survey(&self, spare_bytes: u64) -> lsm_tree::Result<Progress> {
-        let blob_bytes = self.blob_reclaimer().worthwhile_pass_bytes(|key| self.unflushed.get(key).is_some())?;
+    /// Clears the alarms of inputs that are gone. The scrub may have found damage meanwhile that no block was affected by.
+    fn forget_replaced(&self, inputs: &[TableId]) {
+        if self.alarms.has(AlarmKind::Damaged) {
+            let levels = self.parts.tables.current();
+            let replaced = inputs.iter().filter(|table| levels.table(**table).is_none());
+            replaced.for_each(|table| self.alarms.clear_at(AlarmKind::Damaged, &table_path(&self.folder, *table)));
+        }
+    }
+
+    /// Verifies the inputs of a step whose read has failed, and if those are intact, the tables in which it looked up keys.
+    fn finds_corruption(&self, job: CompactionJob, inputs: &[TableId]) -> bool {
+        let levels = self.parts.tables.current();
+        let (read, others): (Vec<&Table>, _) =
+            levels.tables().map(|(_, it)| it).partition(|it| inputs.contains(&it.id()));
+        let is_corrupt = |table: &&Table| report_if_corrupt(table, &self.folder, &self.alarms);
+        match job {
+            CompactionJob::Level(_) => read.iter().any(is_corrupt),
+            CompactionJob::Survey(_) | CompactionJob::Reclaim(_) => read.iter().chain(&others).any(is_corrupt),
+            CompactionJob::Repair { .. } => false,
+        }
+    }
+
+    /// `inputs` gets the tables that the step reads from start to end.
+    fn run_step(&self, job: CompactionJob, inputs: &mut Vec<TableId>) -> Result<Progress, StepError> {
+        let mut output = Output::new(&self.format, &self.parts.tables, self.pauses.pacer(), &self.is_interrupted);
+        match job {
+            CompactionJob::Level(space) => self.level(space, inputs, &mut output),
+            CompactionJob::Survey(space) => Ok(self.survey(space)?),
+            CompactionJob::Reclaim(space) => self.reclaim(space, inputs, &mut output),
+            CompactionJob::Repair { is_loss_recorded } => self.repair(is_loss_recorded, &mut output),
+        }
+    }
+
+    fn level(
+        &self,
+        space: SpareSpace,
+        inputs: &mut Vec<TableId>,
+        output: &mut Output<'_>,
+    ) -> Result<Progress, StepError> {
+        // Writes go on meanwhile, and need the other half.
+        let spare_bytes = if space.is_disk_full { space.bytes } else { space.bytes / 2 };
+        // The merge must not hold on to this version, or it would free none of its tables before its end.
+        let choice = leveling::choose(&self.parts.tables.current(), spare_bytes, self.format.table_bytes());
+        match choice {
+            Choice::Nothing => Ok(Progress::Unchanged),
+            Choice::NoSpace(bytes) if self.parts.tables.current().top().len() >= OVERLAPPING_TABLES_SLOW => {
+                let reason = format!("that needs {} MiB of free space", bytes.div_ceil(1 << 20));
+                Err(StepError::Write(Fault { kind: FaultKind::Passing, reason }))
+            }
+            Choice::NoSpace(_) => Ok(Progress::Postponed),
+            Choice::Merge(merge) => {
+                inputs.extend(merge.inputs().map(Table::id));
+                merge.run(spare_bytes, output).map(|()| Progress::Changed)
+            }
+        }
+    }
+
+    fn survey(&self, space: SpareSpace) -> lsm_tree::Result<Progress> {
+        let (levels, unflushed) = (self.parts.tables.current(), &self.parts.unflushed);
+        let blob_bytes = lock(&self.blob_reclaimer).worthwhile_pass_bytes(|key| unflushed.get(key).is_some())?;
         // On a disk that is nearly full, any gain is worth a flush.
-        if blob_bytes.is_some_and(|bytes| bytes >= garbage::bytes_worth_a_flush(&self.tree).min(spare_bytes)) {
+        let worth_a_flush = garbage::bytes_worth_a_flush(&levels).min(space.bytes);
+        if blob_bytes.is_some_and(|bytes| bytes >= worth_a_flush) {
             return Ok(Progress::GarbageFound);
         }
 
-        let runs = Runs::of(&self.tree);
-        let worth_a_flush = garbage::bytes_worth_a_flush(&self.tree).min(spare_bytes.max(FREED_BYTES_MIN));
-        let flushed = garbage::find(&runs, &Unflushed::default(), spare_bytes, FREED_BYTES_MIN)?;
-        if matches!(flushed, Finding::Rewrite(_)) {
-            return Ok(Progress::FlushedGarbageFound);
+        // The flush comes first, so that each table is rewritten only once.
+        let is_flush_worthwhile = garbage::bytes_deleted_by(unflushed, &levels)? >= worth_a_flush.max(FREED_BYTES_MIN);
+        let after_flush =
+            if is_flush_worthwhile { garbage::find(&levels, unflushed, space)? } else { Finding::Nothing };
+        if matches!(after_flush, Finding::Rewrite(_)) {
+            return Ok(Progress::GarbageFound);
         }
-        Ok(match (garbage::find(&runs, &self.unflushed, spare_bytes, worth_a_flush)?, flushed) {
-            (Finding::Rewrite(_), _) => Progress::GarbageFound,
+        Ok(match (after_flush, garbage::find(&levels, &Unflushed::default(), space)?) {
+            (_, Finding::Rewrite(_)) => Progress::FlushedGarbageFound,
             // The blobs may provide the space.
             (Finding::NoSpace, _) if blob_bytes.is_some() => Progress::GarbageFound,
-            _ if self.blob_reclaimer().is_pass_due()? => Progress::FlushedGarbageFound,
+            _ if lock(&self.blob_reclaimer).is_pass_due()? => Progress::FlushedGarbageFound,
             (Finding::NoSpace, _) | (_, Finding::NoSpace) => Progress::Postponed,
-            (Finding::Nothing, _) => Progress::Unchanged,
+            (Finding::Nothing | Finding::Rewrite(_), Finding::Nothing) => Progress::Unchanged,
         })
     }
 
     /// Frees dead blobs, which needs no space. Otherwise rewrites a table if that is worthwhile.
-    fn reclaim(&self, spare_bytes: u64, gc_watermark: SeqNo) -> Result<Progress, Fault> {
-        match catch_faults(|| self.blob_reclaimer().step())? {
+    fn reclaim(
+        &self,
+        space: SpareSpace,
+        inputs: &mut Vec<TableId>,
+        output: &mut Output<'_>,
+    ) -> Result<Progress, StepError> {
+        match lock(&self.blob_reclaimer).step()? {
             Progress::Unchanged => {}
             progress => return Ok(progress),
         }
 
-        let runs = catch_faults(|| Ok(Runs::of(&self.tree)))?;
-        match catch_faults(|| garbage::find(&runs, &Unflushed::default(), spare_bytes, FREED_BYTES_MIN))? {
-            Finding::Rewrite(rewrite) => self.rewrite(&rewrite, runs.version, gc_watermark),
+        let levels = self.parts.tables.current();
+        match garbage::find(&levels, &Unflushed::default(), space)? {
+            Finding::Rewrite(rewrite) => {
+                inputs.push(rewrite.table.id());
+                // A wrong estimate must not lead to the same rewrite again at once.
+                Ok(if rewrite.run(output)? < FREED_BYTES_MIN / 2 { Progress::Unchanged } else { Progress::Changed })
+            }
             Finding::NoSpace => Ok(Progress::Postponed),
             Finding::Nothing => Ok(Progress::Unchanged),
         }
     }
 
-    /// Replaces tables with a copy of their visible rows, unless the tree changes from `version` meanwhile.
-    fn rewrite(&self, rewrite: &Rewrite<'_>, version: u64, gc_watermark: SeqNo) -> Result<Progress, Fault> {
-        let is_outdated = || self.is_interrupted.load(Relaxed) || self.tree.current_version().id() != version;
-        let is_abandoned = Cell::new(false);
-        let abandon = || {
-            is_abandoned.set(true);
-            Err(io::Error::from(io::ErrorKind::Interrupted).into())
-        };
-        let pacer = RefCell::new(self.pauses.pacer());
-        let on_row = || {
-            let rows = pacer.borrow_mut().on_row();
-            if rows.is_multiple_of(ROWS_PER_CHECK) && is_outdated() { abandon() } else { Ok(()) }
-        };
+    /// Replaces one corrupt table, unless that loses rows that the store has not recorded as lost.
+    fn repair(&self, is_loss_recorded: bool, output: &mut Output<'_>) -> Result<Progress, StepError> {
+        let levels: Arc<Levels> = self.parts.tables.current();
+        let mut corrupt = corrupt_tables(&levels, &self.alarms);
+        let recorded = if is_loss_recorded { self.unreadable_rows() } else { Vec::new() };
+        corrupt.sort_by_key(|(_, table)| recorded.iter().all(|loss| loss.file != *table.path));
+        let Some(&(run, table)) = corrupt.first() else { return Ok(Progress::Unchanged) };
 
-        let mut copied_bytes = 0;
-        let result = self.with_cleanup_on_failure(|tree| {
-            let copy = rewrite.copy(tree, &self.folder, &on_row)?;
-            // A flush holds this lock throughout. Waiting for one would be useless, and could block its cleanup.
-            let Some(mut table_index) = self.table_index.try_lock().ok().filter(|_| !is_outdated()) else {
-                return abandon();
-            };
-
-            if let Some(copy) = copy {
-                copied_bytes = copy.metadata.file_size;
-                tree.register_tables(&[copy], None, None, &[], gc_watermark)?;
-                self.version_counter.set(0);
-            }
-            let dropped = tree.drop_range(rewrite.keys.min().clone()..=rewrite.keys.max().clone());
-            self.refresh_table_index(&mut table_index);
-            // Unlike a compaction, a drop keeps the earlier versions of the tree, and with them the files.
-            dropped.and_then(|()| tree.get_version_history_lock().maintenance(&self.folder, gc_watermark))
-        });
-
-        match result {
-            Err(_) if is_abandoned.get() => Ok(Progress::Postponed),
-            Err(fault) => Err(fault),
-            // A wrong estimate must not lead to the same rewrite again at once.
-            Ok(()) if copied_bytes + FREED_BYTES_MIN / 2 > rewrite.input_bytes() => Ok(Progress::Unchanged),
-            Ok(()) => Ok(Progress::Changed),
+        let repair = TableRepair::survey(Rewrite { levels: &levels, run, table }, output)?;
+        let lost = repair.lost_ranges();
+        if !lost.iter().all(|loss| recorded.contains(loss)) {
+            *lock(&self.unreadable) = lost;
+            return Ok(Progress::RowsUnreadable);
         }
-    }
 
-    /// Runs a step of leveled compaction, and records its tables in the table index.
-    fn level(&self, gc_watermark: SeqNo) -> Result<Progress, Fault> {
-        let version = || catch_faults(|| Ok(self.tree.current_version().id()));
-        let before = version()?;
-        self.with_cleanup_on_failure(|tree| {
-            tree.compact(Arc::new(lsm_tree::compaction::Leveled::default()), gc_watermark)
-        })?;
-        if version()? == before {
-            return Ok(Progress::Unchanged);
+        repair.run(output)?;
+        warn!(
+            ev = "disk.corrupt",
+            lost_ranges = lost.len(),
+            "replaced {} with its readable rows",
+            table.path.display()
+        );
+        // The alarm of a loss lasts until the node has written it off.
+        if recorded.iter().all(|loss| loss.file != *table.path) {
+            self.alarms.clear_at(AlarmKind::Damaged, &table.path);
         }
-        self.refresh_table_index(&mut self.table_index.lock().unwrap_or_else(PoisonError::into_inner));
+        if !self.has_corrupt_table() {
+            table_index::clear_corruption_marker(&self.folder);
+        }
         Ok(Progress::Changed)
-    }
-
-    fn refresh_table_index(&self, table_index: &mut Option<TableIndex>) {
-        let position = table_index.as_ref().map_or(LogPosition::ZERO, |before| before.cut);
-        self.update_table_index(table_index, position);
-    }
-
-    /// Runs an operation that writes tables, and deletes its partial output if it fails. The library leaves those files
-    /// behind, and on a full disk they would use up any space that becomes free.
-    fn with_cleanup_on_failure(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> Result<(), Fault> {
-        // A snapshot reads the newest version whose number is below its log position. The two are unrelated, so keep the
-        // numbers at 0 or 1: otherwise the counter could pass the position, and a scan would miss rows.
-        self.version_counter.set(0);
-        let next = || catch_faults(|| Ok(self.tree.get_next_table_id()));
-        let first = next()?;
-        let paths = (first + 1..).map(|table| table_path(&self.folder, table));
-        let writing = self.writers.read();
-        let result = catch_faults(|| {
-            let written = with_incremental_sync(paths, || write(&self.tree));
-            // An operation can fail after it has replaced tables.
-            self.tables.refresh();
-            written
-        });
-        drop(writing);
-        result.inspect_err(|_| {
-            // The other thread takes its table ids from the same counter, so wait until its tables are in use.
-            let _exclusive = self.writers.write();
-            let Ok(version) = catch_faults(|| Ok(self.tree.current_version())) else { return };
-            // If the new version was already made current when the failure occurred, the next start needs these tables.
-            let is_version_unchanged = self.is_version_current();
-            for table in first..next().unwrap_or(first) {
-                if is_version_unchanged && version.iter_tables().all(|used| used.id() != table) {
-                    // Ignore errors: the file does not exist, or the next start removes it.
-                    let _ = fs::remove_file(table_path(&self.folder, table));
-                }
-            }
-        })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tree::lsm::{LsmOptions, LsmTree, library_config};
-    use quorate_node::storage::store::{Tree, TreeBatch};
-    use quorate_node::types::id::{GroupId, PartitionId};
-    use quorate_node::types::row::{RowRange, RowValue};
-    use quorate_node::types::version::{Content, Record};
-
-    const OPTIONS: LsmOptions =
-        LsmOptions { record_cache_bytes: 1 << 20, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
-
-    #[test]
-    fn snapshot_sees_the_latest_rows_when_there_are_more_versions_than_log_positions() {
-        let (folder, alarms) = (tempfile::tempdir().unwrap(), Alarms::default());
-        let mut tree = LsmTree::open(folder.path(), &OPTIONS, &alarms).unwrap();
-        let backend = tree.backend();
-        let range = RowRange::data(GroupId(0), PartitionId(0));
-        let value = RowValue::Record(Record::versioned("7.n1.i2.3".parse().unwrap(), Content::Value("v".into())));
-        for number in 1..=12 {
-            let (position, row) = (LogPosition(number), range.row(format!("key {number:02}").into()));
-            tree.apply(TreeBatch { rows: vec![(row, Some(value.clone()))], applied: position, keys_more: 1 }).unwrap();
-            assert_eq!(tree.snapshot().scan(range, None, 1 << 20).unwrap().rows.len() as u64, number);
-            // Each flush and each compaction creates a version.
-            assert!(tree.rotate_memtable());
-            backend.flush(MetadataBackup { cut: position, own: tree.metadata_rows() }).unwrap();
-            backend.compact(CompactionJob::Level, position);
-        }
-    }
-
-    #[test]
-    fn failed_compaction_deletes_its_output_but_not_that_of_a_concurrent_flush() {
-        let (folder, alarms) = (tempfile::tempdir().unwrap(), Alarms::default());
-        let tree = library_config(folder.path(), &OPTIONS).open().unwrap();
-        tree.insert("key", "value", 1);
-        tree.rotate_memtable().expect("the memtable is not empty");
-        let blobs = Arc::new(BlobFiles::open(folder.path(), &alarms).unwrap());
-        let compactor = Compactor::new(
-            TreeParts {
-                tree: tree.clone(),
-                tables: Arc::new(tree.clone()),
-                unflushed: Arc::default(),
-                blobs: blobs.clone(),
-            },
-            folder.path(),
-            &alarms,
-            SequenceNumberCounter::default(),
-            PausePermits::default(),
-        );
-        let result = compactor.with_cleanup_on_failure(|tree| {
-            fs::write(table_path(folder.path(), tree.get_next_table_id()), "partial").unwrap();
-            let backup = MetadataBackup { cut: LogPosition(1), own: Vec::new() };
-            std::thread::scope(|scope| {
-                scope
-                    .spawn(|| compactor.flush(backup, 0, BlobWriter::new(&blobs, false, false)).unwrap())
-                    .join()
-                    .unwrap()
-            });
-            Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into())
-        });
-        assert!(result.is_err());
-        let files: Vec<_> =
-            fs::read_dir(folder.path().join("tables")).unwrap().map(|file| file.unwrap().path()).collect();
-        assert_eq!(files, [table_path(folder.path(), tables(&tree)[0])]);
-    }
-
-    /// Incremental sync relies on predicting the names of new table files.
-    #[test]
-    fn next_table_gets_the_next_id() {
-        let folder = tempfile::tempdir().unwrap();
-        let tree = library_config(folder.path(), &OPTIONS).open().unwrap();
-        tree.insert("key", "value", 1);
-        tree.rotate_memtable().expect("the memtable is not empty");
-        let first = tree.get_next_table_id();
-        tree.flush(&tree.get_flush_lock(), 0).unwrap();
-        assert!(table_path(folder.path(), first + 1).is_file());
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,19 +1,19 @@
 //! Finds the garbage in an LSM tree: rows that were deleted or overwritten, and deletion markers that hide nothing.
 //!
-//! The library's leveled compaction looks only at the sizes of levels, so without further writes it keeps garbage
-//! forever. A sample of the whole tree nominates tables, and a sample of each decides whether its rewrite is worthwhile.
+//! Leveled compaction looks only at the sizes of levels, so without further writes it keeps garbage forever. A sample of
+//! the whole tree nominates tables, and a sample of each decides whether its rewrite is worthwhile.
 //!
 //! Everything is derived from the tables, so a restart forgets nothing.
 
-use std::collections::btree_map::{BTreeMap, Entry};
-use std::fs::File;
+use lsm_tree::{Error, Result, Slice};
 
-use lsm_tree::table::block::decoder::ParsedItem;
-use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{AbstractTree, AnyTree, Error, Result, Slice, Table};
-
-use super::rewrite::{GUARD_SEQNO, Rewrite, Runs};
+use super::block_index::BlockIndex;
+use super::leveling::{BASE_LEVEL_TABLES, FLUSHES_PER_MERGE};
+use super::levels::Levels;
+use super::rewrite::Rewrite;
 use super::unflushed::Unflushed;
+use crate::tree::backend::SpareSpace;
+use crate::tree::sizing::TABLE_BYTES_MAX;
 
 /// The number of rows that an estimate reads, whatever the size of its tables.
 const SAMPLES: u64 = 128;
@@ -21,16 +21,16 @@ const SAMPLES: u64 = 128;
 const GARBAGE_PERCENT_MIN: u64 = 30;
 /// The lower share that applies to deleted rows, which no later write may push out, and to all garbage if space is short.
 const URGENT_PERCENT_MIN: u64 = 12;
-/// The most that one rewrite reads. A table that spans more than this is a small part of its key range.
-const INPUT_BYTES_MAX: u64 = 320 << 20;
+/// The share that applies on a full disk, which has no other writes to do.
+const FULL_DISK_PERCENT_MIN: u64 = 3;
+/// With less free space than this, the merge of level 0 no longer fits in one step.
+const SHORT_SPACE_BYTES: u64 = 320 << 20;
 /// A merge may read this many bytes for each one that it frees, which is about the cost of leveled compaction.
 const MERGED_BYTES_PER_FREED_BYTE: u64 = 8;
+/// A rewrite must free at least a block, or the fixed size of a table would pass for garbage.
+pub(super) const FREED_BYTES_MIN: u64 = 4 << 10;
 /// Less garbage than this is not worth a flush.
 pub(crate) const GARBAGE_BYTES_MIN: u64 = 32 << 10;
-/// Leveled compaction merges level 0 into the next level after this many flushes, however small they are.
-const FLUSHES_PER_MERGE: u64 = 4;
-/// The size to which leveled compaction limits that next level.
-const BASE_LEVEL_BYTES: u64 = 256 << 20;
 
 /// The result of a search for garbage.
 pub(super) enum Finding<'a> {
@@ -45,51 +45,61 @@ pub(super) enum Finding<'a> {
 enum RowState {
     Live,
     Overwritten,
-    /// Deleted, or replaced by a much smaller row such as a tombstone record.
+    /// Overwritten only by a row of level 0.
+    OverwrittenInTop,
+    /// Deleted, replaced by a much smaller row such as a tombstone record, or a deletion marker that hides nothing.
     Deleted,
-    /// A deletion marker that nothing hides.
-    Marker,
+    /// Deleted by a row that is not flushed yet.
+    DeletedInMemory,
 }
 
 /// Returns how much garbage an early flush must free to pay for its share of the merge that follows.
-pub(crate) fn bytes_worth_a_flush(tree: &AnyTree) -> u64 {
-    let merged_bytes = tree.disk_space().min(BASE_LEVEL_BYTES) / FLUSHES_PER_MERGE;
+pub(super) fn bytes_worth_a_flush(levels: &Levels) -> u64 {
+    let merged_bytes = levels.bytes().min(BASE_LEVEL_TABLES * TABLE_BYTES_MAX) / FLUSHES_PER_MERGE as u64;
     GARBAGE_BYTES_MIN.max(merged_bytes / MERGED_BYTES_PER_FREED_BYTE)
 }
 
-/// Returns the smallest rewrite that would be worthwhile after a flush of `unflushed`, and would free `freed_bytes_min`.
-pub(super) fn find<'a>(
-    runs: &'a Runs,
-    unflushed: &Unflushed,
-    spare_bytes: u64,
-    freed_bytes_min: u64,
-) -> Result<Finding<'a>> {
-    let mut nominated: Vec<&Table> = Vec::new();
-    for (run, table, key) in sample(&runs.tables().collect::<Vec<_>>())? {
-        if nominated.last().is_none_or(|last| last.id() != table.id())
-            && state_of(runs, unflushed, (run, table), &key)? != RowState::Live
-        {
-            nominated.push(table);
-        }
-    }
-    let mut rewrites: Vec<Rewrite<'a>> = nominated.into_iter().map(|table| Rewrite::of(runs, table)).collect();
-    rewrites.retain(|rewrite| (freed_bytes_min..=INPUT_BYTES_MAX).contains(&rewrite.input_bytes()));
-    rewrites.sort_by_key(Rewrite::input_bytes);
+/// Returns about how much garbage a flush of `unflushed` would add by deleting rows.
+pub(super) fn bytes_deleted_by(unflushed: &Unflushed, levels: &Levels) -> Result<u64> {
+    let samples = sample(&all_tables(levels), unflushed)?;
+    Ok(levels.bytes() * samples.iter().filter(|(_, state)| *state == RowState::DeletedInMemory).count() as u64
+        / SAMPLES)
+}
+
+/// Returns a rewrite that would be worthwhile after a flush of `unflushed`.
+pub(super) fn find<'a>(levels: &'a Levels, unflushed: &Unflushed, space: SpareSpace) -> Result<Finding<'a>> {
+    let is_short = space.is_disk_full || space.bytes < SHORT_SPACE_BYTES;
+    // A rewrite looks up each of its rows, and a merge would write the same table again within seconds.
+    let is_left_to_merge = |state: RowState| state == RowState::OverwrittenInTop && space.expects_merge && !is_short;
+    let sample = |tables: &[Rewrite<'a>]| {
+        let mut samples = sample(tables, unflushed)?;
+        samples.iter_mut().filter(|(_, state)| is_left_to_merge(*state)).for_each(|(_, state)| *state = RowState::Live);
+        Result::Ok(samples)
+    };
+    let samples = sample(&all_tables(levels))?;
+    // Further flushes make a merge drop the garbage of level 0, so that is left to them while it is a small part of the tree.
+    let includes_top = is_short || garbage_percent(&samples) >= URGENT_PERCENT_MIN;
+
+    // The tables with the most garbage come first, so that the others can collect more of it.
+    let mut nominated: Vec<&[(Rewrite<'a>, RowState)]> =
+        samples.chunk_by(|a, b| a.0.table.id() == b.0.table.id()).collect();
+    nominated.retain(|part| garbage_percent(part) > 0 && (includes_top || part[0].0.level() > 0));
+    nominated.sort_by_key(|part| std::cmp::Reverse(garbage_percent(part)));
 
     let mut finding = Finding::Nothing;
-    for rewrite in rewrites {
-        let (deleted, overwritten) = count_garbage(runs, unflushed, &rewrite)?;
-        let garbage = deleted + overwritten;
-        let urgent = if spare_bytes < INPUT_BYTES_MAX { garbage } else { deleted };
-        let freed_bytes = rewrite.input_bytes() * garbage / SAMPLES;
-        let is_worthwhile =
-            garbage * 100 >= GARBAGE_PERCENT_MIN * SAMPLES || urgent * 100 >= URGENT_PERCENT_MIN * SAMPLES;
-        if !is_worthwhile || freed_bytes < freed_bytes_min {
+    for rewrite in nominated.into_iter().map(|part| part[0].0) {
+        let bytes = rewrite.table.metadata.file_size;
+        if bytes < FREED_BYTES_MIN {
+            continue;
+        }
+        let samples = sample(&[rewrite])?;
+        let freed_bytes = bytes * garbage_percent(&samples) / 100;
+        if !is_worthwhile(&samples, space) || freed_bytes < FREED_BYTES_MIN {
             continue;
         }
 
         // The margin is for the error of the estimate.
-        if (rewrite.input_bytes() - freed_bytes) / 8 * 9 <= spare_bytes {
+        if (bytes - freed_bytes) / 8 * 9 <= space.bytes {
             return Ok(Finding::Rewrite(rewrite));
         }
         finding = Finding::NoSpace;
@@ -97,33 +107,41 @@ pub(super) fn find<'a>(
     Ok(finding)
 }
 
-/// Returns how many of the samples of a rewrite it would drop as deleted, and as overwritten.
-fn count_garbage(runs: &Runs, unflushed: &Unflushed, rewrite: &Rewrite<'_>) -> Result<(u64, u64)> {
-    let mut deleted = 0;
-    let mut overwritten = 0;
-    for (run, table, key) in sample(&rewrite.tables)? {
-        match state_of(runs, unflushed, (run, table), &key)? {
-            RowState::Live => {}
-            RowState::Overwritten => overwritten += 1,
-            RowState::Deleted => deleted += 1,
-            RowState::Marker => deleted += u64::from(!rewrite.is_in_other_table(&key)?),
-        }
-    }
-    Ok((deleted, overwritten))
+fn all_tables(levels: &Levels) -> Vec<Rewrite<'_>> {
+    levels.tables().map(|(run, table)| Rewrite { levels, run, table }).collect()
 }
 
-/// Picks keys evenly by bytes rather than by rows, so that a few large values count for what they occupy.
-fn sample<'a>(tables: &[(usize, &'a Table)]) -> Result<Vec<(usize, &'a Table, Slice)>> {
-    let total_bytes: u64 = tables.iter().map(|(_, table)| table.metadata.file_size).sum();
+fn is_worthwhile(samples: &[(Rewrite<'_>, RowState)], space: SpareSpace) -> bool {
+    let garbage_percent_min = match space {
+        SpareSpace { is_disk_full: true, .. } => FULL_DISK_PERCENT_MIN,
+        SpareSpace { bytes: ..SHORT_SPACE_BYTES, .. } => URGENT_PERCENT_MIN,
+        SpareSpace { .. } => GARBAGE_PERCENT_MIN,
+    };
+    garbage_percent(samples) >= garbage_percent_min
+        || percent(samples, |state| matches!(state, RowState::Deleted | RowState::DeletedInMemory))
+            >= URGENT_PERCENT_MIN
+}
+
+fn garbage_percent(samples: &[(Rewrite<'_>, RowState)]) -> u64 {
+    percent(samples, |state| state != RowState::Live)
+}
+
+fn percent(samples: &[(Rewrite<'_>, RowState)], is_counted: impl Fn(RowState) -> bool) -> u64 {
+    (samples.iter().filter(|(_, state)| is_counted(*state)).count() * 100 / samples.len().max(1)) as u64
+}
+
+/// Picks rows evenly by bytes rather than by their number, so that a few large values count for what they occupy.
+fn sample<'a>(tables: &[Rewrite<'a>], unflushed: &Unflushed) -> Result<Vec<(Rewrite<'a>, RowState)>> {
+    let total_bytes: u64 = tables.iter().map(|rewrite| rewrite.table.metadata.file_size).sum();
     let mut offsets = (0..SAMPLES).map(|number| total_bytes * (2 * number + 1) / (2 * SAMPLES)).peekable();
     let mut samples = Vec::new();
     let mut start = 0;
-    for &(run, table) in tables {
-        let size = table.metadata.file_size;
+    for &rewrite in tables {
+        let size = rewrite.table.metadata.file_size;
         if offsets.peek().is_some_and(|offset| *offset < start + size) {
-            let mut index = BlockIndex::read(table)?;
+            let mut index = BlockIndex::read(rewrite.table)?;
             while let Some(offset) = offsets.next_if(|offset| *offset < start + size) {
-                samples.push((run, table, index.key_near(offset - start)?));
+                samples.push((rewrite, state_of(rewrite, unflushed, &index.key_near(offset - start)?)?));
             }
         }
         start += size;
@@ -131,66 +149,18 @@ fn sample<'a>(tables: &[(usize, &'a Table)]) -> Result<Vec<(usize, &'a Table, Sl
     Ok(samples)
 }
 
-fn state_of(runs: &Runs, unflushed: &Unflushed, (run, table): (usize, &Table), key: &Slice) -> Result<RowState> {
-    // The sampled key ends a block. If it is a guard, the row before it stands for that block.
-    let is_guard = |row: &lsm_tree::InternalValue| row.is_tombstone() && row.key.seqno == GUARD_SEQNO;
-    let stored = table.range(..=key.clone()).rev().find(|row| !row.as_ref().is_ok_and(is_guard)).transpose()?;
-    let Some(stored) = stored else { return Ok(RowState::Live) };
-
-    let key = &stored.key.user_key;
+fn state_of(rewrite: Rewrite<'_>, unflushed: &Unflushed, key: &Slice) -> Result<RowState> {
+    let stored = rewrite.table.range(key.clone()..=key.clone()).next().ok_or(Error::Unrecoverable)??;
     let is_deleted_by = |newer: Option<usize>| newer.is_none_or(|bytes| bytes < stored.value.len() / 2);
     // An unflushed overwrite does not count, because its flush would take the space that it frees.
     if unflushed.get(key).is_some_and(|newer| is_deleted_by(newer.map(|value| value.len()))) {
-        return Ok(RowState::Deleted);
+        return Ok(if rewrite.row_above(key)?.is_some() { RowState::Deleted } else { RowState::DeletedInMemory });
     }
-    Ok(match runs.row_above(run, key)? {
+    Ok(match rewrite.row_above(key)? {
         Some(newer) if is_deleted_by((!newer.is_tombstone()).then(|| newer.value.len())) => RowState::Deleted,
-        Some(_) => RowState::Overwritten,
-        None if stored.is_tombstone() => RowState::Marker,
+        Some(_) if rewrite.is_hidden_below_top(key)? => RowState::Overwritten,
+        Some(_) => RowState::OverwrittenInTop,
+        None if stored.is_tombstone() && !rewrite.has_value_below(key)? => RowState::Deleted,
         None => RowState::Live,
     })
-}
-
-/// The block index of a table. Its top level lists either the data blocks, or partitions that list them.
-struct BlockIndex<'a> {
-    table: &'a Table,
-    file: File,
-    top: Vec<KeyedBlockHandle>,
-    /// The partitions that have been read, by their offset.
-    partitions: BTreeMap<u64, Vec<KeyedBlockHandle>>,
-}
-
-impl<'a> BlockIndex<'a> {
-    fn read(table: &'a Table) -> Result<Self> {
-        let file = File::open(&*table.path)?;
-        Ok(Self { table, top: index_entries(table, &file, table.regions.tli)?, file, partitions: BTreeMap::new() })
-    }
-
-    /// Returns the last key of the data block at `offset`, or of the last one if the offset is beyond it.
-    fn key_near(&mut self, offset: u64) -> Result<Slice> {
-        let is_reached = |block: &KeyedBlockHandle| *block.offset() <= offset;
-        let key_in = |blocks: &[KeyedBlockHandle]| {
-            blocks[..blocks.partition_point(is_reached)].last().map(|block| block.end_key().clone())
-        };
-        if self.table.regions.index.is_none() {
-            return key_in(&self.top).ok_or(Error::Unrecoverable);
-        }
-        let (mut partitions, mut found) = (&self.top[..], None);
-        while let (before, [middle, after @ ..]) = partitions.split_at(partitions.len() / 2) {
-            let blocks = match self.partitions.entry(*middle.offset()) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unread) => unread.insert(index_entries(self.table, &self.file, *middle.as_ref())?),
-            };
-            match key_in(blocks) {
-                Some(key) => (partitions, found) = (after, Some(key)),
-                None => partitions = before,
-            }
-        }
-        found.ok_or(Error::Unrecoverable)
-    }
-}
-
-fn index_entries(table: &Table, file: &File, handle: BlockHandle) -> Result<Vec<KeyedBlockHandle>> {
-    let block = IndexBlock::new(Block::from_file(file, handle, table.metadata.index_block_compression)?);
-    Ok(block.iter().map(|entry| entry.materialize(block.as_slice())).collect())
 }

@@ -2,6 +2,7 @@
 //!
 //! In the library's skip list, every comparison follows two pointers and every overwrite adds a node.
 //! Here the start of a key is stored in the B-tree itself, and a write of a short key allocates nothing of its own.
+//! A Bloom filter spares the search for most keys that are not here, which a write of a large data set begins with.
 //! Each version links to the one that it replaced, so a reader can see the rows as of an earlier log position.
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_node::types::id::LogPosition;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::index_log::IndexLogs;
 
@@ -22,6 +24,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 const VERSION_HEADER_BYTES: usize = 20;
 /// The length that marks a deletion.
 const DELETED: u32 = u32::MAX;
+/// The size of the filter. In a full memtable of the default size, it passes fewer than a tenth of the missing keys.
+const FILTER_WORDS: usize = 1 << 15;
 
 /// See the module documentation.
 #[derive(Default)]
@@ -29,6 +33,8 @@ pub(crate) struct Memtable {
     /// Its writes are newer than those in the B-tree.
     pub(crate) index_logs: IndexLogs,
     newest: BTreeMap<SortKey, Address>,
+    /// Two bits for each key of the B-tree, in one word. Empty as long as the B-tree is.
+    filter: Vec<u64>,
     /// The arena. A chunk never grows, so no write copies earlier ones.
     chunks: Vec<Vec<u8>>,
     bytes: u64,
@@ -79,6 +85,9 @@ impl Memtable {
             Entry::Occupied(mut entry) => entry.insert(address),
             Entry::Vacant(entry) => {
                 bytes += KEY_OVERHEAD_BYTES + entry.key().tail.len();
+                let (word, bits) = filter_bits(key);
+                self.filter.resize(FILTER_WORDS, 0);
+                self.filter[word] |= bits;
                 *entry.insert(address)
             }
         };
@@ -108,6 +117,8 @@ impl Memtable {
         if let Some((_, value, _)) = self.index_logs.get(key) {
             return Some(value.map(Bytes::copy_from_slice));
         }
+        let (word, bits) = filter_bits(key);
+        self.filter.get(word).filter(|found| *found & bits == bits)?;
         self.version_at(*self.newest.get(&SortKey::of(key))?, LogPosition(u64::MAX)).map(|(_, value)| value)
     }
 
@@ -141,6 +152,12 @@ impl Memtable {
             address = previous;
         }
     }
+}
+
+/// Returns the word of the filter for a key, and the bits in it.
+fn filter_bits(key: &[u8]) -> (usize, u64) {
+    let hash = xxh3_64(key);
+    ((hash >> 12) as usize % FILTER_WORDS, 1 << (hash % 64) | 1 << ((hash >> 6) % 64))
 }
 
 impl SortKey {

@@ -1,4 +1,6 @@
-//! The built-in backend (`engine = "lsm"`), on top of the `lsm-tree` crate.
+//! The built-in backend (`engine = "lsm"`), on the tables of the `lsm-tree` crate.
+//!
+//! The library opens a tree, and reads and writes its tables. This module decides which tables there are.
 //!
 //! Each row's sequence number is the WAL position of its batch, so a snapshot is identified by a position: it sees all
 //! rows up to that position and none after it, regardless of concurrent writes. Batches are atomic because the memtable
@@ -9,30 +11,53 @@
 //! | `memtable`         | the in-memory table                                                       |
 //! | `index_log`        | the recent writes to partition indexes, in front of the memtable          |
 //! | `unflushed`        | the active and sealed memtables, and reads across them and the tables     |
-//! | `tables`           | reads of the tables that never wait for a flush or a compaction           |
+//! | `levels`           | one version of the tables                                                 |
+//! | `tables`           | the current version: its reads, and its atomic edits                      |
+//! | `manifest`         | the file that lists a version                                             |
+//! | `overlay`          | merges sorted rows                                                        |
 //! | `blobs`            | the files for large values                                                |
-//! | `compactor`        | flushes and compactions                                                   |
-//! | `pacing`           | the pauses between the slices of a flush or a compaction                  |
-//! | `rewrite`          | copies the visible rows of a table, so that it can be dropped             |
-//! | `incremental_sync` | syncs tables while they are written                                       |
+//! | `compactor`        | runs flushes and compaction steps, and reports their failures             |
+//! | `leveling`         | chooses the next merge                                                    |
+//! | `merge`            | merges runs, and frees their tables on the way                            |
 //! | `garbage`          | finds the tables whose rewrite is worthwhile                              |
+//! | `rewrite`          | replaces a table with its visible rows                                    |
+//! | `table_repair`     | replaces a corrupt table with its readable rows                           |
+//! | `block_index`      | reads the index and the filters of a table                                |
+//! | `output`           | the output of a compaction step                                           |
+//! | `run_writer`       | writes new tables                                                         |
+//! | `pacing`           | the pauses between the slices of a flush or a compaction                  |
+//! | `incremental_sync` | syncs tables while they are written                                       |
 //! | `gradual_deletion` | frees the space of replaced tables in small steps                         |
 //! | `scrub`            | verifies the checksums of tables and blob files                           |
 //! | `direct_io`        | reads that bypass the page cache                                          |
+//! | `library`          | a second backend, which leaves everything to the library                  |
 
 pub(crate) mod blobs;
+mod block_index;
 mod compactor;
 mod direct_io;
 pub(crate) mod garbage;
 pub(crate) mod gradual_deletion;
 mod incremental_sync;
 mod index_log;
+mod leveling;
+mod levels;
+mod library;
+mod manifest;
 mod memtable;
+mod merge;
+mod output;
+mod overlay;
 mod pacing;
 mod rewrite;
+mod run_writer;
 pub(crate) mod scrub;
+mod table_repair;
 mod tables;
 mod unflushed;
+
+pub(crate) use library::LibraryTree;
+pub(crate) use tables::table_path;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -40,38 +65,28 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo, SequenceNumberCounter, Table, TableId};
+use lsm_tree::{Config, SeqNo};
 use quorate_node::types::id::LogPosition;
 
 use super::backend::{Backend, CompactionJob, MetadataRows, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};
 use super::fault::{Fault, catch_faults};
+use super::loss::LostRange;
 use super::metadata_backup::MetadataBackup;
 use crate::alarms::Alarms;
 use blobs::{BlobFiles, BlobScrub, BlobWriter, is_blob_fault};
 use compactor::{Compactor, TreeParts};
-use pacing::PausePermits;
-use scrub::{Scrub, report_corruption};
-use tables::{PinnedTables, Tables};
+use run_writer::TableFormat;
+use scrub::{Scrub, report_failed_read};
+use tables::{LiveTables, Tables};
 use unflushed::Unflushed;
-
-/// Where writes are kept until a flush.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemtableKind {
-    /// This crate's, which is faster.
-    Own,
-    /// The library's, for a caller that reads or flushes the library's tree directly.
-    Library,
-}
 
 /// See the module documentation.
 pub(crate) struct Builtin {
-    tree: AnyTree,
-    tables: Arc<dyn Tables>,
+    tables: Arc<LiveTables>,
     unflushed: Arc<Unflushed>,
     blobs: Arc<BlobFiles>,
     writes_blobs: AtomicBool,
     compresses_blobs: bool,
-    memtable: MemtableKind,
     folder: PathBuf,
     alarms: Alarms,
     compactor: Compactor,
@@ -79,60 +94,28 @@ pub(crate) struct Builtin {
 }
 
 impl Builtin {
-    /// Opens or creates the tree in `folder`. `config` gets the counter that must number the tree's versions.
-    pub(crate) fn open(
-        folder: &Path,
-        config: impl FnOnce(SequenceNumberCounter) -> Config,
-        memtable: MemtableKind,
-        compresses_blobs: bool,
-        alarms: &Alarms,
-    ) -> Result<Self, Fault> {
-        let versions = SequenceNumberCounter::default();
-        let pauses = PausePermits::default();
-        let filter = Arc::new(pauses.clone());
-        let tree = catch_faults(|| config(versions.clone()).with_compaction_filter_factory(Some(filter)).open())?;
-        let tables: Arc<dyn Tables> = match memtable {
-            MemtableKind::Own => Arc::new(catch_faults(|| Ok(PinnedTables::new(tree.clone())))?),
-            MemtableKind::Library => Arc::new(tree.clone()),
-        };
+    /// Opens or creates the tree in `folder`.
+    pub(crate) fn open(folder: &Path, config: Config, compresses_blobs: bool, alarms: &Alarms) -> Result<Self, Fault> {
+        let (format, tables) = catch_faults(|| {
+            let tree = config.open()?;
+            Ok((TableFormat::of(&tree, folder), Arc::new(LiveTables::new(&tree, folder))))
+        })?;
         let blobs = Arc::new(BlobFiles::open(folder, alarms)?);
-        let blob_scrub = BlobScrub::new(Arc::clone(&blobs), Arc::clone(&tables));
-        let parts = TreeParts { tree, tables, unflushed: Arc::default(), blobs };
-        let compactor = Compactor::new(parts.clone(), folder, alarms, versions, pauses);
-        let TreeParts { tree, tables, unflushed, blobs } = parts;
-        let scrub = Mutex::new(Scrub::new(tree.clone(), blob_scrub, folder, alarms));
+        let blob_scrub = BlobScrub::new(Arc::clone(&blobs), tables.clone());
+        let parts = TreeParts { tables, unflushed: Arc::default(), blobs };
+        let compactor = Compactor::new(parts.clone(), format, folder, alarms);
+        let TreeParts { tables, unflushed, blobs } = parts;
         Ok(Self {
-            tree,
+            scrub: Mutex::new(Scrub::new(Arc::clone(&tables), blob_scrub, folder, alarms)),
             tables,
             unflushed,
             blobs,
             writes_blobs: AtomicBool::new(false),
             compresses_blobs,
-            memtable,
             folder: folder.to_owned(),
             alarms: alarms.clone(),
             compactor,
-            scrub,
         })
-    }
-
-    /// Scans the rows as the tables hold them, and passes each through `resolve`.
-    fn scan_with<T: 'static>(
-        &self,
-        keys: [&[u8]; 2],
-        at: LogPosition,
-        resolve: fn(&BlobFiles, &[u8], Bytes) -> Result<T, Fault>,
-    ) -> Result<Rows<T>, Fault> {
-        let reading = self.blobs.begin_read();
-        let blobs = Arc::clone(&self.blobs);
-        let mut rows = catch_faults(|| Ok(self.unflushed.scan_over(&*self.tables, keys, at)))?;
-        let next = move || {
-            // The scan owns the guard, so that its blobs outlast it.
-            let _reading = &reading;
-            let with_value = |(key, stored): (Bytes, Bytes)| resolve(&blobs, &key, stored).map(|value| (key, value));
-            Some(catch_faults(|| rows.next().transpose()).transpose()?.and_then(with_value))
-        };
-        Ok(Box::new(std::iter::from_fn(next)))
     }
 
     /// Returns the newest row of a key as the tables hold it.
@@ -158,11 +141,11 @@ impl Backend for Builtin {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<Rows, Fault> {
-        self.scan_with([from, to], at, BlobFiles::resolve)
+        self.blobs.scan(|| self.unflushed.scan_over(&*self.tables, [from, to], at), BlobFiles::resolve)
     }
 
     fn scan_metadata(&self, from: &[u8], to: &[u8], at: LogPosition) -> Result<MetadataRows, Fault> {
-        self.scan_with([from, to], at, BlobFiles::resolve_metadata)
+        self.blobs.scan(|| self.unflushed.scan_over(&*self.tables, [from, to], at), BlobFiles::resolve_metadata)
     }
 
     fn take_damaged_values(&self) -> Vec<Bytes> {
@@ -170,40 +153,37 @@ impl Backend for Builtin {
     }
 
     fn write_with(&self, rows: &mut dyn FnMut(&mut RowSink<'_>), at: LogPosition) -> Result<(), Fault> {
-        if self.memtable == MemtableKind::Own {
-            self.unflushed.write(rows, at);
-            return Ok(());
-        }
-        catch_faults(|| {
-            rows(&mut |key, value| {
-                match value {
-                    Some(value) => self.tree.insert(key, value, at.0),
-                    None => self.tree.remove(key, at.0),
-                };
-            });
-            Ok(())
-        })
+        self.unflushed.write(rows, at);
+        Ok(())
     }
 
     fn allow_blob_files(&self) {
         self.writes_blobs.store(true, Relaxed);
     }
 
+    fn set_table_bytes(&self, bytes: u64) {
+        self.compactor.format.set_table_bytes(bytes);
+    }
+
     fn rotate_memtable(&self) -> bool {
-        match self.memtable {
-            MemtableKind::Own => self.unflushed.rotate(),
-            MemtableKind::Library => catch_faults(|| Ok(self.tree.rotate_memtable().is_some())).unwrap_or(false),
-        }
+        self.unflushed.rotate()
     }
 
     fn flush(&self, backup: MetadataBackup) -> Result<(), Fault> {
-        let watermark = gc_watermark(backup.cut);
         let blobs = BlobWriter::new(&self.blobs, self.writes_blobs.load(Relaxed), self.compresses_blobs);
-        self.compactor.flush(backup, watermark, blobs)
+        self.compactor.flush(backup, blobs)
     }
 
-    fn compact(&self, job: CompactionJob, applied: LogPosition) -> Progress {
-        self.compactor.compact(job, gc_watermark(applied))
+    fn compact(&self, job: CompactionJob) -> Progress {
+        self.compactor.compact(job)
+    }
+
+    fn needs_repair(&self) -> bool {
+        self.compactor.has_corrupt_table()
+    }
+
+    fn unreadable_rows(&self) -> Vec<LostRange> {
+        self.compactor.unreadable_rows()
     }
 
     fn set_interrupted(&self, is_interrupted: bool) {
@@ -221,50 +201,29 @@ impl Backend for Builtin {
         self.scrub.lock().unwrap_or_else(PoisonError::into_inner).advance(interval, self.table_bytes());
     }
 
-    fn report_corruption(&self, [from, to]: [&[u8]; 2], fault: &Fault) {
-        if is_blob_fault(fault) {
-            return;
+    fn report_corruption(&self, keys: [&[u8]; 2], fault: &Fault) {
+        if !is_blob_fault(fault) {
+            report_failed_read(&self.tables.current(), &self.folder, keys, fault, &self.alarms);
         }
-        let overlaps = |table: &&Table| {
-            let range = &table.metadata.key_range;
-            range.min().as_ref() <= to && range.max().as_ref() >= from
-        };
-        let tables =
-            catch_faults(|| Ok(self.tree.current_version().iter_tables().filter(overlaps).map(Table::id).collect()));
-        let tables: Vec<TableId> = tables.unwrap_or_default();
-        report_corruption(&self.tree, &self.folder, &tables, fault, &self.alarms);
     }
 
     fn memtable_bytes(&self) -> u64 {
-        match self.memtable {
-            MemtableKind::Own => self.unflushed.active_bytes(),
-            MemtableKind::Library => catch_faults(|| Ok(self.tree.active_memtable().size())).unwrap_or(0),
-        }
+        self.unflushed.active_bytes()
     }
 
     fn overlapping_tables(&self) -> usize {
-        catch_faults(|| Ok(self.tables.overlapping_runs())).unwrap_or(0)
+        self.tables.current().top().len()
     }
 
     fn table_bytes(&self) -> u64 {
-        catch_faults(|| Ok(self.tables.file_bytes())).unwrap_or(0) + self.blobs.disk_bytes()
+        self.tables.file_bytes() + self.blobs.disk_bytes()
     }
 
     fn may_have_tables(&self) -> bool {
-        catch_faults(|| Ok(self.tables.file_bytes() > 0)).unwrap_or(true)
+        self.tables.file_bytes() > 0
     }
 
     fn index_tables(&self, flushed: LogPosition) {
-        self.compactor.index_tables(flushed);
+        self.tables.index_tables(flushed);
     }
-
-    fn as_builtin(&self) -> Option<&AnyTree> {
-        Some(&self.tree)
-    }
-}
-
-/// Returns the sequence number below which a tree at `position` drops shadowed rows. No scan needs them,
-/// because each keeps the tables of its snapshot.
-fn gc_watermark(position: LogPosition) -> SeqNo {
-    position.0 + 1
 }

@@ -10,8 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
-
 const SLICE: Duration = Duration::from_micros(250);
 const PAUSE: Duration = Duration::from_millis(2);
 /// The pauses that may follow the last batch.
@@ -44,8 +42,8 @@ impl PausePermits {
 }
 
 impl Pacer {
-    /// Counts a row, may sleep, and returns the count. The caller must hold no lock that a read or write needs.
-    pub(crate) fn on_row(&mut self) -> u64 {
+    /// Counts a row, and may sleep. The caller must hold no lock that a read or write needs.
+    pub(crate) fn on_row(&mut self) {
         self.rows += 1;
         if self.rows.is_multiple_of(ROWS_PER_CLOCK_READ) && self.slice_began.elapsed() >= SLICE {
             if self.permits.take() {
@@ -53,25 +51,6 @@ impl Pacer {
             }
             self.slice_began = Instant::now();
         }
-        self.rows
-    }
-}
-
-/// The library has no hook for pauses, but it runs a filter on each row of a compaction.
-impl Factory for PausePermits {
-    fn name(&self) -> &str {
-        "pacing"
-    }
-
-    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(self.pacer())
-    }
-}
-
-impl CompactionFilter for Pacer {
-    fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        self.on_row();
-        Ok(Verdict::Keep)
     }
 }
 
@@ -87,7 +66,7 @@ mod tests {
             (0..renewals).for_each(|_| permits.renew());
             for slices in 1..PERMITS + 3 {
                 pacer.slice_began -= SLICE;
-                (0..ROWS_PER_CLOCK_READ).for_each(|_| _ = pacer.on_row());
+                (0..ROWS_PER_CLOCK_READ).for_each(|_| pacer.on_row());
                 assert_eq!(permits.0.load(Relaxed), PERMITS.saturating_sub(slices));
             }
         }

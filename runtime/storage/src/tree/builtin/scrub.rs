@@ -6,20 +6,22 @@
 //!
 //! A pass takes the files in the order of their numbers. Until the next one is due, it also verifies each new file once.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use lsm_tree::{AbstractTree, AnyTree, TableId};
+use lsm_tree::{Table, TableId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blobs::BlobScrub;
 use super::direct_io;
+use super::levels::Levels;
+use super::tables::{LiveTables, table_path};
 use crate::alarms::{AlarmKind, Alarms};
-use crate::tree::fault::{Fault, FaultKind, catch_faults};
+use crate::tree::fault::{Fault, FaultKind};
 use crate::tree::scrub_pass::{BYTES_PER_SECOND, ScrubPass};
 use crate::tree::table_index;
 
@@ -29,7 +31,7 @@ const SCRUB_STEPS: usize = BYTES_PER_SECOND / SCRUB_BYTES;
 
 /// The progress of the scrub.
 pub(crate) struct Scrub {
-    tree: AnyTree,
+    tree: Arc<LiveTables>,
     folder: PathBuf,
     alarms: Alarms,
     current: Option<TableScan>,
@@ -52,7 +54,7 @@ struct Cursor {
 }
 
 impl Position {
-    fn start(tree: &AnyTree, blobs: &BlobScrub) -> Self {
+    fn start(tree: &LiveTables, blobs: &BlobScrub) -> Self {
         let cursor = |files: Vec<u64>| Cursor { next: 0, end: files.into_iter().max().map_or(0, |last| last + 1) };
         Self { tables: cursor(tables(tree)), blob_files: cursor(blobs.files()) }
     }
@@ -73,7 +75,7 @@ struct TableScan {
 }
 
 impl Scrub {
-    pub(crate) fn new(tree: AnyTree, blobs: BlobScrub, folder: &Path, alarms: &Alarms) -> Self {
+    pub(crate) fn new(tree: Arc<LiveTables>, blobs: BlobScrub, folder: &Path, alarms: &Alarms) -> Self {
         let pass = ScrubPass::resume(folder, b"QSCRUBL1", Position::start(&tree, &blobs));
         Self { tree, folder: folder.to_owned(), alarms: alarms.clone(), current: None, blobs, pass }
     }
@@ -133,20 +135,15 @@ impl Scrub {
     }
 
     fn check_table(&self, table: TableId, read: io::Result<u128>) {
-        if let Some(reason) = corruption_reason(&self.tree, table, read) {
-            report_corrupt_table(&self.folder, table, reason, &self.alarms);
+        // It may have been replaced meanwhile.
+        if let Some((_, table)) = self.tree.current().table(table) {
+            report_checksum(table, read, &self.folder, &self.alarms);
         }
     }
 }
 
-/// Returns the tables of the tree's current version.
-pub(crate) fn tables(tree: &AnyTree) -> Vec<TableId> {
-    catch_faults(|| Ok(tree.current_version().iter_tables().map(|table| table.id()).collect())).unwrap_or_default()
-}
-
-/// Returns the path of a table file.
-pub(crate) fn table_path(folder: &Path, table: TableId) -> PathBuf {
-    folder.join("tables").join(table.to_string())
+fn tables(tree: &LiveTables) -> Vec<TableId> {
+    tree.current().tables().map(|(_, table)| table.id()).collect()
 }
 
 /// Computes the checksum of a whole file.
@@ -164,45 +161,47 @@ fn hash_chunk(file: &File, offset: &mut u64, sum: &mut Xxh3) -> io::Result<bool>
     Ok(chunk.len() < SCRUB_BYTES)
 }
 
-/// Returns why a table is corrupt, given the result of checksumming its file. Returns `None` if it is intact, has since
-/// been compacted away, or failed only with a transient error.
-fn corruption_reason(tree: &AnyTree, table: TableId, read: io::Result<u128>) -> Option<String> {
-    let checksum = |tree: &AnyTree| {
-        tree.current_version().iter_tables().find(|found| found.id() == table).map(|found| found.checksum())
+/// Raises an alarm if the checksum of a table's file is wrong or cannot be computed, and marks the tree as suspect for the
+/// next start. A transient error does not count.
+fn report_checksum(table: &Table, read: io::Result<u128>, folder: &Path, alarms: &Alarms) -> bool {
+    let reason = match read.map_err(Fault::from) {
+        Ok(sum) if sum == table.checksum().into_u128() => return false,
+        Ok(_) => "checksum mismatch: the file has changed since it was written".to_owned(),
+        Err(fault) if fault.kind == FaultKind::Passing => return false,
+        Err(fault) => fault.reason,
     };
-    let expected_checksum = catch_faults(|| Ok(checksum(tree))).ok()??;
-    match read {
-        Ok(sum) if sum == expected_checksum.into_u128() => None,
-        Ok(_) => Some("checksum mismatch: the file has changed since it was written".to_owned()),
-        Err(error) => {
-            let fault = Fault::from(error);
-            (fault.kind != FaultKind::Passing).then_some(fault.reason)
-        }
-    }
-}
-
-/// Raises an alarm for a corrupt table, and marks the tree as suspect for the next start.
-fn report_corrupt_table(folder: &Path, table: TableId, reason: String, alarms: &Alarms) {
-    alarms.raise(AlarmKind::Damaged, &table_path(folder, table), None, reason);
     table_index::mark_corrupt(folder);
+    alarms.raise(AlarmKind::Damaged, &table.path, None, reason);
+    true
 }
 
-/// Checksums `tables` and raises an alarm for each corrupt one. If none is corrupt, reports `fault` against the tree's
-/// directory. Does nothing if an existing alarm already explains the fault.
-pub(crate) fn report_corruption(tree: &AnyTree, folder: &Path, tables: &[TableId], fault: &Fault, alarms: &Alarms) {
-    let known: BTreeSet<PathBuf> = alarms.active().into_iter().map(|alarm| alarm.path).collect();
-    if known.contains(folder) || tables.iter().any(|table| known.contains(&table_path(folder, *table))) {
+/// Verifies a table's checksum, and returns whether it has raised an alarm.
+pub(super) fn report_if_corrupt(table: &Table, folder: &Path, alarms: &Alarms) -> bool {
+    report_checksum(table, checksum_of(&table.path), folder, alarms)
+}
+
+/// Returns the tables that have an alarm, each with the number of its run.
+pub(super) fn corrupt_tables<'a>(levels: &'a Levels, alarms: &Alarms) -> Vec<(usize, &'a Table)> {
+    let mut known = alarms.active();
+    known.retain(|alarm| alarm.kind == AlarmKind::Damaged);
+    levels.tables().filter(|(_, table)| known.iter().any(|alarm| alarm.path == *table.path)).collect()
+}
+
+/// Verifies the tables that a failed read between two keys may have used. If none is corrupt, reports `fault` against the
+/// tree's directory. Does nothing if an existing alarm already explains the fault.
+pub(super) fn report_failed_read(
+    levels: &Levels,
+    folder: &Path,
+    [from, to]: [&[u8]; 2],
+    fault: &Fault,
+    alarms: &Alarms,
+) {
+    let tables = || levels.runs.iter().flat_map(|run| &run.tables[run.overlapping(from, to)]);
+    let explains = |path: &Path| path == folder || tables().any(|table| *table.path == path);
+    if alarms.active().iter().any(|alarm| alarm.kind == AlarmKind::Damaged && explains(&alarm.path)) {
         return;
     }
-    let mut found_corrupt_table = false;
-    for &table in tables {
-        let path = table_path(folder, table);
-        if let Some(reason) = corruption_reason(tree, table, checksum_of(&path)) {
-            report_corrupt_table(folder, table, reason, alarms);
-            found_corrupt_table = true;
-        }
-    }
-    if !found_corrupt_table {
+    if tables().filter(|table| report_if_corrupt(table, folder, alarms)).count() == 0 {
         alarms.raise(AlarmKind::Damaged, folder, None, fault.reason.clone());
     }
 }

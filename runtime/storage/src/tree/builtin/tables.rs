@@ -1,102 +1,152 @@
-//! Reads of the built-in backend's tables that never wait for a flush or compaction.
+//! The current tables of the built-in backend, whose reads never wait for a flush or compaction.
 //!
-//! The library locks out readers while it installs a new set of tables, which takes several syncs. A node therefore
-//! reads from a *pinned* set, which is replaced afterwards. The old set stays correct meanwhile: a compaction changes no
-//! visible row, and a flush keeps its memtables until its tables are pinned. Pinned files are not deleted.
+//! A read takes the current [`Levels`], which an edit replaces only once its manifest is durable. The old version stays
+//! correct meanwhile: a compaction changes no visible row, and a flush keeps its memtables until its tables are current. A
+//! replaced file is deleted when its last reader ends.
 
-use std::collections::HashSet;
+use std::fs;
+use std::io;
 use std::ops::Range;
 use std::panic::RefUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use lsm_tree::table::filter::standard_bloom;
-use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, Result, SeqNo, Slice, Table, TableId, Tree};
+use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, Table, TableId};
+use quorate_console::debug;
+use quorate_node::types::id::LogPosition;
 
 use super::gradual_deletion::GradualDeletion;
+use super::levels::{Edit, Levels};
+use super::manifest;
+use crate::tree::table_index::{TableIndex, current_version};
 
-type TableRows = Box<dyn Iterator<Item = Result<(Slice, Slice)>> + Send>;
+type VisibleRows = Box<dyn Iterator<Item = Result<(Slice, Slice)>> + Send>;
 
-/// The rows that the library holds. Reads see those with a sequence number below `below`.
+/// The rows of a tree's tables. Reads see those with a sequence number below `below`.
 pub(crate) trait Tables: Send + Sync + RefUnwindSafe {
     fn value(&self, key: &[u8], below: SeqNo) -> Result<Option<Slice>>;
 
-    fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> TableRows;
-
-    /// Returns the number of overlapping runs at the top level.
-    fn overlapping_runs(&self) -> usize;
+    fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> VisibleRows;
 
     fn file_bytes(&self) -> u64;
-
-    /// Makes reads use the tree's current tables.
-    fn refresh(&self) {}
 }
 
-/// See the module documentation. The library's memtable must stay empty.
-pub(crate) struct PinnedTables {
-    /// The lock keeps an older set from replacing a newer one.
-    tree: Mutex<(AnyTree, GradualDeletion)>,
-    set: RwLock<Arc<TableSet>>,
+/// See the module documentation.
+pub(crate) struct LiveTables {
+    folder: PathBuf,
+    current: RwLock<Arc<Levels>>,
+    editor: Mutex<Editor>,
+    next_id: AtomicU64,
 }
 
-struct TableSet {
-    /// Newest first. The tables of a run are sorted and do not overlap.
-    runs: Vec<Vec<Table>>,
-    /// A closure, because the library does not export the type that it holds.
-    scan: Box<dyn Fn(Range<Slice>, SeqNo) -> TableRows + Send + Sync>,
-    overlapping_runs: usize,
-    file_bytes: u64,
+struct Editor {
+    /// The last version whose manifest was begun. That of a failed edit may be current on the disk, and must stay whole.
+    last_version: u64,
+    index: Option<TableIndex>,
+    deletion: GradualDeletion,
 }
 
-impl PinnedTables {
-    pub(crate) fn new(tree: AnyTree) -> Self {
-        let set = RwLock::new(Arc::new(TableSet::of(&tree)));
-        Self { set, tree: Mutex::new((tree, GradualDeletion::start())) }
+/// An edit that has changed nothing for reads.
+#[derive(Debug)]
+pub(super) struct EditError {
+    pub(super) error: io::Error,
+    /// Whether the next start may open the new tables all the same.
+    pub(super) may_be_durable: bool,
+}
+
+impl LiveTables {
+    /// Takes over the tables that the library has opened. Its tree must not be used afterwards.
+    pub(crate) fn new(tree: &AnyTree, folder: &Path) -> Self {
+        let levels = Levels::of(tree);
+        let editor = Editor {
+            last_version: levels.version,
+            index: TableIndex::read(folder),
+            deletion: GradualDeletion::start(),
+        };
+        Self {
+            folder: folder.to_owned(),
+            current: RwLock::new(Arc::new(levels)),
+            editor: Mutex::new(editor),
+            next_id: AtomicU64::new(tree.get_next_table_id()),
+        }
     }
 
-    fn set(&self) -> Arc<TableSet> {
-        Arc::clone(&self.set.read().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn current(&self) -> Arc<Levels> {
+        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn next_id(&self) -> TableId {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Writes the table index of a tree that is flushed up to `position`.
+    pub(super) fn index_tables(&self, position: LogPosition) {
+        let mut editor = self.editor.lock().unwrap_or_else(PoisonError::into_inner);
+        self.update_index(&mut editor.index, Some(position));
+    }
+
+    /// Applies an edit durably. A flush passes the position that it has reached. After a failure, the new tables are deleted
+    /// unless the next start may need them.
+    pub(super) fn apply(&self, edit: Edit, flushed: Option<LogPosition>) -> std::result::Result<(), EditError> {
+        let mut editor = self.editor.lock().unwrap_or_else(PoisonError::into_inner);
+        editor.last_version += 1;
+        let old = self.current();
+        let new = Arc::new(old.edited(&edit, editor.last_version));
+        let Edit { removed, added, .. } = edit;
+
+        if let Err(error) = manifest::write(&self.folder, &new) {
+            let may_be_durable = current_version(&self.folder).is_none_or(|version| version == new.version);
+            if !may_be_durable {
+                added.iter().filter(|table| old.table(table.id()).is_none()).for_each(delete_when_unused);
+                self.remove_manifest(new.version);
+            }
+            return Err(EditError { error, may_be_durable });
+        }
+
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&new);
+        self.remove_manifest(old.version);
+        self.update_index(&mut editor.index, flushed);
+        for table in removed.iter().filter(|table| added.iter().all(|moved| moved.id() != table.id())) {
+            delete_when_unused(table);
+            editor.deletion.add(table);
+        }
+        Ok(())
+    }
+
+    fn remove_manifest(&self, version: u64) {
+        // After an error the file does not exist, or the next start removes it.
+        let _ = fs::remove_file(manifest::path(&self.folder, version));
+    }
+
+    /// Updates the table index. If that fails, corruption of one table makes more keys unavailable than the table held.
+    fn update_index(&self, index: &mut Option<TableIndex>, flushed: Option<LogPosition>) {
+        let position = flushed.or(index.as_ref().map(|known| known.cut)).unwrap_or(LogPosition::ZERO);
+        let levels = self.current();
+        let runs = levels.runs.iter().map(|run| &run.tables[..]);
+        let Ok(new) = TableIndex::build(levels.version, runs, position, index.as_ref()) else {
+            return index.iter_mut().for_each(|outdated| outdated.cut = position);
+        };
+        if let Err(error) = new.write(&self.folder) {
+            debug!("could not write the table index: {error}");
+        }
+        *index = Some(new);
     }
 }
 
-impl Tables for PinnedTables {
+impl Tables for LiveTables {
     fn value(&self, key: &[u8], below: SeqNo) -> Result<Option<Slice>> {
-        let (set, hash) = (self.set(), standard_bloom::Builder::get_hash(key));
-        let newest = set.runs.iter().find_map(|run| row_in_run(run, key, below, hash).transpose()).transpose()?;
-        Ok(newest.filter(|(_, row)| !row.is_tombstone()).map(|(_, row)| row.value))
+        Ok(Levels::row(&self.current().runs, key, below)?.filter(|row| !row.is_tombstone()).map(|row| row.value))
     }
 
-    fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> TableRows {
-        (self.set().scan)(keys.start.into()..keys.end.into(), below)
-    }
-
-    fn overlapping_runs(&self) -> usize {
-        self.set().overlapping_runs
+    fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> VisibleRows {
+        let rows = Levels::rows(&self.current().runs, &(keys.start.into()..keys.end.into()), below);
+        let visible = rows.filter(|row| !row.as_ref().is_ok_and(|row| row.is_tombstone()));
+        Box::new(visible.map(|row| row.map(|row| (row.key.user_key, row.value))))
     }
 
     fn file_bytes(&self) -> u64 {
-        self.set().file_bytes
-    }
-
-    fn refresh(&self) {
-        let (tree, deletion) = &*self.tree.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = Arc::new(TableSet::of(tree));
-        let kept: HashSet<_> = new.runs.iter().flatten().map(Table::id).collect();
-        let old = std::mem::replace(&mut *self.set.write().unwrap_or_else(PoisonError::into_inner), new);
-        let replaced = old.runs.iter().flatten().filter(|table| !kept.contains(&table.id()));
-        replaced.for_each(|table| deletion.add(table));
-    }
-}
-
-impl TableSet {
-    fn of(tree: &AnyTree) -> Self {
-        let version = tree.current_version();
-        let runs = version.iter_levels().flat_map(|level| level.iter()).map(|run| run.to_vec()).collect();
-        let latest = tree.get_version_history_lock().latest_version();
-        let scan = move |keys: Range<Slice>, below| -> TableRows {
-            let rows = Tree::create_internal_range(latest.clone(), &keys, below, None);
-            Box::new(rows.map(|row| row.map(|row| (row.key.user_key, row.value))))
-        };
-        Self { runs, scan: Box::new(scan), overlapping_runs: tree.l0_run_count(), file_bytes: tree.disk_space() }
+        self.current().bytes()
     }
 }
 
@@ -106,12 +156,8 @@ impl Tables for AnyTree {
         self.get(key, below)
     }
 
-    fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> TableRows {
+    fn rows(&self, keys: Range<&[u8]>, below: SeqNo) -> VisibleRows {
         Box::new(self.range(keys, below, None).map(Guard::into_inner))
-    }
-
-    fn overlapping_runs(&self) -> usize {
-        self.l0_run_count()
     }
 
     fn file_bytes(&self) -> u64 {
@@ -119,14 +165,12 @@ impl Tables for AnyTree {
     }
 }
 
-/// Returns the newest row of a key in a sorted run, and its table. `hash` is the key's hash for Bloom filters.
-pub(super) fn row_in_run(
-    run: &[Table],
-    key: &[u8],
-    below: SeqNo,
-    hash: u64,
-) -> Result<Option<(TableId, InternalValue)>> {
-    let table = run.get(run.partition_point(|table| table.metadata.key_range.max().as_ref() < key));
-    let Some(table) = table.filter(|table| table.metadata.key_range.contains_key(key)) else { return Ok(None) };
-    Ok(table.get(key, below, hash)?.map(|row| (table.id(), row)))
+/// Makes the library delete a table's file with its last handle.
+pub(super) fn delete_when_unused(table: &Table) {
+    table.is_deleted.store(true, Ordering::Release);
+}
+
+/// Returns the path of a table file.
+pub(crate) fn table_path(folder: &Path, table: TableId) -> PathBuf {
+    folder.join("tables").join(table.to_string())
 }

@@ -8,13 +8,11 @@ use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, ValueType};
+use lsm_tree::{InternalValue, Result, SeqNo, ValueType};
 use quorate_node::types::id::LogPosition;
 
-use super::blobs::BlobWriter;
 use super::index_log::IndexLog;
 use super::memtable::{Memtable, RowVersion, SortKey};
-use super::pacing::PausePermits;
 use super::tables::Tables;
 use crate::tree::backend::RowSink;
 
@@ -86,38 +84,28 @@ impl Unflushed {
         versions.filter_map(|row| row.map(|row| Some((row.key, row.value?))).transpose())
     }
 
-    /// Writes the newest rows of all sealed memtables to `tree` as one run, and releases the memtables. They are kept
-    /// after a failure.
-    pub(crate) fn flush_to(
-        &self,
-        tree: &AnyTree,
-        tables: &dyn Tables,
-        gc_watermark: SeqNo,
-        pauses: &PausePermits,
-        blobs: &mut BlobWriter<'_>,
-    ) -> Result<()> {
-        let _only_flush = tree.get_flush_lock();
+    /// Passes the newest rows of all sealed memtables to `flush`, and releases the memtables unless that fails. Returns false
+    /// if there are none. Only one thread may flush.
+    pub(super) fn flush_with(&self, flush: impl FnOnce(Versions) -> Result<()>) -> Result<bool> {
         let mut sealed = read(&self.memtables).clone();
         sealed.pop();
         let all = |memtable| scan(Arc::clone(memtable), &[], None, LogPosition(u64::MAX));
-        let Some(versions) = sealed.iter().map(all).reduce(overlay) else { return Ok(()) };
-        let to_library = |row: Result<RowVersion>| {
-            let RowVersion { key, value, position } = row?;
-            let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
-            let stored = blobs.separate(&key, value.unwrap_or_default())?;
-            Ok(InternalValue::from_components(key, stored, position.0, kind))
-        };
-        let mut pacer = pauses.pacer();
-        let rows = versions.inspect(|_| _ = pacer.on_row()).map(to_library);
-        if let Some((written, _)) = tree.flush_to_tables(rows)? {
-            blobs.finish()?;
-            tree.register_tables(&written, None, None, &[], gc_watermark)?;
-            tables.refresh();
-        }
+        let Some(versions) = sealed.iter().map(all).reduce(overlay) else { return Ok(false) };
+        flush(versions)?;
         // `sealed` outlives the lock, so that no reader waits while the memory is freed.
         write(&self.memtables).drain(..sealed.len());
-        Ok(())
+        Ok(true)
     }
+}
+
+/// Returns a row as a table holds it. `store` returns the value, or a pointer to it.
+pub(super) fn to_table_row(
+    RowVersion { key, value, position }: RowVersion,
+    store: impl FnOnce(&Bytes, Bytes) -> std::io::Result<Bytes>,
+) -> Result<InternalValue> {
+    let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+    let stored = store(&key, value.unwrap_or_default())?;
+    Ok(InternalValue::from_components(key, stored, position.0, kind))
 }
 
 /// Scans a memtable that may be written meanwhile.
@@ -165,18 +153,8 @@ fn scan_sorted(
     Box::new(from_fn(copy_more).flatten().map(Ok))
 }
 
-/// Merges two sources. An error comes before any further row, because the key that it concerns is unknown.
 fn overlay(older: Versions, newer: Versions) -> Versions {
-    let (mut older, mut newer) = (older.peekable(), newer.peekable());
-    Box::new(from_fn(move || match (older.peek(), newer.peek()) {
-        (Some(Ok(old)), Some(Ok(new))) => {
-            let order = old.key.cmp(&new.key);
-            let old = older.next_if(|_| order.is_le());
-            newer.next_if(|_| order.is_ge()).or(old)
-        }
-        (Some(Err(_)), _) | (_, None) => older.next(),
-        (_, Some(_)) => newer.next(),
-    }))
+    Box::new(super::overlay::overlay(older, newer, |row: &RowVersion| &row.key))
 }
 
 fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
@@ -190,28 +168,29 @@ fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::Alarms;
-    use crate::tree::builtin::blobs::BlobFiles;
-    use crate::tree::builtin::tables::PinnedTables;
+    use crate::tree::builtin::levels::Edit;
+    use crate::tree::builtin::run_writer::{RunWriter, TableFormat};
+    use crate::tree::builtin::tables::LiveTables;
     use lsm_tree::{Config, SequenceNumberCounter};
     use proptest::collection::vec;
     use proptest::prelude::*;
     use quorate_node::types::row::RowKind;
     use std::collections::BTreeMap;
 
-    fn open(folder: &std::path::Path) -> AnyTree {
-        Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open().unwrap()
+    fn open(folder: &std::path::Path) -> (TableFormat, LiveTables) {
+        let tree =
+            Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open().unwrap();
+        (TableFormat::of(&tree, folder), LiveTables::new(&tree, folder))
     }
 
-    fn flush(unflushed: &Unflushed, tree: &AnyTree, tables: &dyn Tables, watermark: SeqNo) -> Result<()> {
-        let blobs = BlobFiles::open(&tree.tree_config().path, &Alarms::default())?;
-        unflushed.flush_to(
-            tree,
-            tables,
-            watermark,
-            &PausePermits::default(),
-            &mut BlobWriter::new(&blobs, false, false),
-        )
+    fn flush(unflushed: &Unflushed, format: &TableFormat, tables: &LiveTables) -> Result<bool> {
+        unflushed.flush_with(|mut rows| {
+            let mut writer = RunWriter::for_flush(format, tables);
+            rows.try_for_each(|row| writer.write(to_table_row(row?, |_, value| Ok(value))?))?;
+            tables
+                .apply(Edit { removed: Vec::new(), added: writer.take()?, level: 0 }, None)
+                .map_err(|failed| failed.error.into())
+        })
     }
 
     /// Returns keys in ascending order. The first 200 are the rows of two partition indexes.
@@ -228,8 +207,7 @@ mod tests {
             batches in vec((vec(any::<(u8, Option<u8>)>(), 0..120), any::<[bool; 2]>()), 1..10),
         ) {
             let folder = tempfile::tempdir().unwrap();
-            let (tree, unflushed) = (open(folder.path()), Unflushed::default());
-            let tables = PinnedTables::new(tree.clone());
+            let ((format, tables), unflushed) = (open(folder.path()), Unflushed::default());
             let (mut model, mut scans) = (BTreeMap::new(), Vec::new());
             for (position, (rows, [rotates, flushes])) in (100..).map(LogPosition).zip(batches) {
                 let value = |length: u8| Bytes::from(vec![length; usize::from(length) * 24]);
@@ -244,7 +222,7 @@ mod tests {
                 scan.peek();
                 scans.push((scan, live.collect::<Vec<_>>()));
                 if flushes {
-                    flush(&unflushed, &tree, &tables, position.0).unwrap();
+                    flush(&unflushed, &format, &tables).unwrap();
                 }
                 for (key, value) in &model {
                     prop_assert_eq!(&unflushed.get_over(&tables, key, SeqNo::MAX).unwrap(), value);
@@ -259,20 +237,23 @@ mod tests {
     #[test]
     fn failed_flush_keeps_its_rows_and_the_retry_writes_only_sealed_ones() {
         let folder = tempfile::tempdir().unwrap();
-        let (tree, unflushed) = (open(folder.path()), Unflushed::default());
+        let ((format, tables), unflushed) = (open(folder.path()), Unflushed::default());
         let put = |number: u8| unflushed.write(|sink| sink(&key(number), Some(&key(0))), LogPosition(number.into()));
         std::fs::remove_dir(folder.path().join("tables")).unwrap();
         for number in [1, 2] {
             put(number);
             assert!(unflushed.rotate() && !unflushed.rotate());
-            assert!(flush(&unflushed, &tree, &tree, 0).is_err());
+            assert!(flush(&unflushed, &format, &tables).is_err());
         }
         put(3);
         std::fs::create_dir(folder.path().join("tables")).unwrap();
-        flush(&unflushed, &tree, &tree, 0).unwrap();
+        flush(&unflushed, &format, &tables).unwrap();
         assert_eq!([1, 2, 3].map(|number| unflushed.get(&key(number)).is_some()), [false, false, true]);
-        drop(tree);
-        let tree = open(folder.path());
-        assert_eq!([1, 2, 3].map(|number| tree.contains_key(key(number), SeqNo::MAX).unwrap()), [true, true, false]);
+        drop(tables);
+        let (_, tables) = open(folder.path());
+        assert_eq!(
+            [1, 2, 3].map(|number| tables.value(&key(number), SeqNo::MAX).unwrap().is_some()),
+            [true, true, false]
+        );
     }
 }

@@ -97,12 +97,9 @@ impl RowCache {
         self.prefetched.pages.iter().find(|(asked, _)| asked == request).map(|(_, page)| page.clone())
     }
 
-    pub(super) fn warm_cpu_cache(&self, name: &[u8]) {
-        self.records.peek(name).into_iter().for_each(PackedValue::warm_cpu_cache);
-    }
-
-    pub(super) fn has_record(&self, name: &[u8]) -> bool {
-        self.records.contains_key(name)
+    /// Returns whether the row's record is cached.
+    pub(super) fn warm_cpu_cache(&self, name: &[u8]) -> bool {
+        self.records.peek(name).inspect(|record| record.warm_cpu_cache()).is_some()
     }
 
     /// Caches a record that is being written, if its row is cached already or a value overwrites it. New keys and
@@ -129,6 +126,11 @@ impl RowCache {
     pub(super) fn remove(&mut self, name: &[u8]) {
         self.cancel_fill(name);
         self.records.remove(name);
+    }
+
+    pub(super) fn forget_records(&mut self) {
+        self.filling.clear();
+        self.records.clear();
     }
 
     fn cancel_fill(&mut self, name: &[u8]) {

@@ -1,6 +1,6 @@
 //! The LSM tree below the WAL: adapts a library, its [`Backend`], to Quorate's rows, WAL positions and flush points.
 //!
-//! The library provides sorted tables, Bloom filters, block caches and compaction. This module makes batches atomic:
+//! The backend provides sorted tables, Bloom filters, block caches and compaction. This module makes batches atomic:
 //! each WAL batch is inserted into the memtable together with the row `applied`, and the memtable is rotated only
 //! between batches. The flushed data is therefore always a consistent snapshot that records the WAL position it covers.
 //!
@@ -8,7 +8,8 @@
 //!
 //! ```text
 //! 0 | applied       position u64, number of keys with a value u64, number of keys with a TTL u64, sum of their
-//!                   expiry times u128 (little-endian; the counts are recomputed if missing)
+//!                   expiry times u128 (little-endian; the counts are recomputed if missing), and the byte 1
+//!                   while a loss has made the counts wrong
 //! 0 | format        number u32 (little-endian)
 //! 0 | lost | number a range of rows that must not be read: a `LostRange`, in postcard encoding
 //! a row's key       as encoded by the core's `Row`; kinds start at 1
@@ -25,6 +26,8 @@
 
 mod cache;
 mod expiry_front;
+mod losses;
+mod recount;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -47,7 +50,7 @@ use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::version::Record;
 
 use super::backend::{Backend, RowSink, Rows};
-use super::builtin::{Builtin, MemtableKind};
+use super::builtin::{Builtin, LibraryTree};
 use super::descriptors::open_tables_max;
 use super::fault::{Fault, FaultKind, catch_faults};
 use super::loss::LostRange;
@@ -58,6 +61,8 @@ use crate::packed::{encode_in, pack_key};
 use cache::RowCache;
 pub(crate) use cache::{Detail, Prefetched};
 use expiry_front::ExpiryFronts;
+pub(crate) use recount::{CountJob, CountResult};
+use recount::{KeyCounts, Recount};
 pub(crate) use snapshot::{Cursor, ScanDetail, TreeSnapshot};
 
 const APPLIED: &[u8] = b"\0applied";
@@ -124,6 +129,16 @@ pub struct LsmTree {
     deletions: u64,
     /// Whether replay has added to the lost ranges.
     has_replay_losses: bool,
+    recount: Option<Recount>,
+}
+
+/// The contents of the row `applied`.
+#[derive(Default)]
+struct Applied {
+    position: LogPosition,
+    keys: Option<u64>,
+    expiring: Option<ExpiringKeys>,
+    needs_recount: bool,
 }
 
 impl LsmTree {
@@ -132,17 +147,13 @@ impl LsmTree {
     /// # Errors
     /// Returns a `TreeOpenError`. Nothing was modified.
     pub fn open(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
-        Self::open_builtin(folder, options, MemtableKind::Library, alarms)
+        let backend = LibraryTree::open(folder, library_config(folder, options), alarms)?;
+        Self::with_backend(Arc::new(backend), options, alarms)
     }
 
-    pub(crate) fn open_builtin(
-        folder: &Path,
-        options: &LsmOptions,
-        memtable: MemtableKind,
-        alarms: &Alarms,
-    ) -> Result<Self, TreeOpenError> {
-        let config = |versions| config_with_counter(folder, options, versions);
-        let backend = Builtin::open(folder, config, memtable, options.compress, alarms)?;
+    /// Like [`Self::open`], with the backend that a node uses.
+    pub(crate) fn open_builtin(folder: &Path, options: &LsmOptions, alarms: &Alarms) -> Result<Self, TreeOpenError> {
+        let backend = Builtin::open(folder, library_config(folder, options), options.compress, alarms)?;
         Self::with_backend(Arc::new(backend), options, alarms)
     }
 
@@ -151,7 +162,7 @@ impl LsmTree {
         options: &LsmOptions,
         alarms: &Alarms,
     ) -> Result<Self, TreeOpenError> {
-        let (applied, keys, expiring) = check_format(&*backend)?;
+        let Applied { position: applied, keys, expiring, needs_recount } = check_format(&*backend)?;
         // A tree from a release that did not store the key count needs one full count.
         let is_uncounted = keys.is_none() && applied > LogPosition::ZERO;
         let mut tree = Self {
@@ -168,6 +179,7 @@ impl LsmTree {
             applied,
             deletions: 0,
             has_replay_losses: false,
+            recount: needs_recount.then(Recount::new),
         };
         tree.metadata_rows = tree.read_metadata_rows()?;
         tree.lost = Arc::new(tree.read_lost()?);
@@ -175,7 +187,7 @@ impl LsmTree {
             alarms.raise(AlarmKind::Damaged, &loss.file, None, loss.to_string());
         }
         if is_uncounted {
-            tree.keys = tree.count_keys();
+            tree.keys = tree.count_keys().totals().0;
         }
         if expiring.is_none() {
             tree.expiring = tree.count_expiring_keys();
@@ -222,34 +234,13 @@ impl LsmTree {
         own.chain(self.lost.iter().map(lost_row)).collect()
     }
 
-    /// Records a data loss: restores the node's own rows from `backup`, and adds `lost` to the ranges that must not be
-    /// read. The applied position is raised to at least `position`. The change becomes durable with the next flush.
-    pub(crate) fn record_loss(
-        &mut self,
-        backup: &MetadataBackup,
-        position: LogPosition,
-        lost: Vec<LostRange>,
-    ) -> Result<(), Fault> {
-        self.applied = self.applied.max(position);
-        self.backend.write(&mut backup.own.iter().cloned().map(|(name, value)| (name, Some(value))), self.applied)?;
-        self.metadata_rows = self.read_metadata_rows()?;
-        let mut all = self.read_lost()?;
-        for loss in lost {
-            let number = all.last_key_value().map_or(Some(0), |(number, _)| number.checked_add(1));
-            all.insert(number.ok_or_else(|| Fault::damaged("its record of lost rows has an invalid id"))?, loss);
-        }
-        self.lost = Arc::new(all);
-        (self.keys, self.expiring) = (self.count_keys(), self.count_expiring_keys());
-        let rows = self.lost.iter().map(lost_row).map(|(name, value)| (name, Some(value)));
-        self.backend.write(&mut rows.chain([applied_row(self.applied, self.keys, self.expiring)]), self.applied)
-    }
-
     /// Counts the keys with a full scan. Needed after a loss, and for a tree that has no stored count.
-    fn count_keys(&self) -> u64 {
+    fn count_keys(&self) -> KeyCounts {
         // Rows of a lost table are not counted. Surviving rows in its range are, because they will become readable
         // again.
-        let records = self.readable_rows(RowKind::Data).filter_map(|(_, value)| Record::decode(value));
-        records.filter(|record| !record.is_deleted()).count() as u64
+        let mut counts = KeyCounts::default();
+        self.readable_rows(RowKind::Data).for_each(|(_, value)| counts.add(Record::decode(value).as_ref(), 1));
+        counts
     }
 
     /// Like [`Self::count_keys`], for the keys that have a TTL. It reads only the expiry index.
@@ -291,16 +282,12 @@ impl LsmTree {
         cached.map(Ok).or_else(|| (!self.has_tables()).then(|| self.get_from_library(row.range.kind, &name, detail)))
     }
 
-    /// Returns whether the record cache has this row.
-    pub(crate) fn is_cached(&self, row: &Row) -> bool {
-        self.cache.borrow().has_record(&pack_key(row))
-    }
-
-    /// Reads the memory of those of these rows that the record cache has.
-    pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
-        let names: Vec<_> = rows.map(pack_key).collect();
+    /// Reads the memory of those of these rows that the record cache has, and passes the others to `on_miss`.
+    pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>, mut on_miss: impl FnMut(&'a Row)) {
+        // The second loop is short, so that the cache misses of several rows overlap.
+        let names: Vec<_> = rows.map(|row| (pack_key(row), row)).collect();
         let cache = self.cache.borrow();
-        names.iter().for_each(|name| cache.warm_cpu_cache(name));
+        names.iter().filter(|(name, _)| !cache.warm_cpu_cache(name)).for_each(|(_, row)| on_miss(row));
     }
 
     fn get_from_library(&self, kind: RowKind, name: &[u8], detail: Detail) -> Result<Option<RowValue>, StoreError> {
@@ -418,7 +405,7 @@ impl LsmTree {
 
     /// Returns a second handle to the library's tree.
     pub fn inner(&self) -> AnyTree {
-        self.backend.as_builtin().expect("`open` uses the built-in backend, and no other tree is public").clone()
+        self.backend.as_library().expect("`open` uses the library's backend, and no other tree is public").clone()
     }
 
     /// Returns the size of the active memtable.
@@ -455,12 +442,8 @@ impl LsmTree {
 
 /// Returns the library's configuration for the tree in `folder`.
 pub(crate) fn library_config(folder: &Path, options: &LsmOptions) -> lsm_tree::Config {
-    config_with_counter(folder, options, SequenceNumberCounter::default())
-}
-
-fn config_with_counter(folder: &Path, options: &LsmOptions, versions: SequenceNumberCounter) -> lsm_tree::Config {
     let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(f32::from(options.bloom_bits)));
-    let config = lsm_tree::Config::new(folder, versions, SequenceNumberCounter::default())
+    let config = lsm_tree::Config::new(folder, SequenceNumberCounter::default(), SequenceNumberCounter::default())
         .use_descriptor_table(Some(Arc::new(DescriptorTable::new(open_tables_max()))))
         .use_cache(Arc::new(Cache::with_capacity_bytes(options.block_cache_bytes)))
         // The cache has four shards per core and admits no block above 80% of one. On a large machine, a table's whole
@@ -480,9 +463,14 @@ fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
     [&prefix[..last], &[prefix[last] + 1]].concat()
 }
 
-fn applied_row(applied: LogPosition, keys: u64, expiring: ExpiringKeys) -> (Bytes, Option<Bytes>) {
-    let value = [&applied.0.to_le_bytes()[..], &keys.to_le_bytes(), &expiring.encode()].concat();
+fn applied_row(applied: LogPosition, keys: u64, expiring: ExpiringKeys, needs_recount: bool) -> (Bytes, Option<Bytes>) {
+    let flag: &[u8] = if needs_recount { &[1] } else { &[] };
+    let value = [&applied.0.to_le_bytes()[..], &keys.to_le_bytes(), &expiring.encode(), flag].concat();
     (APPLIED.into(), Some(value.into()))
+}
+
+fn format_row() -> (Bytes, Option<Bytes>) {
+    (FORMAT_ROW.into(), Some(Bytes::copy_from_slice(&FORMAT.to_le_bytes())))
 }
 
 fn lost_row((number, loss): (&u32, &LostRange)) -> (Bytes, Bytes) {
@@ -493,9 +481,8 @@ fn lost_row_key(number: u32) -> Bytes {
     [LOST, &number.to_be_bytes()].concat().into()
 }
 
-/// Rejects a tree of another format, and writes the format row into a new one. Returns the applied position and, if
-/// stored, the counts of keys that have a value and that have a TTL.
-fn check_format(backend: &dyn Backend) -> Result<(LogPosition, Option<u64>, Option<ExpiringKeys>), TreeOpenError> {
+/// Rejects a tree of another format, and writes the format row into a new one.
+fn check_format(backend: &dyn Backend) -> Result<Applied, TreeOpenError> {
     let number = |name: &[u8]| -> Result<Option<u128>, Fault> {
         let row = backend.get(name)?;
         Ok(row.map(|row| row.iter().rev().fold(0, |number, &byte| number << 8 | u128::from(byte))))
@@ -507,19 +494,15 @@ fn check_format(backend: &dyn Backend) -> Result<(LogPosition, Option<u64>, Opti
         Some(_) => {}
         None if number(APPLIED_OF_FORMAT_1)?.is_some() => return Err(TreeOpenError::Format { theirs: 1 }),
         // The format row becomes durable in the same flush as the first rows.
-        None => {
-            let row = (FORMAT_ROW.into(), Some(Bytes::copy_from_slice(&FORMAT.to_le_bytes())));
-            backend.write(&mut std::iter::once(row), LogPosition::ZERO)?;
-        }
+        None => backend.write(&mut std::iter::once(format_row()), LogPosition::ZERO)?,
     }
-    let Some(row) = backend.get(APPLIED)? else {
-        return Ok((LogPosition::ZERO, None, None));
-    };
+    let Some(row) = backend.get(APPLIED)? else { return Ok(Applied::default()) };
     let part =
         |at: usize| Some(u64::from_le_bytes(row.get(at..at + 8)?.try_into().expect("the slice has eight bytes")));
     let applied = part(0).filter(|applied| *applied <= POSITION_MAX.0);
     let applied = applied.ok_or_else(|| Fault::damaged("its applied position cannot be decoded"))?;
-    Ok((LogPosition(applied), part(8), row.get(16..).and_then(ExpiringKeys::decode)))
+    let expiring = row.get(16..).and_then(ExpiringKeys::decode);
+    Ok(Applied { position: LogPosition(applied), keys: part(8), expiring, needs_recount: row.get(40) == Some(&1) })
 }
 
 impl Tree for LsmTree {
@@ -575,6 +558,8 @@ impl Tree for LsmTree {
             self.deletions +=
                 u64::from(value.as_ref().is_none_or(|value| value.record().is_some_and(Record::is_deleted)));
         }
+        self.recount_changes(&rows);
+        let needs_recount = self.recount.is_some();
         let (cache, own) = (self.cache.get_mut(), &mut self.metadata_rows);
         let (mut name, mut encoded) = (Vec::with_capacity(64), BytesMut::with_capacity(256));
         let mut write_rows = |sink: &mut RowSink<'_>| {
@@ -605,7 +590,7 @@ impl Tree for LsmTree {
                 }
             }
             updates.iter().for_each(|update| update.encode(&mut name, &mut *sink));
-            let (name, value) = applied_row(applied, keys, expiring);
+            let (name, value) = applied_row(applied, keys, expiring, needs_recount);
             sink(&name, value.as_deref());
         };
         let written = self.backend.write_with(&mut write_rows, applied);
@@ -652,6 +637,10 @@ impl Tree for LsmTree {
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
+        // These may still have the lost rows, and a rebuild would then see no reason to write them.
+        self.cache.get_mut().forget_records();
+        self.expiry_fronts.take();
+
         let mut lost = BTreeMap::clone(&self.lost);
         let affected: Vec<u32> = lost.range(..=off.up_to).map(|(number, _)| *number).collect();
         let mut rows = affected.into_iter().map(|number| {

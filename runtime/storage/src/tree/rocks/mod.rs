@@ -115,6 +115,15 @@ impl Rocks {
         Ok(rows.key().map(Bytes::copy_from_slice))
     }
 
+    /// Deletes the tables that were being read when their compaction ended. RocksDB leaves them to its next job, which on an
+    /// idle node never comes.
+    fn delete_obsolete_tables(&self) {
+        if !self.is_read_only && self.property("rocksdb.obsolete-sst-files-size") > 0 {
+            // Only this starts a purge. After an error, the next call tries again.
+            let _ = self.db.disable_file_deletions().and_then(|()| self.db.enable_file_deletions());
+        }
+    }
+
     fn property(&self, name: &str) -> u64 {
         self.db.property_int_value(name).ok().flatten().expect("RocksDB has this numeric property")
     }
@@ -189,14 +198,17 @@ impl Backend for Rocks {
         self.db.flush().map_err(|error| self.on_write_error(error))
     }
 
-    fn compact(&self, job: CompactionJob, _: LogPosition) -> Progress {
+    fn compact(&self, job: CompactionJob) -> Progress {
         match job {
-            CompactionJob::Survey { .. } if self.table_bytes() >= GARBAGE_BYTES_MIN => {
+            CompactionJob::Survey(_) if self.table_bytes() >= GARBAGE_BYTES_MIN => {
                 let enough = (self.property("rocksdb.estimate-num-keys") / ROWS_PER_DELETION).clamp(1, DELETIONS_MAX);
                 let deletions = self.property("rocksdb.num-deletes-active-mem-table");
                 if deletions >= enough { Progress::GarbageFound } else { Progress::Unchanged }
             }
-            CompactionJob::Survey { .. } | CompactionJob::Level | CompactionJob::Reclaim { .. } => Progress::Unchanged,
+            CompactionJob::Survey(_)
+            | CompactionJob::Level(_)
+            | CompactionJob::Reclaim(_)
+            | CompactionJob::Repair { .. } => Progress::Unchanged,
         }
     }
 
@@ -205,6 +217,7 @@ impl Backend for Rocks {
     }
 
     fn scrub(&self, interval: Duration) {
+        self.delete_obsolete_tables();
         let mut pass = self.scrub.lock().unwrap_or_else(PoisonError::into_inner);
         if pass.position.is_none() {
             pass.restart_if_due(interval, || Some(Bytes::new()));

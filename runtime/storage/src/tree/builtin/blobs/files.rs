@@ -17,11 +17,12 @@ use quorate_node::types::row::RowKind;
 
 use super::damage::BlobDamage;
 use super::format::{FOLDER, Index, Pointer, path_in, read_index};
-use crate::alarms::{Alarm, Alarms};
+use crate::alarms::Alarms;
 use crate::atomic_file::{self, Magic};
 use crate::log::disk::is_transient;
+use crate::tree::backend::Rows;
 use crate::tree::builtin::tables::Tables;
-use crate::tree::fault::{Fault, FaultKind};
+use crate::tree::fault::{Fault, FaultKind, catch_faults};
 
 pub(crate) const LIST: &str = "large.list";
 const LIST_MAGIC: &Magic = b"QVALUES1";
@@ -64,6 +65,23 @@ impl BlobFiles {
             files: Mutex::new(files),
             readers: RwLock::default(),
         })
+    }
+
+    /// Begins a scan of the rows as the tables hold them, and passes each through `resolve`.
+    pub(crate) fn scan<T: 'static, I: Iterator<Item = lsm_tree::Result<(Bytes, Bytes)>> + Send + 'static>(
+        self: &Arc<Self>,
+        begin: impl FnOnce() -> I,
+        resolve: fn(&Self, &[u8], Bytes) -> Result<T, Fault>,
+    ) -> Result<Rows<T>, Fault> {
+        let (reading, blobs) = (self.begin_read(), Arc::clone(self));
+        let mut rows = catch_faults(|| Ok(begin()))?;
+        let next = move || {
+            // The scan owns the guard, so that its blobs outlast it.
+            let _reading = &reading;
+            let with_value = |(key, stored): (Bytes, Bytes)| resolve(&blobs, &key, stored).map(|value| (key, value));
+            Some(catch_faults(|| rows.next().transpose()).transpose()?.and_then(with_value))
+        };
+        Ok(Box::new(std::iter::from_fn(next)))
     }
 
     pub(crate) fn folder(&self) -> PathBuf {
@@ -141,11 +159,6 @@ impl BlobFiles {
             self.damage.insert(key, pointer, &fault);
         }
         fault
-    }
-
-    /// Returns whether an alarm is about a blob file.
-    pub(crate) fn is_subject_of(&self, alarm: &Alarm) -> bool {
-        alarm.path.starts_with(self.folder())
     }
 
     pub(super) fn index(&self, number: u64) -> io::Result<Index> {
