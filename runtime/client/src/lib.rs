@@ -34,7 +34,7 @@ mod types;
 #[doc(hidden)]
 pub mod internal;
 
-pub use client::{Builder, Client, Lock, Scan, ScanEntry, ScriptValue, Write};
+pub use client::{Builder, Client, Lock, Range, Scan, ScanEntry, ScriptValue, Write};
 pub use error::{Cause, Error};
 pub use internal::Tls;
 

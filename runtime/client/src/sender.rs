@@ -6,6 +6,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::Cluster;
 use crate::error::{Cause, Error, IdRefusal};
+use crate::internal::ObservedCall;
 use crate::internal::connection::Reply;
 use crate::reply::{UNEXPECTED_REPLY, bytes, flag};
 use crate::request::{Kind, Request};
@@ -35,17 +36,36 @@ impl Sender {
     /// Sends a request, and reads its reply with `parse`.
     pub(crate) async fn send<T>(&self, request: Request<'_>, parse: impl Fn(&Reply) -> Option<T>) -> Result<T, Error> {
         let Request { kind, key, words, .. } = request;
-        let reply = match key.filter(|_| kind == Kind::Write && self.is_chain(key)) {
-            Some(key) => self.write_on_chain(key, words).await?.0,
-            None => self.repeat(request, self.deadline()).await?.0,
+        let call = self.observe(words);
+        let result = match key.filter(|_| kind == Kind::Write && self.is_chain(key)) {
+            Some(key) => self.write_on_chain(key, words).await.map(|(reply, _)| reply),
+            None => self.repeat(request, self.deadline()).await.map(|(reply, _)| reply),
         };
-        parse(&reply).ok_or_else(|| kind.open_outcome(UNEXPECTED_REPLY))
+        call.end(result.as_ref());
+        parse(&result?).ok_or_else(|| kind.open_outcome(UNEXPECTED_REPLY))
+    }
+
+    /// Sends a write that needs a request ID, even if the key is not known to be in a chain. Its reply is `OK`.
+    pub(crate) async fn send_with_id(&self, key: &[u8], words: &[&[u8]]) -> Result<(), Error> {
+        let call = self.observe(words);
+        let result = self.write_on_chain(key, words).await.map(|(reply, _)| reply);
+        call.end(result.as_ref());
+        matches!(result?, Reply::SimpleString(_))
+            .then_some(())
+            .ok_or_else(|| Kind::Write.open_outcome(UNEXPECTED_REPLY))
     }
 
     /// Sends a `Q.CAS`. If it is applied, returns the reply to `put`, a `Q.PUT` of the same value, which says more.
     ///
     /// Both have one request ID, so the chain takes `put` for a retry, and answers it from the recorded result.
     pub(crate) async fn swap(&self, key: &[u8], swap: &[&[u8]], put: &[&[u8]]) -> Result<Option<Reply>, Error> {
+        let call = self.observe(swap);
+        let result = self.swap_and_read_result(key, swap, put).await;
+        call.end(result.as_ref().map(|put| Reply::Integer(put.is_some().into())).as_ref().map_err(|error| *error));
+        result
+    }
+
+    async fn swap_and_read_result(&self, key: &[u8], swap: &[&[u8]], put: &[&[u8]]) -> Result<Option<Reply>, Error> {
         let (reply, id) = self.write_on_chain(key, swap).await?;
         if !flag(&reply).ok_or_else(|| Kind::Write.open_outcome(UNEXPECTED_REPLY))? {
             return Ok(None);
@@ -59,7 +79,10 @@ impl Sender {
     /// Sends a `DELEX` with a condition that cannot hold again once the key is deleted.
     pub(crate) async fn delete_if(&self, key: &[u8], [name, operand]: [&[u8]; 2]) -> Result<Deletion, Error> {
         let (request, deadline) = ([b"DELEX", key, name, operand], self.deadline());
-        let (reply, open) = self.repeat(Request::new(Kind::Idempotent, Some(key), &request), deadline).await?;
+        let call = self.observe(&request);
+        let result = self.repeat(Request::new(Kind::Idempotent, Some(key), &request), deadline).await;
+        call.end(result.as_ref().map(|(reply, _)| reply));
+        let (reply, open) = result?;
         match flag(&reply) {
             None => Err(Kind::Idempotent.open_outcome(UNEXPECTED_REPLY)),
             Some(true) => Ok(Deletion::Applied),
@@ -113,6 +136,10 @@ impl Sender {
 
     async fn repeat(&self, request: Request<'_>, deadline: Instant) -> Result<(Reply, Option<Error>), Error> {
         Attempts::new(&self.cluster, request, &[], deadline).run(&self.permits).await
+    }
+
+    fn observe(&self, words: &[&[u8]]) -> ObservedCall<'_> {
+        ObservedCall::begin(self.cluster.connector.environment.as_deref(), words)
     }
 
     fn deadline(&self) -> Instant {

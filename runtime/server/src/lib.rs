@@ -21,6 +21,7 @@
 //! | `observe`      | metrics, health, load and recent history                          |
 //! | `join_request` | the addresses and failure domains that a joining node announces   |
 //! | `cluster_identity` | tells apart clusters that have the same configuration         |
+//! | `frontend_limits` | the fixed limits of the request path, which a simulation lowers |
 //! | `sibling_limits` | the siblings that one key may have                              |
 //! | `recorder`     | records a node's inputs for replay                                |
 //! | `stream`       | a byte stream over TCP, TLS or a Unix socket                      |
@@ -29,21 +30,32 @@
 //! | `secret`       | secrets that are redacted when printed                            |
 //! | `build_info`   | the commit that the status and the metrics report                 |
 
+// The shared modules keep the parts that only the process calls.
+#![cfg_attr(not(feature = "process"), allow(dead_code, unused_imports, unreachable_pub))]
+
+#[cfg(feature = "process")]
 pub mod admin;
 mod build_info;
+#[cfg(feature = "process")]
 pub mod client;
 mod cluster_identity;
+#[cfg(feature = "process")]
 mod compat;
 pub mod config;
 mod descriptors;
+#[cfg(feature = "process")]
 pub mod driver;
 mod frontend;
+mod frontend_limits;
+#[cfg(feature = "process")]
 pub mod grpc;
 pub mod join_request;
 mod log_limiter;
 pub mod observe;
 pub mod peer;
+#[cfg(feature = "process")]
 pub mod process;
+#[cfg(feature = "process")]
 pub mod recorder;
 pub mod resp;
 pub mod secret;
@@ -63,10 +75,12 @@ pub mod internal {
     pub use crate::config::joining::joining_nodes;
     pub use crate::config::topology::{Topology, topology};
     pub use crate::frontend::{Action, ConnectionId, Frontend, Transport};
+    pub use crate::frontend_limits::{FrontendLimit, FrontendLimits};
     pub use crate::sibling_limits::SiblingLimits;
     pub use crate::tls::client::foreign_client_tls;
 
     /// The document of `/v1/status`.
+    #[cfg(feature = "process")]
     pub mod status {
         pub use crate::admin::document::{
             DomainStatus, GcStatus, KeyspaceStatus, LinkStatus, LoadHistory, LoadStatus, LogEntry, MemberStatus,

@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::error::{Cause, Error};
 use crate::sender::Deletion;
 use crate::types::Expected;
 
-/// A lock that was taken with [`Client::try_lock`]. If it is dropped, it stays taken until its TTL ends.
+/// The pauses between the reads of a lock that is held.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// A lock that was taken with [`Client::try_lock`] or [`Client::lock`]. If it is dropped, it stays taken until its TTL ends.
 #[derive(Debug)]
 #[must_use]
 pub struct Lock {
@@ -53,6 +57,39 @@ impl Lock {
             lock.claim.releases_on_drop = false;
         }
         Ok(lock)
+    }
+
+    pub(super) async fn wait_for(
+        client: &Client,
+        key: &[u8],
+        ttl: Duration,
+        wait: Duration,
+    ) -> Result<Option<Self>, Error> {
+        let started = Instant::now();
+        let mut pause = PAUSE_MIN;
+        let mut result = Self::acquire(client, key, ttl).await;
+        loop {
+            let may_succeed_later = match &result {
+                Ok(lock) => lock.is_none(),
+                Err(error) => error.has_cause(Cause::Unavailable) || matches!(error, Error::Indeterminate { .. }),
+            };
+            let left = wait.saturating_sub(started.elapsed());
+            if !may_succeed_later || left.is_zero() {
+                return result;
+            }
+
+            // The random part keeps waiters from all trying at once.
+            let percent = 50 + (client.sender.cluster.connector.random()? % 51) as u32;
+            sleep((pause * percent / 100).min(left)).await;
+            pause = (2 * pause).min(PAUSE_MAX);
+
+            // A refused attempt is a synced update of the chain, whereas a read writes nothing.
+            result = match client.get(key).await {
+                Ok(entry) if entry.has_value => Ok(None),
+                Ok(_) => Self::acquire(client, key, ttl).await,
+                Err(error) => Err(error),
+            };
+        }
     }
 
     async fn take(mut claim: Claim, ttl: Duration) -> Result<Option<Self>, Error> {

@@ -4,12 +4,14 @@ mod builder;
 mod conditional;
 mod lock;
 mod many;
+mod range;
 mod scan;
 mod script;
 mod write;
 
 pub use builder::Builder;
 pub use lock::Lock;
+pub use range::Range;
 pub use scan::{Scan, ScanEntry};
 pub use script::ScriptValue;
 pub use write::Write;
@@ -128,10 +130,19 @@ impl Client {
     }
 
     /// Adds to the decimal integer in a key of a chain keyspace, and returns the sum. A missing key counts as 0, and a
-    /// TTL is kept. It is not repeated after an indeterminate attempt, which could count twice.
+    /// TTL is kept. It is not repeated after an indeterminate attempt, which could count twice. [`Self::add`] is.
     pub async fn increment(&self, key: impl AsRef<[u8]>, by: i64) -> Result<i64, Error> {
         let key = key.as_ref();
         self.send(Kind::Unrepeatable, key, &[b"INCRBY", key, by.to_string().as_bytes()], integer).await
+    }
+
+    /// Like [`Self::increment`], but retries until the client's timeout, and counts once however often it is sent. It
+    /// cannot return the sum.
+    ///
+    /// The result is indeterminate if the timeout passes first. Another call is then a new addition.
+    pub async fn add(&self, key: impl AsRef<[u8]>, by: i64) -> Result<(), Error> {
+        let key = key.as_ref();
+        self.sender.send_with_id(key, &[b"Q.ADD", key, by.to_string().as_bytes()]).await
     }
 
     /// Sets the TTL of a key, and returns whether the key exists. Zero deletes it. A register key refuses a TTL, and so
@@ -155,6 +166,20 @@ impl Client {
     /// too, the lock can stay taken until the TTL ends.
     pub async fn try_lock(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
         Lock::acquire(self, key.as_ref(), ttl).await
+    }
+
+    /// Like [`Self::try_lock`], but waits for the lock, and retries after errors. `ttl` starts when it is taken.
+    ///
+    /// After `wait`, it returns `None` if the lock is still held, or else the last error. A request that is in flight
+    /// then can extend the wait by the client's timeout. Waiters are not served in order.
+    pub async fn lock(&self, key: impl AsRef<[u8]>, ttl: Duration, wait: Duration) -> Result<Option<Lock>, Error> {
+        Lock::wait_for(self, key.as_ref(), ttl, wait).await
+    }
+
+    /// Starts to read the keys with a prefix in byte order. The prefix must contain a hash tag, as in `order:{ann}:`.
+    /// It is not a snapshot.
+    pub fn range(&self, prefix: impl AsRef<[u8]>) -> Range {
+        Range::new(self, prefix.as_ref())
     }
 
     /// Starts to list the keys with a prefix. A key that exists throughout is listed once; it is not a snapshot.

@@ -18,7 +18,7 @@ pub struct Scan {
     cursor: Option<Vec<u8>>,
 }
 
-/// A key as a scan found it. Unlike an [`Entry`](crate::Entry), it has no version that a write could replace.
+/// A key as a scan or a range found it. Unlike an [`Entry`](crate::Entry), it has no version that a write could replace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScanEntry {
@@ -39,7 +39,7 @@ impl Scan {
 
     /// Returns the next keys, in no particular order, or `None` at the end. After an error, it can be called again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Vec<u8>>>, Error> {
-        self.read_page(&[], |key| bytes(key).map(<[u8]>::to_vec)).await
+        self.read_page(&[], parse_key).await
     }
 
     /// Like [`Self::next_page`], with the values of each key.
@@ -71,13 +71,17 @@ impl Scan {
     }
 }
 
+pub(super) fn parse_key(key: &Reply) -> Option<Vec<u8>> {
+    bytes(key).map(<[u8]>::to_vec)
+}
+
 /// Reads `[key, [value, expiry], ...]`. The expiry is in Unix milliseconds, or -1.
-fn parse_entry(entry: &Reply) -> Option<ScanEntry> {
+pub(super) fn parse_entry(entry: &Reply) -> Option<ScanEntry> {
     let (key, siblings) = items(entry)?.split_first()?;
     let value = |sibling| Some(bytes(items(sibling)?.first()?)?.to_vec());
     let expiry = u64::try_from(integer(items(siblings.first()?)?.get(1)?)?).ok();
     Some(ScanEntry {
-        key: bytes(key)?.to_vec(),
+        key: parse_key(key)?,
         values: siblings.iter().map(value).collect::<Option<_>>()?,
         expires_at: expiry.and_then(|millis| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(millis))),
     })

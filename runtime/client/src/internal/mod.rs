@@ -5,5 +5,6 @@ mod environment;
 mod tls;
 pub mod tls_errors;
 
+pub(crate) use environment::ObservedCall;
 pub use environment::{ByteStream, Environment, WithEnvironment};
 pub use tls::{Tls, handshake};

@@ -22,7 +22,7 @@ pub(crate) struct Connector {
     tls: Option<Tls>,
     login: Option<Login>,
     timeout: Duration,
-    environment: Option<Arc<dyn Environment>>,
+    pub(crate) environment: Option<Arc<dyn Environment>>,
     /// The first report, by which nodes of another cluster are recognized.
     cluster: OnceLock<Topology>,
 }

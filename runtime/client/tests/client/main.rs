@@ -4,6 +4,7 @@ mod mock;
 
 mod client_ids;
 mod locks;
+mod ranges;
 mod retries;
 mod sharing;
 mod update;

@@ -18,7 +18,7 @@
 //! | `/v1/events` | this node's most recent log lines; `?of=NAME` selects events by name prefix |
 //! | `/ui/` | a status page that works with or without JavaScript |
 //! | `/v1/kv/KEY` | `GET`, `PUT` or `DELETE` one key (`keys`) |
-//! | `/v1/keys` | one page of the cluster's keys (`listing`) |
+//! | `/v1/keys`, `/v1/range` | one page of the cluster's keys, or of those with one hash tag (`listing`) |
 //!
 //! `/livez` does not depend on other members, because a network partition would otherwise get every process killed. For
 //! the same reason `/readyz` does not require a quorum: a partition would remove every node from its load balancer. A
@@ -249,7 +249,7 @@ fn router(status: Arc<Status>) -> Router {
         .merge(keys)
         .fallback(|| async {
             let paths = "/ui/, /livez, /readyz, /stopz, /metrics, /v1/status, /v1/members, /v1/ring, /v1/metadata, \
-                 /v1/epochs, /v1/events, /v1/keys, /openapi.json";
+                 /v1/epochs, /v1/events, /v1/keys, /v1/range, /openapi.json";
             (StatusCode::NOT_FOUND, format!("not found; the available paths are {paths} and /v1/kv/KEY\n"))
         })
         .layer(from_fn_with_state(Arc::clone(&status), check_connection))
@@ -258,7 +258,8 @@ fn router(status: Arc<Status>) -> Router {
 
 fn key_routes<S>(state: Arc<KeyState>) -> Router<S> {
     Router::new()
-        .route("/v1/keys", get(listing::serve))
+        .route("/v1/keys", get(listing::serve_keys))
+        .route("/v1/range", get(listing::serve_range))
         .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
         .with_state(state)
 }

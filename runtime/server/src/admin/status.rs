@@ -219,6 +219,7 @@ fn node(status: &Status, health: &Health) -> NodeDetails {
     notes.extend(metrics.admission_notes());
     notes.extend(region_sync_note(&status.cluster()));
     let maintenance = metrics.maintenance();
+    problems.extend(maintenance.compaction_failures.iter().cloned());
     notes.extend(maintenance.notes());
     let mut settings = metrics.shared_settings.get().cloned().unwrap_or_default();
     settings.extend(status.security.cluster_wide_settings());

@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from the table of keys, and checks that the page is up to date.
+//! Generates `docs/operations/configuration.md` from the table of keys, and checks that the page is up to date.
 
 use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS};
 use super::{KeyspaceEntry, Sections};
@@ -43,7 +43,11 @@ const MEMBER_ROWS: &[Row] = &[
 
 const KEYSPACE_ROWS: &[Row] = &[
     ("prefix", "`\"\"`", "Key prefix. The longest matching prefix wins."),
-    ("mode", "`\"lww\"`", "`lww`, `register`, `siblings` or `chain`; see [Consistency](consistency.md)."),
+    (
+        "mode",
+        "`\"lww\"`",
+        "`lww`, `register`, `siblings` or `chain`; see [Consistency](../applications/consistency.md).",
+    ),
     ("n", "`cluster.rf`", "Number of replicas; at most `cluster.rf`."),
     ("r", "majority", "Read quorum size. Always a majority for `register` and `chain`."),
     ("w", "majority", "Write quorum size. Always a majority for `register` and `chain`."),
@@ -65,7 +69,7 @@ fn page() -> String {
     let default_keyspaces = KeyspaceEntry::defaults().map(|entry| format!("`{:?}` ({})", entry.prefix, entry.mode));
     let keyspaces = format!(
         "Set only in the file. The entries describe the bootstrap and must stay as they were; later \
-         [changes](operations.md#online-changes) are in the Raft log. Without entries, a new cluster gets {}.",
+         [changes](changes.md#online-changes) are in the Raft log. Without entries, a new cluster gets {}.",
         default_keyspaces.join(", ")
     );
     let members = "One entry per initial member. Set only in the file, and the same on all of them, except for \
@@ -92,7 +96,7 @@ fn every_member_and_keyspace_key_is_described() {
 #[test]
 fn configuration_page_matches_table() {
     let page = page();
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations/configuration.md");
     if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
         std::fs::write(&path, &page).expect("configuration.md is writable");
     }

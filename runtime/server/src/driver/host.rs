@@ -1,5 +1,6 @@
 //! The handle through which the tasks of a node share its driver: connections, limits, the main loop and draining.
 
+use crate::frontend_limits::FrontendLimits;
 use quorate_storage::internal::Operations;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -92,7 +93,14 @@ impl Host {
         service.set_limits(batch_max, all_bytes_max, idle);
         let (clock, cluster) = (Clock::start(), Rc::clone(&endpoint.cluster));
         let script_threads = Box::new(Pool::new(Arc::clone(&wakeup)));
-        let frontend = Frontend::new(endpoint, security, Arc::clone(&service.memory), script_threads, random_seed());
+        let frontend = Frontend::new(
+            endpoint,
+            security,
+            Arc::clone(&service.memory),
+            script_threads,
+            FrontendLimits::default(),
+            random_seed(),
+        );
         let mut driver = Driver {
             clock,
             now: clock.now(),

@@ -110,7 +110,7 @@ impl Driver {
         }
     }
 
-    /// Publishes the progress of tombstone GC, expiry, value repair and incoming rebuilds.
+    /// Publishes the progress of tombstone GC, expiry, compaction, value repair and incoming rebuilds.
     fn report_maintenance(&mut self) {
         let (metrics, view, gc) = (&self.cluster.metrics, self.cluster.view(), self.node.gc_status());
         let (sent, received) = self.node.streamed_bytes();
@@ -125,6 +125,7 @@ impl Driver {
             gc_lag: std::time::Duration::from_micros(gc.lag.as_micros()),
             expiry_lag: std::time::Duration::from_micros(self.node.expiry_lag().as_micros()),
             damaged_values: self.node.damaged_values().count(),
+            compaction_failures: self.engine.compaction_failures(),
             gc_blocked_by: gc.blocked_by.into_iter().map(|member| view.name_of(member)).collect(),
             rebuild: self.rebuild_progress.update(
                 self.now.monotonic,

@@ -62,8 +62,12 @@ impl Driver {
         }
     }
 
-    /// Reports the damaged values that reads or the scrub have found since the last call.
-    pub(super) fn feed_damaged_values(&mut self) {
+    /// Reports the damaged values and the lost rows that the engine has found since the last call.
+    pub(super) fn feed_damage(&mut self) {
+        let lost = self.engine.take_lost_rows();
+        if !lost.is_empty() {
+            self.feed(Input::RowsLost(lost));
+        }
         for Row { range, key } in self.engine.take_damaged_values() {
             // No replica could return a row without a valid key.
             let Ok(key) = Key::new(key) else { continue };
@@ -74,7 +78,7 @@ impl Driver {
     /// Delivers storage completions, and executes their effects.
     pub(super) fn feed_completions(&mut self, completions: Vec<(StoreToken, StoreOutcome)>) {
         // Otherwise the node would take a read that failed on such a value for a loss of rows.
-        self.feed_damaged_values();
+        self.feed_damage();
 
         let synced = self.engine.synced();
         if !self.accepts_groups() || completions.iter().any(|(token, _)| token.owner == Owner::Host) {

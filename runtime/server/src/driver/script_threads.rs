@@ -149,7 +149,14 @@ mod tests {
             let view = KeyView::new((None, None), Version::ABSENT, WallTime::default(), 0);
             pool.send(
                 Instant::ZERO,
-                Batch { number, connection, view, clock: ClockStatus::Trusted, calls: Vec::new() },
+                Batch {
+                    number,
+                    connection,
+                    view,
+                    clock: ClockStatus::Trusted,
+                    calls: Vec::new(),
+                    limits: Default::default(),
+                },
             );
         };
         [(1, 7), (2, 7), (3, 7), (4, 8), (5, 8), (6, 9)].into_iter().for_each(|(number, from)| send(number, from));

@@ -45,7 +45,15 @@ impl Driver {
 
     pub(super) fn submit_service_calls(&mut self) {
         for _ in 0..self.service_calls_due() {
-            let Ok(Call { mut request, deadline, reply }) = self.service_calls.queue.try_recv() else { return };
+            let (mut request, deadline, reply) = match self.service_calls.queue.try_recv() {
+                Ok(Call::Request { request, deadline, reply }) => (request, deadline, reply),
+                Ok(Call::Register { reply }) => {
+                    // The client may have given up.
+                    let _ = reply.send(self.frontend.next_client_id());
+                    continue;
+                }
+                Err(_) => return,
+            };
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             let timeout = left.map(|left| Duration::from_micros(left.as_micros() as u64).min(TIMEOUT_MAX));
             request.set_timeout(timeout);

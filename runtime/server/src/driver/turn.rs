@@ -178,7 +178,7 @@ impl Driver {
         if self.engine.has_disk_failed() && !std::mem::replace(&mut self.is_disk_failure_reported, true) {
             self.feed(Input::DiskFailed);
         }
-        self.feed_damaged_values();
+        self.feed_damage();
         self.cluster.set_write_limits(self.node.write_limits());
     }
 

@@ -107,6 +107,10 @@ impl<T: Transport> Clients<T> {
         }
     }
 
+    pub(super) fn next_client_id(&self) -> Option<ClientId> {
+        self.endpoint.next_client_id()
+    }
+
     /// Returns whether a client has requested an anti-entropy round since the last call.
     pub(super) fn take_repair_request(&self) -> bool {
         self.endpoint.wants_comparison.take()

@@ -27,6 +27,7 @@ pub(crate) use callers::CallOrigin;
 pub use callers::ConnectionId;
 pub use transport::Transport;
 
+use crate::frontend_limits::FrontendLimits;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -35,7 +36,7 @@ use quorate_node::Node;
 use quorate_node::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_node::io::input::{Command, Input, Request};
 use quorate_node::io::storage_op::StoreOp;
-use quorate_node::types::id::{CallId, NodeId, StoreToken};
+use quorate_node::types::id::{CallId, ClientId, NodeId, StoreToken};
 use quorate_node::types::time::{Duration, Instant, Now};
 use quorate_node::types::version::Version;
 
@@ -76,16 +77,17 @@ impl<T: Transport> Frontend<T> {
         security: Arc<Security>,
         memory: Arc<MemoryBudget>,
         runner: Box<dyn ScriptRunner>,
+        limits: FrontendLimits,
         seed: u64,
     ) -> Self {
         let cluster = Rc::clone(&endpoint.cluster);
-        let shared = Rc::new(SharedState::within(memory, seed));
+        let shared = Rc::new(SharedState::within(memory, limits.clone(), seed));
         Self {
             clients: Clients::new(endpoint, security, Rc::clone(&shared)),
             scripts: Scripts::new(Rc::clone(&cluster), Rc::clone(&shared), runner, seed),
             shared,
             cluster,
-            listings: Listings::default(),
+            listings: Listings::new(limits),
             follow_up_calls: Vec::new(),
             actions: Vec::new(),
             calls: Vec::new(),
@@ -205,6 +207,11 @@ impl<T: Transport> Frontend<T> {
         let poll = Duration::from_micros(memory::POLL_INTERVAL.as_micros() as u64);
         let memory = self.clients.waits_for_memory().then(|| now.monotonic + poll);
         memory.into_iter().chain(self.scripts.next_deadline()).min()
+    }
+
+    /// Takes the next client id, which is not signed yet.
+    pub(crate) fn next_client_id(&self) -> Option<ClientId> {
+        self.clients.next_client_id()
     }
 
     /// Refuses a request if the node's removal is imminent. The members drop a removed node's connections before it learns

@@ -9,6 +9,7 @@
 //!
 //! State: the requests in progress and the most recent bookmarks.
 
+use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,12 +26,6 @@ use super::{Action, Frontend, Transport};
 use crate::resp::{Bookmarks, ListingResult, Position, ScanRequest, matches, require_serving};
 use crate::security::{Right, User};
 
-/// Bytes of rows per storage read.
-const PAGE_BYTES: u32 = 256 << 10;
-/// Maximum bytes of keys in one reply.
-const REPLY_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of partitions that one request scans.
-const PARTITIONS_MAX: u32 = 256;
 /// How long a request waits for chain replicas to open before it fails.
 const OPENING_WAIT: Duration = Duration::from_secs(2);
 
@@ -42,6 +37,7 @@ pub(super) struct Listings {
     waiting: Vec<Listing>,
     searches: BTreeMap<u64, HintSearch>,
     bookmarks: Bookmarks,
+    limits: FrontendLimits,
 }
 
 /// A `SCAN` request in progress.
@@ -82,6 +78,10 @@ pub(super) enum ScanProgress {
 }
 
 impl Listings {
+    pub(super) fn new(limits: FrontendLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
     fn begin(&mut self, call: CallId, wanted: ScanRequest, user: Arc<User>) -> Listing {
         let Position { partition_index, after } = self.bookmarks.position(&user, wanted.cursor);
         Listing {
@@ -101,7 +101,8 @@ impl Listings {
     /// Returns the storage operation that reads the next page of a partition.
     pub(super) fn next_key_read(&mut self, listing: Listing, range: RowRange) -> (StoreToken, StoreOp) {
         self.last_token += 1;
-        let op = StoreOp::ScanMetadata { range, after: listing.after.clone(), bytes_max: PAGE_BYTES };
+        let bytes_max = self.limits.chunk_bytes(FrontendLimit::LocalReadBytes, listing.after.is_some());
+        let op = StoreOp::ScanMetadata { range, after: listing.after.clone(), bytes_max };
         self.in_progress.insert(self.last_token, listing);
         (StoreToken { owner: Owner::Host, number: self.last_token }, op)
     }
@@ -109,7 +110,8 @@ impl Listings {
     /// Returns the storage operation that reads the next page of hints.
     pub(super) fn next_hint_read(&mut self, search: HintSearch) -> (StoreToken, StoreOp) {
         self.last_token += 1;
-        let op = StoreOp::Scan { range: search.range, after: search.after.clone(), bytes_max: PAGE_BYTES };
+        let bytes_max = self.limits.chunk_bytes(FrontendLimit::LocalReadBytes, search.after.is_some());
+        let op = StoreOp::Scan { range: search.range, after: search.after.clone(), bytes_max };
         self.searches.insert(self.last_token, search);
         (StoreToken { owner: Owner::Host, number: self.last_token }, op)
     }
@@ -156,7 +158,9 @@ impl Listings {
                 listing.bytes += key.len();
                 listing.keys.push(key.clone());
             }
-            if listing.keys.len() >= listing.wanted.count || listing.bytes >= REPLY_BYTES_MAX {
+            if listing.keys.len() >= listing.wanted.count
+                || self.limits.is_reached(FrontendLimit::LocalReplyBytes, listing.bytes)
+            {
                 listing.after = Some(key);
                 return Err(self.build_reply(listing));
             }
@@ -165,13 +169,15 @@ impl Listings {
             Some(resume) => listing.after = Some(resume),
             None => listing.next_partition(),
         }
-        if listing.partitions_scanned >= PARTITIONS_MAX { Err(self.build_reply(listing)) } else { Ok(listing) }
+        let is_last = self.limits.is_reached(FrontendLimit::LocalPartitions, listing.partitions_scanned as usize);
+        if is_last { Err(self.build_reply(listing)) } else { Ok(listing) }
     }
 
     /// Builds the reply: the keys found so far and the cursor from which to continue.
     fn build_reply(&mut self, listing: Listing) -> (CallId, ListingResult) {
         let Listing { call, user, partition_index, after, keys, .. } = listing;
-        (call, ListingResult::Keys { cursor: self.bookmarks.save(&user, &Position { partition_index, after }), keys })
+        let cursor = self.bookmarks.save(&user, &Position { partition_index, after }, &self.limits);
+        (call, ListingResult::Keys { cursor, keys })
     }
 }
 

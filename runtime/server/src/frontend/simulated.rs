@@ -1,6 +1,7 @@
 //! The front end of a simulated process. It has no logins, runs its scripts inline, and takes its view of the cluster
 //! straight from the node.
 
+use crate::frontend_limits::FrontendLimits;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,18 +20,24 @@ use crate::service::memory::MemoryBudget;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 
 impl<T: Transport> Frontend<T> {
-    /// Creates the front end of the member `me`. The client address of `n1` is `n1:6379`.
-    pub fn simulated(sections: &Sections, bootstrap: &BootstrapConfig, me: NodeId, seed: u64) -> Self {
+    /// Creates the front end of `me`, one of `machines` nodes. The client address of `n1` is `n1:6379`.
+    pub fn simulated(
+        sections: &Sections,
+        bootstrap: &BootstrapConfig,
+        (me, machines): (NodeId, u32),
+        limits: FrontendLimits,
+        seed: u64,
+    ) -> Self {
         let member =
             |id| MemberView::from_address(id, &format!("{id} {id}:7400 {id}:6379")).expect("the address is valid");
-        let members = bootstrap.members().iter().map(|it| member(it.id)).collect();
+        let members = (1..=machines).map(NodeId).map(member).collect();
         let view = ClusterView::new(sections.cluster.name.clone(), me, bootstrap.clone(), members);
         let cluster = Cluster::new(view, Arc::new(Metrics::new(env!("CARGO_PKG_VERSION"), "simulated", "simulated")));
 
         let endpoint = Rc::new(sections.endpoint(Rc::new(cluster)));
         let memory = Arc::new(MemoryBudget::with_limit(endpoint.limits.get().all_bytes_max));
         let runner = Box::new(InlineRunner::new(!seed));
-        let frontend = Self::new(endpoint, Security::with_password(None), memory, runner, seed);
+        let frontend = Self::new(endpoint, Security::with_password(None), memory, runner, limits, seed);
         frontend.shared.update_facts(|facts| {
             facts.value_bytes_max = sections.storage.max_value.bytes();
             facts.request_timeout = sections.timeouts.request.0;

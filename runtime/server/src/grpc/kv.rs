@@ -1,7 +1,9 @@
 //! `quorate.v1.Kv`: converts each call to an operation of the service, and its result to a response.
 
+use bytes::Bytes;
 use quorate_node::io::scan;
 use quorate_node::types::chain_update::{Condition, Edit};
+use quorate_node::types::id::{Key, OperationId};
 use quorate_node::types::keyspace::{Consistency, Regional};
 use quorate_node::types::time::Duration;
 use tonic::{Request, Response, Status};
@@ -9,11 +11,13 @@ use tonic::{Request, Response, Status};
 use super::current::compare_and_set_request::Condition as Expected;
 use super::current::kv_server::Kv;
 use super::current::{
-    BatchGetRequest, BatchGetResponse, CompareAndSetRequest, CompareAndSetResponse, DeleteRequest, DeleteResponse,
-    ExpireRequest, ExpireResponse, GetRequest, GetResponse, IncrementRequest, IncrementResponse, Level, PutRequest,
-    PutResponse, ScanEntry, ScanRequest, ScanResponse, ScanValue,
+    AddRequest, AddResponse, BatchGetRequest, BatchGetResponse, CompareAndSetRequest, CompareAndSetResponse,
+    DeleteRequest, DeleteResponse, ExpireRequest, ExpireResponse, GetRequest, GetResponse, IncrementRequest,
+    IncrementResponse, Level, PutRequest, PutResponse, RangeRequest, RangeResponse, RegisterRequest, RegisterResponse,
+    ScanEntry, ScanRequest, ScanResponse, ScanValue,
 };
 use crate::resp::matches;
+use crate::service::range::RangeOptions;
 use crate::service::{Client, Entry, Listing, Options, ScanOptions, ServiceError, Written, checks, level};
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -91,6 +95,18 @@ impl Kv for KvAdapter {
         Ok(Response::new(IncrementResponse { value, version: version.to_string() }))
     }
 
+    async fn register(&self, request: Request<RegisterRequest>) -> Reply<RegisterResponse> {
+        let (client, RegisterRequest {}) = split(request);
+        Ok(Response::new(RegisterResponse { client_id: client.register().await? }))
+    }
+
+    async fn add(&self, request: Request<AddRequest>) -> Reply<AddResponse> {
+        let (client, AddRequest { key, delta, client_id, sequence }) = split(request);
+        let id = OperationId::checked(client_id.into(), sequence);
+        let id = id.ok_or_else(|| ServiceError::invalid("set client_id to an id from Register"))?;
+        Ok(Response::new(AddResponse { version: client.add(key, delta, id).await?.to_string() }))
+    }
+
     async fn expire(&self, request: Request<ExpireRequest>) -> Reply<ExpireResponse> {
         let (client, ExpireRequest { key, ttl_ms, level, replicas }) = split(request);
         Ok(Response::new(ExpireResponse {
@@ -108,6 +124,18 @@ impl Kv for KvAdapter {
         Ok(Response::new(ScanResponse {
             entries: entries.into_iter().map(|entry| scan_entry(entry, values)).collect(),
             next_cursor: next.map(|next| next.to_string()).unwrap_or_default(),
+        }))
+    }
+
+    async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
+        let (client, RangeRequest { prefix, from, after, to, limit, values, level, replicas }) = split(request);
+        let [from, after, to] = [from, after, to].map(|bound: Bytes| (!bound.is_empty()).then_some(bound));
+        let consistency = consistency(level, replicas)?;
+        let options = RangeOptions { prefix, from, after, to, count: limit, has_values: values, consistency };
+        let (entries, next) = client.range(&options).await?;
+        Ok(Response::new(RangeResponse {
+            entries: entries.into_iter().map(|entry| scan_entry(entry, values)).collect(),
+            next_after: next.map(Key::into_bytes).unwrap_or_default(),
         }))
     }
 }

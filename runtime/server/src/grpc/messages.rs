@@ -102,7 +102,7 @@ async fn next_data(body: &mut Incoming) -> Result<Bytes, ServiceError> {
 
 fn reply_bytes_max(method: &str) -> usize {
     match method {
-        "BatchGet" | "Scan" => BATCH_BYTES_MAX,
+        "BatchGet" | "Scan" | "Range" => BATCH_BYTES_MAX,
         "Get" | "CompareAndSet" => Config::VALUE_BYTES_LIMIT,
         _ => 0,
     }

@@ -10,11 +10,10 @@
 //!
 //! State: the keys of the most recent bookmarks.
 
+use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use crate::security::User;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-
-const BOOKMARKS_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Bookmarks {
@@ -34,7 +33,7 @@ pub(crate) struct Position {
 
 impl Bookmarks {
     /// Returns the cursor for a position.
-    pub(crate) fn save(&mut self, user: &User, position: &Position) -> u64 {
+    pub(crate) fn save(&mut self, user: &User, position: &Position, limits: &FrontendLimits) -> u64 {
         let start = (u64::from(position.partition_index) + 1) << 32;
         let Some(key) = &position.after else { return start };
         let mut cursors = (0..).map(|seed| start | u64::from(xxhash_rust::xxh3::xxh3_64_with_seed(key, seed) as u32));
@@ -44,7 +43,7 @@ impl Bookmarks {
         if self.keys.insert((user.name.clone(), cursor), Bytes::copy_from_slice(key)).is_none() {
             self.order.push_back((user.name.clone(), cursor));
         }
-        if self.order.len() > BOOKMARKS_MAX
+        if limits.is_exceeded(FrontendLimit::Bookmarks, self.order.len())
             && let Some(oldest) = self.order.pop_front()
         {
             self.keys.remove(&oldest);

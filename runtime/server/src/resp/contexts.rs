@@ -11,6 +11,7 @@
 //!
 //! The contexts belong to one user. A token holds key names, so it has only keys to which that user has a right.
 
+use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use crate::security::{Right, User};
 use crate::service::token::{NotAToken, Tokens};
 use bytes::Bytes;
@@ -18,9 +19,6 @@ use quorate_node::types::id::Key;
 use quorate_node::types::version::CausalContext;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The number of keys remembered. A `SET` of an evicted key creates a sibling.
-const KEYS_MAX: usize = 1_024;
 
 /// Maximum bytes of keys and contexts in a session token. The newest writes take priority.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -65,7 +63,7 @@ impl ContextCache {
     }
 
     /// Stores the context that a response returned for `key`, unless the stored one covers it.
-    pub(super) fn remember(&mut self, key: &Key, context: CausalContext) {
+    pub(super) fn remember(&mut self, key: &Key, context: CausalContext, limits: &FrontendLimits) {
         let last_use = self.by_use.last_key_value().map_or(0, |(latest, _)| latest + 1);
         if let Some(known) = self.known.get_mut(key) {
             // Pipelined writes can be answered out of order, and a token can be older than what the connection has seen.
@@ -78,7 +76,7 @@ impl ContextCache {
             return;
         }
 
-        if self.known.len() == KEYS_MAX {
+        if limits.is_reached(FrontendLimit::SessionKeys, self.known.len()) {
             let (_, oldest) = self.by_use.pop_first().expect("every known key has a position");
             self.known.remove(&oldest);
         }
@@ -121,7 +119,7 @@ impl ContextCache {
     ///
     /// # Errors
     /// Returns [`NotAToken`] if the token is invalid. The state is then unchanged.
-    pub(super) fn resume(&mut self, tokens: &Tokens, token: &[u8]) -> Result<(), NotAToken> {
+    pub(super) fn resume(&mut self, tokens: &Tokens, token: &[u8], limits: &FrontendLimits) -> Result<(), NotAToken> {
         let bytes = tokens.verify_bytes(SESSION_TOKEN_KEY, token)?;
         let (mut rest, mut known) = (&bytes[..], Vec::new());
         while !rest.is_empty() {
@@ -129,7 +127,7 @@ impl ContextCache {
             let key = Key::new(key.to_vec().into()).map_err(|_| NotAToken)?;
             known.push((key, CausalContext::from_bytes(context).map_err(|_| NotAToken)?));
         }
-        known.into_iter().rev().for_each(|(key, context)| self.remember(&key, context));
+        known.into_iter().rev().for_each(|(key, context)| self.remember(&key, context, limits));
         self.is_session = true;
         Ok(())
     }
@@ -158,24 +156,24 @@ mod tests {
 
     #[test]
     fn least_recently_used_key_is_evicted() {
-        let (mut session, last) = (ContextCache::default(), 3 * KEYS_MAX as u64);
+        let (mut session, last) = (ContextCache::default(), 3 * 1_024_u64);
         for at in 2..=last {
-            session.remember(&key(at), context(at));
-            session.remember(&key(1), context(1));
+            session.remember(&key(at), context(at), &FrontendLimits::default());
+            session.remember(&key(1), context(1), &FrontendLimits::default());
         }
         let known: Vec<u64> = (1..=last).filter(|at| session.get(&key(*at)) == Some(context(*at))).collect();
-        assert_eq!(known, Vec::from_iter([1].into_iter().chain(last + 2 - KEYS_MAX as u64..=last)));
-        assert_eq!((session.known.len(), session.by_use.len()), (KEYS_MAX, KEYS_MAX));
+        assert_eq!(known, Vec::from_iter([1].into_iter().chain(last + 2 - 1_024..=last)));
+        assert_eq!((session.known.len(), session.by_use.len()), (1_024, 1_024));
     }
 
     #[test]
     fn late_response_or_old_token_does_not_replace_a_newer_context() {
         let (tokens, mut session) = (Tokens::of("fruit", None), ContextCache::default());
-        session.remember(&key(1), context(1));
+        session.remember(&key(1), context(1), &FrontendLimits::default());
         let token = session.token(&tokens);
-        session.remember(&key(1), context(3));
-        session.remember(&key(1), context(2));
-        session.resume(&tokens, token.as_bytes()).unwrap();
+        session.remember(&key(1), context(3), &FrontendLimits::default());
+        session.remember(&key(1), context(2), &FrontendLimits::default());
+        session.resume(&tokens, token.as_bytes(), &FrontendLimits::default()).unwrap();
         assert_eq!(session.get(&key(1)), Some(context(3)));
     }
 
@@ -183,15 +181,19 @@ mod tests {
     fn resumed_session_keeps_newest_keys() {
         let tokens = Tokens::of("fruit", None);
         let mut session = ContextCache::default();
-        (1..=3_000).for_each(|at| session.remember(&key(at), context(at)));
+        (1..=3_000).for_each(|at| session.remember(&key(at), context(at), &FrontendLimits::default()));
         let token = session.token(&tokens);
         assert!(token.len() < 2 * TOKEN_BYTES_MAX + 100);
         let mut other = ContextCache::default();
-        other.resume(&tokens, token.as_bytes()).unwrap();
+        other.resume(&tokens, token.as_bytes(), &FrontendLimits::default()).unwrap();
         assert!(other.is_session && other.get(&key(2_900)).is_none());
         assert!((2_980..=3_000).all(|at| other.get(&key(at)) == Some(context(at))));
         for wrong in ["", "q3", &token[..token.len() - 2], &tokens.encode(b"k", &context(1))] {
-            assert_eq!(ContextCache::default().resume(&tokens, wrong.as_bytes()), Err(NotAToken), "{wrong}");
+            assert_eq!(
+                ContextCache::default().resume(&tokens, wrong.as_bytes(), &FrontendLimits::default()),
+                Err(NotAToken),
+                "{wrong}"
+            );
         }
     }
 }

@@ -108,6 +108,12 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// Takes the next client id, which is not signed yet. There is none while the node has no identity.
+    pub(crate) fn next_client_id(&self) -> Option<ClientId> {
+        self.last_client.set(self.last_client.get().map(|last| ClientId { number: last.number + 1, ..last }));
+        self.last_client.get()
+    }
+
     /// Returns the advertised mode: `cluster` or `standalone`.
     pub(super) fn mode(&self) -> &'static str {
         if self.announce_cluster { "cluster" } else { "standalone" }

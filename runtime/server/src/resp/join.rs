@@ -7,6 +7,7 @@
 use super::output::Output;
 use super::projection::write_value_or_null;
 use super::reply::{Protocol, Writer};
+use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use bytes::Bytes;
 use quorate_node::io::effect::{ClientResponse, Outcome};
 use quorate_node::io::input::Command;
@@ -16,9 +17,6 @@ use quorate_node::types::time::Duration;
 use quorate_node::types::version::Values;
 use std::collections::VecDeque;
 use std::ops::Range;
-
-/// After this many failures, a write gives up its remaining keys: each window of them might wait for a timeout.
-const FAILURES_MAX: usize = 2_048;
 
 /// The operation that a multi-key request performs on each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,13 +183,16 @@ impl Join {
         part: usize,
         response: ClientResponse,
         failure: Option<String>,
+        limits: &FrontendLimits,
     ) -> Option<(Key, Command)> {
         let before = std::mem::replace(&mut self.window[part - self.folded], Part::Failed);
         if let Some(message) = failure {
             self.failure.get_or_insert((part, message));
             self.failures += 1;
             self.has_open_outcome |= response.outcome == Outcome::Unknown;
-            if self.failures >= FAILURES_MAX || matches!(self.kind, JoinKind::Values | JoinKind::Count) {
+            if matches!(self.kind, JoinKind::Values | JoinKind::Count)
+                || limits.is_reached(FrontendLimit::FailedKeys, self.failures)
+            {
                 self.unsent.clear();
             }
         } else {

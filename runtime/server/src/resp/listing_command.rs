@@ -1,5 +1,6 @@
 //! A parsed command that lists keys. Its handler leaves it in the `Exchange`, and the session runs it as a `Listing`.
 
+use crate::service::range::RangeOptions;
 use bytes::Bytes;
 use quorate_node::io::scan::ScanCursor;
 use quorate_node::types::id::PartitionId;
@@ -17,6 +18,10 @@ pub(super) enum ListingCommand {
         cursor: ScanCursor,
         options: PageOptions,
         partition: Option<PartitionId>,
+    },
+    Range {
+        options: RangeOptions,
+        timeout: Option<Duration>,
     },
     Keys {
         pattern: Bytes,

@@ -11,6 +11,7 @@
 use super::join::{Join, JoinKind, TtlChange};
 use super::projection::Projection;
 use super::step::Plan;
+use crate::frontend_limits::FrontendLimits;
 use crate::observe::metrics::{Api, Op};
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
@@ -146,6 +147,7 @@ impl Slot {
         part: usize,
         response: ClientResponse,
         cluster: &Cluster,
+        limits: &FrontendLimits,
     ) -> Option<(Key, Command)> {
         let op = match &self.state {
             _ if part < SECOND_STEP => self.op,
@@ -169,7 +171,7 @@ impl Slot {
                 let is_failure = outcome::is_failure(&response.outcome);
                 let message = || outcome::error(&response, &request_context(), &cluster.metrics);
                 let failure = is_failure.then(message).flatten().map(String::from);
-                join.on_response(part, response, failure)
+                join.on_response(part, response, failure, limits)
             }
             State::Answered(..) | State::Encoded(_) => panic!("a call completes only once"),
         }

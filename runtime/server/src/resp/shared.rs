@@ -6,6 +6,7 @@ use super::restored_puts::RestoredPuts;
 use super::script::ScriptCache;
 use super::slowlog::Slowlog;
 use super::stats::Stats;
+use crate::frontend_limits::FrontendLimits;
 use crate::observe::process::ProcessUsage;
 use crate::service::memory::MemoryBudget;
 use quorate_node::types::config::Config;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 pub(crate) struct SharedState {
     pub(crate) facts: Cell<HostFacts>,
     pub(crate) clock: Cell<ClockStatus>,
+    pub(crate) limits: FrontendLimits,
     pub(crate) stats: Stats,
     pub(crate) slowlog: Slowlog,
     pub(crate) registry: Registry,
@@ -66,8 +68,8 @@ impl Default for HostFacts {
 }
 
 impl SharedState {
-    pub(crate) fn within(memory: Arc<MemoryBudget>, seed: u64) -> Self {
-        Self { memory: Some(memory), scripts: Some(RefCell::new(ScriptCache::new(seed))), ..Self::default() }
+    pub(crate) fn within(memory: Arc<MemoryBudget>, limits: FrontendLimits, seed: u64) -> Self {
+        Self { limits, memory: Some(memory), scripts: Some(RefCell::new(ScriptCache::new(seed))), ..Self::default() }
     }
 
     pub(crate) fn update_facts(&self, change: impl FnOnce(&mut HostFacts)) {

@@ -5,6 +5,7 @@
 use super::output::Output;
 use super::projection::{Projection, Reading, write_value_or_null};
 use super::reply::{Protocol, Writer};
+use crate::service::checks::NOT_ADDED;
 use bytes::Bytes;
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::chain_position::ChainPosition;
@@ -31,6 +32,8 @@ pub(super) enum StepReply {
     OkOrNull,
     /// 1, or 0 if the condition does not hold.
     Flag,
+    /// `OK`, or an error if the addition has no valid result.
+    Added,
     /// The key before the operation.
     Before(Projection),
     /// The key after it.
@@ -67,7 +70,7 @@ impl Step {
 
     /// Returns whether the reply needs more than the outcome. One that does not survives a failure of the head.
     pub(super) fn needs_results(&self) -> bool {
-        !matches!(self.reply, StepReply::OkOrNull | StepReply::Flag)
+        !matches!(self.reply, StepReply::OkOrNull | StepReply::Flag | StepReply::Added)
     }
 
     /// Returns whether the step shows the time, or compares an expiry time with it.
@@ -198,10 +201,11 @@ const fn sets_expiry(operation: &Operation) -> bool {
 }
 
 fn write_condition(reply: &StepReply, is_applied: bool, writer: &mut Writer<'_>) {
-    match (*reply == StepReply::Flag, is_applied) {
-        (true, _) => writer.integer(i64::from(is_applied)),
-        (false, true) => writer.ok(),
-        (false, false) => writer.null(),
+    match (reply, is_applied) {
+        (StepReply::Flag, _) => writer.integer(i64::from(is_applied)),
+        (_, true) => writer.ok(),
+        (StepReply::Added, false) => writer.error(format_args!("ERR {NOT_ADDED}")),
+        (_, false) => writer.null(),
     }
 }
 
@@ -213,7 +217,7 @@ pub(super) fn write_result(reply: &StepReply, result: OperationResult, protocol:
         Err(error) => return writer.error(error_text(error)),
     };
     match reply {
-        StepReply::OkOrNull | StepReply::Flag => write_condition(reply, is_applied, &mut writer),
+        StepReply::OkOrNull | StepReply::Flag | StepReply::Added => write_condition(reply, is_applied, &mut writer),
         StepReply::Before(projection) => projection.write(reading(before, now), protocol, output),
         StepReply::After(projection) => projection.write(reading(after, now), protocol, output),
         StepReply::Sum => {

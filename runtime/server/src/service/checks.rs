@@ -10,6 +10,9 @@ use crate::cluster_identity::ClusterIdentity;
 use crate::security::{Right, Security, User};
 use crate::view::Cluster;
 
+/// The error of an addition with a request ID. The chain records only that it was not applied, and not why.
+pub(crate) const NOT_ADDED: &str = "the value is not an integer, or the sum would overflow; nothing was written";
+
 /// Fails unless `user` has `right`. A refusal is counted and logged.
 pub(crate) fn authorize(security: &Security, user: &User, right: Right<'_>) -> Result<(), ServiceError> {
     if user.has(right) {

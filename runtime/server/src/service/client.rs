@@ -9,17 +9,17 @@ use futures::StreamExt;
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::id::Key;
+use quorate_node::types::id::{Key, OperationId};
 use quorate_node::types::keyspace::{Consistency, Mode};
 use quorate_node::types::operation::{Operation, Ttl};
 use quorate_node::types::time::Duration;
 use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::{CausalContext, Version};
 
-use super::checks;
-use super::error::ServiceError;
+use super::error::{ErrorKind, ServiceError};
 use super::outcome::{self, RequestContext};
 use super::queue::Service;
+use super::{checks, client_ids};
 use crate::observe::metrics::{Api, Op};
 use crate::security::{Login, Remote, Right, User};
 use crate::tls::Port;
@@ -198,6 +198,27 @@ impl Client {
         Ok((sum, written.map_or(Version::ABSENT, |written| written.version)))
     }
 
+    /// Returns a new client id for [`Self::add`].
+    pub(crate) async fn register(&self) -> Result<String, ServiceError> {
+        let serial = self.service.next_client_id().await?;
+        Ok(client_ids::issue(&self.service.tokens, &self.user()?.name, serial).to_string())
+    }
+
+    /// Adds to an integer value, at most once for each `id`.
+    pub(crate) async fn add(&self, key: Bytes, delta: i64, id: OperationId) -> Result<Version, ServiceError> {
+        self.check_conditional_write(&key)?;
+        // Only release 0.2.0 issued unsigned ids, and it had no additions.
+        client_ids::verify(&self.service.tokens, &self.user()?.name, &id, |_| false)?;
+
+        let id = OperationId { client: owned(&id.client), ..id };
+        let command = Command::Attempt(Attempt { when: Condition::Always, then: Edit::Add(delta), tells: false });
+        let response = self.execute_with_id(&checks::key(key)?, Consistency::Keyspace, command, Some(id)).await?;
+        match response.outcome {
+            Outcome::Unmet { .. } => Err(ServiceError::new(ErrorKind::Unsupported, "ERR", checks::NOT_ADDED)),
+            _ => Ok(response.version),
+        }
+    }
+
     /// Returns the user with the rights that it has now. A request can arrive long after its login, so this fails if
     /// the user has been removed since, or the connection is no longer acceptable.
     pub(crate) fn user(&self) -> Result<Arc<User>, ServiceError> {
@@ -210,7 +231,7 @@ impl Client {
         Ok(security.confirm(&self.login, &self.remote)?.user)
     }
 
-    fn authorize(&self, right: Right<'_>) -> Result<(), ServiceError> {
+    pub(super) fn authorize(&self, right: Right<'_>) -> Result<(), ServiceError> {
         checks::authorize(&self.service.security, &*self.user()?, right)
     }
 
@@ -228,12 +249,22 @@ impl Client {
         Written { version: response.version, context, acks: response.acks, fallbacks: response.hints }
     }
 
-    /// Runs one command on the node, records its response, and turns a failure into an error.
     async fn execute(
         &self,
         key: &Key,
         consistency: Consistency,
         command: Command,
+    ) -> Result<ClientResponse, ServiceError> {
+        self.execute_with_id(key, consistency, command, None).await
+    }
+
+    /// Runs one command on the node, records its response, and turns a failure into an error.
+    async fn execute_with_id(
+        &self,
+        key: &Key,
+        consistency: Consistency,
+        command: Command,
+        id: Option<OperationId>,
     ) -> Result<ClientResponse, ServiceError> {
         let Service { metrics, tokens, view, .. } = &*self.service;
         let (op, value) = match &command {
@@ -246,8 +277,7 @@ impl Client {
         };
         let is_retriable = matches!(command, Command::Put { .. } | Command::Delete { .. });
         let context = RequestContext::new(view.borrow().keyspace(key.bytes()), consistency, op == Op::Get);
-        let request =
-            KeyRequest { id: None, key: checks::key(owned(key.bytes()))?, timeout: None, consistency, command };
+        let request = KeyRequest { id, key: checks::key(owned(key.bytes()))?, timeout: None, consistency, command };
         let started_at = Instant::now();
         let response = self.service.call(request.into(), self.deadline).await?;
         context.record(metrics, (self.api, op), &response, started_at.elapsed().as_micros() as u64);

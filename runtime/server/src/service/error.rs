@@ -50,6 +50,11 @@ impl ServiceError {
         Self::new(ErrorKind::Overloaded, "ERR", "max number of clients reached")
     }
 
+    /// The error of a node that cannot issue client ids yet.
+    pub(crate) fn no_identity() -> Self {
+        Self::new(ErrorKind::Unavailable, "LOADING", "this node has no identity yet; use another member")
+    }
+
     /// The error for any request on a connection that `Security::check` refuses.
     pub(crate) fn refused_connection(reason: &str) -> Self {
         Self::new(ErrorKind::Denied, "NOPERM", reason)

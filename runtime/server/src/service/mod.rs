@@ -22,6 +22,7 @@
 //! | `client` | typed operations on behalf of one user |
 //! | `scan` | listing keys on behalf of one user |
 //! | `scan_budget` | where a reply of a listing ends, whichever keys are hidden from its user |
+//! | `range` | the pages of one reply of a range |
 
 pub(crate) mod checks;
 mod client;
@@ -31,6 +32,7 @@ pub(crate) mod level;
 pub(crate) mod memory;
 pub(crate) mod outcome;
 mod queue;
+pub(crate) mod range;
 mod scan;
 pub(crate) mod scan_budget;
 mod slots;

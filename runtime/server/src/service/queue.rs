@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::io::input::Request;
+use quorate_node::types::id::ClientId;
 use quorate_node::types::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -24,13 +25,14 @@ use crate::view::{Cluster, ClusterView};
 
 const QUEUED_MAX: usize = 8_192;
 
-/// A request on its way to the node.
+/// A call on its way to the event loop.
 #[derive(Debug)]
-pub(crate) struct Call {
-    pub(crate) request: Request,
-    /// When the client needs the response.
-    pub(crate) deadline: Option<Instant>,
-    pub(crate) reply: oneshot::Sender<ClientResponse>,
+#[allow(clippy::large_enum_variant, reason = "nearly all calls are requests")]
+pub(crate) enum Call {
+    /// A request for the node. `deadline` is when the client needs the response.
+    Request { request: Request, deadline: Option<Instant>, reply: oneshot::Sender<ClientResponse> },
+    /// Takes the next client id, from the counter that `Q.REGISTER` uses.
+    Register { reply: oneshot::Sender<Option<ClientId>> },
 }
 
 /// A node's request path, for use from any thread.
@@ -113,18 +115,9 @@ impl Service {
         request: Request,
         deadline: Option<Instant>,
     ) -> Result<ClientResponse, ServiceError> {
-        let overloaded = || ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", "overloaded, nothing was done");
         let is_read = request.as_key().is_none_or(|request| request.command.is_read());
         let (reply, response) = oneshot::channel();
-        match self.calls.try_send(Call { request, deadline, reply }) {
-            Ok(()) => {
-                // The other requests that have arrived are queued first, so that the node sends them in one batch.
-                let _wakeup = DeferredWakeup(&self.wakeup);
-                tokio::task::yield_now().await;
-            }
-            Err(TrySendError::Full(_)) => return Err(overloaded()),
-            Err(TrySendError::Closed(_)) => return Err(stopping()),
-        }
+        self.enqueue(Call::Request { request, deadline, reply }).await?;
         response.await.map_err(|_| match is_read {
             true => stopping(),
             false => ServiceError::new(
@@ -133,6 +126,26 @@ impl Service {
                 "this node stopped before it answered (indeterminate)",
             ),
         })
+    }
+
+    /// Returns a client id that is not signed yet.
+    pub(super) async fn next_client_id(&self) -> Result<ClientId, ServiceError> {
+        let (reply, response) = oneshot::channel();
+        self.enqueue(Call::Register { reply }).await?;
+        response.await.map_err(|_| stopping())?.ok_or_else(ServiceError::no_identity)
+    }
+
+    async fn enqueue(&self, call: Call) -> Result<(), ServiceError> {
+        self.calls.try_send(call).map_err(|error| match error {
+            TrySendError::Full(_) => {
+                ServiceError::new(ErrorKind::Overloaded, "TRYAGAIN", "overloaded, nothing was done")
+            }
+            TrySendError::Closed(_) => stopping(),
+        })?;
+        // The other requests that have arrived are queued first, so that the node sends them in one batch.
+        let _wakeup = DeferredWakeup(&self.wakeup);
+        tokio::task::yield_now().await;
+        Ok(())
     }
 }
 

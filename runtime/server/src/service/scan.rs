@@ -3,12 +3,15 @@
 use bytes::Bytes;
 use quorate_node::io::input::Request;
 use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
+use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::Consistency;
 
 use super::client::Client;
 use super::error::{ErrorKind, ServiceError};
 use super::outcome::{self, RequestContext};
-use super::scan_budget::ScanBudget;
+use super::range::{RangeOptions, RangeRead};
+use super::scan_budget::{ScanBudget, entry_bytes};
+use crate::frontend_limits::FrontendLimits;
 use crate::security::Right;
 
 /// A reply ends with the entry that takes it beyond this size.
@@ -53,7 +56,7 @@ impl Client {
         while !budget.is_spent() {
             // Read further ahead as more keys fail to match.
             let wanted = limit - entries.len() + (budget.examined_keys() - entries.len());
-            query = query.with_limit(u32::try_from(wanted).unwrap_or(u32::MAX));
+            query = query.with_limit(budget.page_limit(wanted));
             let page = match self.read_page(query.clone(), consistency).await {
                 Ok(page) => page,
                 // Keep the progress. The next call starts with this page, and reports the error if it lasts.
@@ -67,7 +70,7 @@ impl Client {
                 }
                 let key = entry.key.clone();
                 if is_match(key.bytes()) {
-                    bytes += key.bytes().len() + entry.values.iter().map(|value| value.value.len()).sum::<usize>();
+                    bytes += entry_bytes(&entry);
                     entries.push(entry);
                 }
                 if entries.len() == limit || bytes >= REPLY_BYTES_MAX || budget.is_spent() {
@@ -81,6 +84,20 @@ impl Client {
             query = query.with_cursor(next.with_after(after));
         }
         Ok(Listing { entries, next: Some(query.cursor().clone()) })
+    }
+
+    /// Returns one reply of a range, and the key after which the next begins.
+    pub(crate) async fn range(&self, options: &RangeOptions) -> Result<(Vec<ScanEntry>, Option<Key>), ServiceError> {
+        self.authorize(Right::Read(&options.prefix))?;
+        let mut range = RangeRead::new(self.service.view.borrow().state(), options, &FrontendLimits::default())?;
+        let mut entries = Vec::new();
+        while let Some(query) = range.next_query() {
+            let page = self.read_page(query, options.consistency).await?;
+            // The users may have been reloaded meanwhile.
+            self.authorize(Right::Read(&options.prefix))?;
+            range.add(page, |entry| entries.push(entry))?;
+        }
+        Ok((entries, range.resume_after().cloned()))
     }
 
     async fn read_page(&self, query: ScanQuery, consistency: Consistency) -> Result<ScanPage, ServiceError> {

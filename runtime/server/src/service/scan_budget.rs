@@ -3,6 +3,7 @@
 //! The end of a reply shows in its cursor, so it must not depend on keys that the user may not read. Such keys, and the
 //! pages that end at one, are not counted. They cost little, because the scan skips to the user's next prefix.
 
+use quorate_node::io::scan::{ScanEntry, ScanQuery};
 use quorate_node::types::id::Key;
 
 use crate::security::{Right, User};
@@ -20,12 +21,14 @@ pub(crate) struct ScanBudget {
     partitions: usize,
     /// The pages that ended within a partition. A partition can have many that hold only tombstones.
     inner_pages: usize,
+    /// Those of the current partition.
+    short_pages: usize,
     is_filtered: bool,
 }
 
 impl ScanBudget {
     pub(crate) fn new(pages_max: usize) -> Self {
-        Self { pages_max, keys: 0, partitions: 0, inner_pages: 0, is_filtered: false }
+        Self { pages_max, keys: 0, partitions: 0, inner_pages: 0, short_pages: 0, is_filtered: false }
     }
 
     /// Returns whether the reply must end. It first does so at a readable key or at the end of a partition.
@@ -36,6 +39,11 @@ impl ScanBudget {
 
     pub(crate) fn examined_keys(&self) -> usize {
         self.keys
+    }
+
+    /// Returns the limit of the next page, if `wanted` keys are missing.
+    pub(crate) fn page_limit(&self, wanted: usize) -> u32 {
+        page_limit(wanted, self.short_pages)
     }
 
     /// Returns whether the user may read a key of a page, and counts it if so.
@@ -49,19 +57,32 @@ impl ScanBudget {
     pub(crate) fn finish_page(&mut self, user: &User, last: Option<&Key>) -> Option<Key> {
         let Some(last) = last else {
             self.partitions += 1;
+            self.short_pages = 0;
             self.is_filtered = !user.has(Right::Read(b""));
             return None;
         };
         if user.has(Right::Read(last.bytes())) {
             self.inner_pages += 1;
+            self.short_pages += 1;
             return Some(last.clone());
         }
         Some(last_key_before(user.next_read_prefix(last.bytes())).max(last.clone()))
     }
 }
 
+/// Returns the limit of a page that follows `short_pages` in its partition. A replica reads bytes in proportion to the
+/// limit, so tombstones and large values shorten a page. Doubling passes them in a logarithmic number of pages.
+pub(super) fn page_limit(wanted: usize, short_pages: usize) -> u32 {
+    let factor = 2_usize.saturating_pow(short_pages.try_into().unwrap_or(u32::MAX));
+    wanted.saturating_mul(factor).min(ScanQuery::LIMIT_MAX as usize) as u32
+}
+
+pub(super) fn entry_bytes(entry: &ScanEntry) -> usize {
+    entry.key.bytes().len() + entry.values.iter().map(|value| value.value.len()).sum::<usize>()
+}
+
 /// Returns the greatest key below `prefix`, or the greatest of all keys. Some key must lie below `prefix`.
-fn last_key_before(prefix: Option<&[u8]>) -> Key {
+pub(super) fn last_key_before(prefix: Option<&[u8]>) -> Key {
     let mut bytes = prefix.unwrap_or_default().to_vec();
     match bytes.pop() {
         Some(0) => bytes.truncate(Key::BYTES_MAX),

@@ -18,6 +18,7 @@ pub(crate) struct MaintenanceStatus {
     pub(crate) gc_lag: Duration,
     pub(crate) expiry_lag: Duration,
     pub(crate) damaged_values: usize,
+    pub(crate) compaction_failures: Vec<String>,
     /// The names of the members that GC waits for.
     pub(crate) gc_blocked_by: Vec<String>,
     pub(crate) rebuild: Option<RebuildStatus>,
@@ -37,6 +38,7 @@ impl Metrics {
         self.gc_purged.inc_by(status.purged.saturating_sub(self.gc_purged.get()));
         self.gc_lag_seconds.set(status.gc_lag.as_secs() as i64);
         self.expiry_lag_seconds.set(status.expiry_lag.as_secs() as i64);
+        self.compaction_failing.set(i64::from(!status.compaction_failures.is_empty()));
         self.gc_blocked.clear();
         for peer in &status.gc_blocked_by {
             self.gc_blocked.get_or_create(&PeerLabel { peer: peer.clone() }).set(1);

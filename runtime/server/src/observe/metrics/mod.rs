@@ -218,6 +218,7 @@ metrics! {
     pub moves_pending: Gauge, "quorate_rebalance_moves_pending", "Partitions that are moving to other members";
     gc_tombstones: Gauge, "quorate_gc_tombstones", "Tombstones in this node's replicas, including those younger than gc.delay";
     gc_purged: Counter, "quorate_gc_purged", "Tombstones that this node has purged";
+    compaction_failing: Gauge, "quorate_lsm_compaction_failing", "1 while the last attempt at some compaction has failed";
     gc_lag_seconds: Gauge, "quorate_gc_lag_seconds", "How far tombstone GC is behind its schedule, in the partitions that this node collects";
     expiry_lag_seconds: Gauge, "quorate_expiry_lag_seconds", "How long the oldest expired value has been waiting for its removal";
     gc_blocked: Family<PeerLabel, Gauge>, "quorate_gc_blocked", "1 for each member that tombstone GC on this node waits for";

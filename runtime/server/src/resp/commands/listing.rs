@@ -4,6 +4,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::listing_command::{ListingCommand, LocalScope, PageOptions};
 use crate::resp::options::{self, number};
+use crate::service::range::RangeOptions;
 use crate::service::{checks, level};
 use bytes::Bytes;
 use quorate_node::io::scan::{ScanError, ScanQuery};
@@ -15,6 +16,8 @@ const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 const SCAN_SYNTAX: &str = "ERR syntax error: SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [OWN | LOCAL]";
 const Q_SCAN_SYNTAX: &str = "ERR syntax error: Q.SCAN cursor [MATCH pattern] [COUNT n] [LEVEL level] [TIMEOUT ms] \
     [PARTITION p] [VALUES] [COMPLETE] [CLUSTER identity]";
+const Q_RANGE_SYNTAX: &str = "ERR syntax error: Q.RANGE prefix [FROM key] [AFTER key] [TO key] [COUNT n] [VALUES] \
+    [LEVEL level] [TIMEOUT ms] [CLUSTER identity]";
 
 /// Handles `SCAN`.
 pub(super) fn scan(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
@@ -35,6 +38,28 @@ pub(super) fn q_scan(exchange: &mut Exchange, _: &mut CallContext<'_>, request: 
         Ok(command) => exchange.requested_listing = Some(command),
         Err(error) => exchange.error(error),
     }
+}
+
+/// Handles `Q.RANGE`.
+pub(super) fn q_range(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    let (mut range, mut timeout) = (RangeOptions { prefix: request.own(1), ..RangeOptions::default() }, None);
+    let mut words = (2..request.len()).map(|at| request.arg(at));
+    while let Some(option) = words.next() {
+        let mut value = || words.next().ok_or(Q_RANGE_SYNTAX);
+        match &option.to_ascii_lowercase()[..] {
+            b"from" => range.from = Some(Bytes::copy_from_slice(value()?)),
+            b"after" => range.after = Some(Bytes::copy_from_slice(value()?)),
+            b"to" => range.to = Some(Bytes::copy_from_slice(value()?)),
+            b"count" => range.count = parse_count(value()?, Q_RANGE_SYNTAX)? as u32,
+            b"values" => range.has_values = true,
+            b"level" => range.consistency = level::parse(value()?)?,
+            b"timeout" => timeout = Some(options::timeout(value()?)?),
+            b"cluster" => checks::same_cluster(&exchange.endpoint.cluster, &checks::cluster_identity(value()?)?)?,
+            _ => return Err(Q_RANGE_SYNTAX.to_owned()),
+        }
+    }
+    exchange.requested_listing = Some(ListingCommand::Range { options: range, timeout });
+    Ok(())
 }
 
 /// Handles `KEYS`.

@@ -6,10 +6,8 @@ use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::glob::matches;
 use crate::resp::step::write_time;
 use crate::security::{CLIENT_KEEPALIVE, Right};
-use crate::service::checks;
-use crate::service::client_ids;
+use crate::service::{ServiceError, checks, client_ids};
 use quorate_node::cluster::Change;
-use quorate_node::types::id::ClientId;
 
 /// Handles `PING`.
 pub(super) fn ping(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
@@ -71,13 +69,11 @@ pub(super) fn epoch(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
 
 /// Handles `Q.REGISTER`.
 pub(super) fn register(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
-    let last = &exchange.endpoint.last_client;
-    let next = last.get().map(|last| ClientId { number: last.number + 1, ..last });
-    last.set(next);
+    let next = exchange.endpoint.next_client_id();
     let user = exchange.auth.user().expect("the command needs a login");
     match next.map(|serial| client_ids::issue(&exchange.endpoint.tokens, &user.name, serial)) {
         Some(client) => exchange.reply(|writer| writer.bulk(client.to_string().as_bytes())),
-        None => exchange.error("LOADING this node has no identity yet; use another member"),
+        None => exchange.error(ServiceError::no_identity()),
     }
 }
 

@@ -82,6 +82,18 @@ pub(super) fn cas(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: 
     send(exchange, turn, request, request.own(1), step, Options { id, ..Options::default() })
 }
 
+/// Handles `Q.ADD`.
+pub(super) fn add(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
+    if !request.arg(3).eq_ignore_ascii_case(b"id") {
+        return Err("ERR syntax error: Q.ADD key delta ID client seq".to_owned());
+    }
+    let then = Edit::Add(options::integer(request.arg(2))?);
+    let id = Some(options::operation_id(request, 3)?);
+    let operation = Operation::Write { when: Condition::Always, then, ttl: Ttl::Keep };
+    let step = Step { operation, reply: StepReply::Added };
+    send(exchange, turn, request, request.own(1), step, Options { id, ..Options::default() })
+}
+
 fn send(
     exchange: &mut Exchange,
     turn: &mut CallContext<'_>,

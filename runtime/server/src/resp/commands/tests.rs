@@ -34,7 +34,7 @@ fn commands_page_matches_table() {
          the same descriptions.\n\
          For consistency levels, sessions, regions and siblings, see [Consistency](consistency.md).\n\
          [The `Q.` commands](q-commands.md) has replies and examples.\n\
-         For the rights that they need, see [Security](security.md#users).\n\
+         For the rights that they need, see [Security](../operations/security.md#users).\n\
          [Listing keys](listing.md) and [Redis tools](redis.md#tools) have details. A key has 1 to 4,096 bytes: \
          unlike in Redis, it cannot be empty.\n",
     );
@@ -47,7 +47,7 @@ fn commands_page_matches_table() {
         });
     }
     assert!(COMMANDS.iter().all(|command| page.contains(&format!("`{}`", command.name.to_uppercase()))));
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/applications/commands.md");
     if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
         std::fs::write(&path, &page).expect("commands.md is writable");
     }

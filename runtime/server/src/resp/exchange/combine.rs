@@ -8,18 +8,15 @@
 //! State: the steps of the newest call, until the session hands that call to the host.
 
 use super::{CallContext, Exchange, HostCall, HostRequest, REPLY_OVERHEAD};
+use crate::frontend_limits::FrontendLimit;
 use crate::resp::decode::Request;
 use crate::resp::pipeline::ReplyShape;
+use crate::resp::shared::SharedState;
 use crate::resp::step::{Plan, Step, StepReply};
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::input::{self, Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::operation::{Operation, Ttl};
-
-/// Bounds the time for which the head evaluates a transaction: each `APPEND` copies the value.
-const STEPS_MAX: usize = 128;
-/// Keeps a transaction within the core's limit on its size.
-const OPERAND_BYTES_MAX: usize = 4 << 10;
 
 /// The writes that share one call and one slot.
 #[derive(Debug, Default)]
@@ -53,12 +50,12 @@ impl CombinedWrites {
         if request.arg_if(1) != Some(first.key.bytes()) || !self.has_room(exchange, first, charge) {
             return None;
         }
-        let bytes_max = OPERAND_BYTES_MAX.min(exchange.shared.facts.get().value_bytes_max);
-        let step = parse().filter(|step| is_combinable(step, bytes_max))?;
+        let shared = &*exchange.shared;
+        let step = parse().filter(|step| is_combinable(step, shared))?;
         let slot = exchange.slots.back_mut().expect("an unsent call has a slot");
         let earlier = match self.steps.first() {
             Some(earlier) => earlier.clone(),
-            None => step_of(first, &slot.shape).filter(|step| is_combinable(step, bytes_max))?,
+            None => step_of(first, &slot.shape).filter(|step| is_combinable(step, shared))?,
         };
         if earlier.needs_results() != step.needs_results() || slot.is_silent == exchange.client.wants_replies {
             return None;
@@ -71,7 +68,8 @@ impl CombinedWrites {
     }
 
     fn has_room(&self, exchange: &Exchange, first: &KeyRequest, charge: usize) -> bool {
-        self.steps.len() < STEPS_MAX.min(exchange.limits().in_flight_max)
+        self.steps.len() < exchange.limits().in_flight_max
+            && !exchange.shared.limits.is_reached(FrontendLimit::CombinedSteps, self.steps.len())
             && exchange.is_chain(first.key.bytes())
             && exchange.client.transaction.replays_left == 0
             && exchange.endpoint.cluster.view().state().version() > ClusterVersion::INITIAL
@@ -107,7 +105,7 @@ fn step_of(request: &KeyRequest, shape: &ReplyShape) -> Option<Step> {
     }
 }
 
-fn is_combinable(step: &Step, operand_bytes_max: usize) -> bool {
+fn is_combinable(step: &Step, shared: &SharedState) -> bool {
     let operand = match (&step.operation, &step.reply) {
         (Operation::Write { when: Condition::Always, then, ttl }, reply) => match (then, ttl, reply) {
             (Edit::Put(value), Ttl::Clear, StepReply::OkOrNull) | (Edit::Append(value), Ttl::Keep, _) => value,
@@ -117,5 +115,6 @@ fn is_combinable(step: &Step, operand_bytes_max: usize) -> bool {
         (Operation::AddDecimal(increment), _) => increment,
         _ => return false,
     };
-    operand.len() <= operand_bytes_max
+    operand.len() <= shared.facts.get().value_bytes_max
+        && !shared.limits.is_exceeded(FrontendLimit::CombinedOperandBytes, operand.len())
 }

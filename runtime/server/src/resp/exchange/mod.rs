@@ -529,7 +529,7 @@ impl Exchange {
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);
         let seen = seen.map(|key| (key, response.context.clone()));
         let now = Now { wall: self.shared.clock.get().corrected(turn.now.wall), ..turn.now };
-        let next = slot.on_response(now, part, response, &self.endpoint.cluster);
+        let next = slot.on_response(now, part, response, &self.endpoint.cluster, &self.shared.limits);
         self.held_bytes = self.held_bytes + slot.held_bytes() - held_before;
         let freed = match &slot.state {
             _ if slot.is_finished() => slot.charge,
@@ -547,7 +547,7 @@ impl Exchange {
             self.call(number, part + SECOND_STEP, request, turn.calls);
         }
         if let Some((key, context)) = seen.filter(|(_, context)| *context != CausalContext::EMPTY) {
-            self.contexts.remember(&key, context);
+            self.contexts.remember(&key, context, &self.shared.limits);
         }
         self.write_finished();
         self.update_buffer_usage();

@@ -3,6 +3,7 @@
 //! No later request is accepted until the last key has been sent, so only the last slot can have unsent keys.
 
 use super::{CallContext, Exchange, HostCall};
+use crate::frontend_limits::FrontendLimit;
 use crate::observe::metrics::Op;
 use crate::resp::decode::Request;
 use crate::resp::join::{Join, JoinKind};
@@ -16,9 +17,6 @@ use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::id::Key;
 use quorate_node::types::keyspace::Consistency;
-
-/// The reply of an `MGET` is streamed once it holds more than this.
-const HELD_BYTES_MAX: usize = 6 << 20;
 
 impl Exchange {
     /// Opens one slot for the keys at these positions of a request, and sends the first of them.
@@ -105,7 +103,9 @@ impl Exchange {
         let Some(Slot { state: State::Joining(join), is_silent, .. }) = self.slots.front_mut() else { return };
         let (held, has_spare) = (join.held_bytes(), super::memory::usage(&self.endpoint, &self.shared).has_spare());
         if join.kind == JoinKind::Values
-            && (join.is_streamed || held > if has_spare { HELD_BYTES_MAX } else { SMALL_BYTES })
+            && (join.is_streamed
+                || self.shared.limits.is_exceeded(FrontendLimit::HeldReplyBytes, held)
+                || !has_spare && held > SMALL_BYTES)
         {
             let mut discarded = Output::default();
             join.stream(if *is_silent { &mut discarded } else { &mut self.output });

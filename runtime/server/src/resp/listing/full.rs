@@ -1,7 +1,8 @@
 //! A pass over every key of a set of partitions, for `KEYS` and `DBSIZE`. Several partitions are read at once.
 
-use super::round::{Answer, Entries, Job, PAGES_MAX, Reply, Step, round_size};
+use super::round::{Answer, Entries, Job, Reply, Step, round_size};
 use super::scope::Partitions;
+use crate::frontend_limits::FrontendLimit;
 use crate::resp::bookmarks::Position;
 use crate::resp::exchange::{Exchange, HostRequest};
 use crate::resp::glob;
@@ -50,7 +51,7 @@ impl Reader {
 
     /// Returns the next reads, or none once everything has been read.
     pub(super) fn next_round(&mut self, exchange: &Exchange) -> Vec<HostRequest> {
-        let size = round_size(exchange, PAGES_MAX);
+        let size = round_size(exchange, exchange.shared.limits.get(FrontendLimit::RoundPages));
         self.in_flight = self.unfinished.split_off(self.unfinished.len().saturating_sub(size));
         while let Some(position) = self.unstarted.take_if(|_| self.in_flight.len() < size) {
             self.in_flight.push(self.partitions.cursor_at(&position));

@@ -35,7 +35,7 @@ impl Job for LocalPage {
         let ((cursor, keys), mut entries) = (keys_of(answer)?, Entries::default());
         // The host has applied the rights that the user had at the start of the call.
         keys.iter().filter(|key| user.has(Right::Read(key))).for_each(|key| entries.push().bulk(key));
-        Ok(Step::Done(Reply::Page { cursor: cursor.to_string(), entries }))
+        Ok(Step::Done(Reply::Page { cursor: Some(cursor.to_string().into()), entries }))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands that list keys: `SCAN`, `Q.SCAN`, `KEYS`, `DBSIZE`, `CLUSTER COUNTKEYSINSLOT` and `FLUSHDB`.
+//! Commands that list keys: `SCAN`, `Q.SCAN`, `Q.RANGE`, `KEYS`, `DBSIZE`, `CLUSTER COUNTKEYSINSLOT` and `FLUSHDB`.
 //!
 //! A listing starts when all earlier requests of its connection have been answered, and later ones wait for it. It runs
 //! in rounds: its job makes several calls at once, and decides on the next round when all are answered. A failed call
@@ -9,6 +9,7 @@
 //! | `round` | the types that jobs share                                       |
 //! | `scope` | which partitions a connection sees, and where they are read     |
 //! | `page`  | one reply of a quorum scan, in key order                        |
+//! | `range` | one reply of a range within a hash tag                          |
 //! | `full`  | a pass over all partitions, in any order                        |
 //! | `flush` | deletes the keys of such a pass                                 |
 //! | `local` | the replicas on this node, which need no cluster version        |
@@ -17,6 +18,7 @@ mod flush;
 mod full;
 mod local;
 mod page;
+mod range;
 mod round;
 mod scope;
 
@@ -33,6 +35,7 @@ use full::{FullPass, Tally};
 use local::{LocalPage, LocalPass};
 use page::{CursorForm, Page};
 use quorate_node::io::scan::ScanError;
+use range::Range;
 use round::{Job, Reply, Step};
 use scope::{Partitions, Source};
 use std::mem;
@@ -123,14 +126,24 @@ fn start(exchange: &Exchange, user: &User, command: ListingCommand) -> Result<Bo
             Source::Quorum(partitions) => {
                 let bookmarks = exchange.shared.bookmarks.borrow();
                 let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(user, cursor) };
-                Box::new(Page::new(partitions, bookmarks.position(user, cursor), options, form))
+                Box::new(Page::new(
+                    partitions,
+                    bookmarks.position(user, cursor),
+                    options,
+                    form,
+                    &exchange.shared.limits,
+                ))
             }
         },
         ListingCommand::QuorumScan { cursor, options, partition } => {
             scope::require_quorum_scan(cluster)?;
             let partitions = Partitions::all(cluster)?.only(partition);
             let position = partitions.position_of(&cursor).ok_or(format!("ERR {}", ScanError::InvalidCursor))?;
-            Box::new(Page::new(partitions, position, options, CursorForm::Text))
+            Box::new(Page::new(partitions, position, options, CursorForm::Text, &exchange.shared.limits))
+        }
+        ListingCommand::Range { options, timeout } => {
+            scope::require_quorum_scan(cluster)?;
+            Box::new(Range::new(exchange, options, timeout)?)
         }
         ListingCommand::Keys { pattern } => pass(Tally::keys(pattern))?,
         ListingCommand::Count { slot } => pass(Tally::count(slot))?,
@@ -155,7 +168,10 @@ fn write_reply(exchange: &mut Exchange, reply: Reply) {
     let mut writer = Writer::new(exchange.output.tail(), exchange.client.protocol);
     if let Some(cursor) = cursor {
         writer.array(2);
-        writer.bulk(cursor.as_bytes());
+        match cursor {
+            Some(cursor) => writer.bulk(&cursor),
+            None => writer.null(),
+        }
     }
     writer.array(entries.count);
     exchange.output.append(Bytes::from(entries.encoded));

@@ -4,8 +4,9 @@
 //! pages are used in order, and those beyond the end of the reply are dropped. Keys that the user may not read
 //! affect neither the reply nor its cursor.
 
-use super::round::{Answer, Entries, Job, PAGES_MAX, Reply, Step, round_size};
+use super::round::{Answer, Entries, Job, Reply, Step, round_size};
 use super::scope::Partitions;
+use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use crate::resp::bookmarks::Position;
 use crate::resp::exchange::{Exchange, HostRequest};
 use crate::resp::glob;
@@ -13,13 +14,8 @@ use crate::resp::listing_command::PageOptions;
 use crate::security::{Right, User};
 use crate::service::scan_budget::{EXAMINED_KEYS_MAX, ScanBudget};
 use quorate_node::io::input::Request;
-use quorate_node::io::scan::{ScanEntry, ScanPage, ScanQuery};
+use quorate_node::io::scan::{ScanPage, ScanQuery};
 use std::{iter, mem};
-
-/// A reply ends with the entry that takes it beyond this size.
-const REPLY_BYTES_MAX: usize = 1 << 20;
-/// A reply ends after about this many pages, however few keys matched.
-const READS_MAX: usize = 2_048;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CursorForm {
@@ -44,10 +40,17 @@ pub(super) struct Page {
     budget: ScanBudget,
     /// Whether hidden keys have filled a page. Pages that are read ahead would then mostly be dropped.
     has_skipped: bool,
+    limits: FrontendLimits,
 }
 
 impl Page {
-    pub(super) fn new(partitions: Partitions, start: Position, options: PageOptions, form: CursorForm) -> Self {
+    pub(super) fn new(
+        partitions: Partitions,
+        start: Position,
+        options: PageOptions,
+        form: CursorForm,
+        limits: &FrontendLimits,
+    ) -> Self {
         Self {
             restarted_partition: (form == CursorForm::Number { is_restarted: true }).then_some(start.partition_index),
             position: partitions.seek(start),
@@ -56,7 +59,8 @@ impl Page {
             form,
             entries: Entries::default(),
             reads: 0,
-            budget: ScanBudget::new(READS_MAX),
+            budget: ScanBudget::new(limits.get(FrontendLimit::ScanReads)),
+            limits: limits.clone(),
             has_skipped: false,
         }
     }
@@ -66,8 +70,8 @@ impl Page {
     }
 
     fn is_full(&self, at: &Position) -> bool {
-        self.entries.encoded.len() >= REPLY_BYTES_MAX
-            || self.budget.is_spent()
+        self.limits.is_reached(FrontendLimit::ScanReplyBytes, self.entries.encoded.len())
+            || self.limits.record(FrontendLimit::ScanReads, self.budget.is_spent())
             || self.entries.count >= self.options.count && !self.is_restarted(at)
     }
 
@@ -81,7 +85,7 @@ impl Page {
             }
             let key = entry.key.bytes();
             if glob::matches(&self.options.pattern, key) {
-                self.write(entry);
+                self.entries.push_entry(entry, self.options.has_values);
             }
             // The cursor tells that a partition has no further key only if no key is hidden.
             let is_last = at + 1 == page.entries.len() && page.next.is_none() && user.has(Right::Read(b""));
@@ -97,33 +101,22 @@ impl Page {
         }
     }
 
-    fn write(&mut self, ScanEntry { key, values, .. }: &ScanEntry) {
-        let mut writer = self.entries.push();
-        if !self.options.has_values {
-            return writer.bulk(key.bytes());
-        }
-        writer.array(1 + values.len());
-        writer.bulk(key.bytes());
-        for value in values {
-            writer.array(2);
-            writer.bulk(&value.value);
-            writer.integer(value.expires_at_millis().map_or(-1, |millis| i64::try_from(millis).unwrap_or(i64::MAX)));
-        }
-    }
-
     fn next_round(&self, exchange: &Exchange, start: &Position) -> Vec<HostRequest> {
         let PageOptions { pattern, count, has_values, consistency, timeout, .. } = &self.options;
         let missing = count.saturating_sub(self.entries.count);
         // The pages needed at the density seen so far, but at most four times as many as have been read.
         let estimate = (missing * self.reads).div_ceil(self.entries.count.max(1)).min(4 * self.reads);
-        let pages =
-            if start.after.is_some() || self.has_skipped { 1 } else { round_size(exchange, estimate.min(PAGES_MAX)) };
+        let pages = if start.after.is_some() || self.has_skipped {
+            1
+        } else {
+            round_size(exchange, self.limits.cap(FrontendLimit::RoundPages, estimate))
+        };
         // Read further ahead as more keys fail to match.
         let unmatched = self.budget.examined_keys() - self.entries.count;
         let limit = if self.is_restarted(start) { EXAMINED_KEYS_MAX } else { missing + 4 * unmatched };
         let query = |position: Position| {
             ScanQuery::new(self.partitions.cursor_at(&position))
-                .with_limit(limit.min(EXAMINED_KEYS_MAX) as u32)
+                .with_limit(self.budget.page_limit(limit))
                 .with_values(*has_values)
                 .with_prefix(glob::literal_prefix(pattern))
         };
@@ -156,8 +149,10 @@ impl Job for Page {
                 });
             }
             (Some(at), CursorForm::Text) => self.partitions.cursor_at(at).to_string(),
-            (Some(at), CursorForm::Number { .. }) => exchange.shared.bookmarks.borrow_mut().save(user, at).to_string(),
+            (Some(at), CursorForm::Number { .. }) => {
+                exchange.shared.bookmarks.borrow_mut().save(user, at, &self.limits).to_string()
+            }
         };
-        Ok(Step::Done(Reply::Page { cursor, entries: mem::take(&mut self.entries) }))
+        Ok(Step::Done(Reply::Page { cursor: Some(cursor.into()), entries: mem::take(&mut self.entries) }))
     }
 }

@@ -4,14 +4,11 @@ use crate::resp::exchange::{Exchange, HostRequest, ListingResult};
 use crate::resp::reply::{Protocol, Writer};
 use crate::security::User;
 use crate::service::outcome::{self, RequestContext};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::scan::{ScanCursor, ScanError, ScanPage};
+use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage};
 use quorate_node::types::keyspace::Consistency;
 use std::fmt::Debug;
-
-/// Maximum number of pages that one listing reads at once.
-pub(super) const PAGES_MAX: usize = 32;
 
 /// The work of one command.
 pub(super) trait Job: Debug {
@@ -40,7 +37,11 @@ pub(super) enum Reply {
     Ok,
     Count(usize),
     Keys(Entries),
-    Page { cursor: String, entries: Entries },
+    /// Only the last page of a range has no cursor.
+    Page {
+        cursor: Option<Bytes>,
+        entries: Entries,
+    },
 }
 
 /// The elements of an array reply. They are encoded at once, so that they keep no page alive.
@@ -56,6 +57,21 @@ impl Entries {
         self.count += 1;
         Writer::new(&mut self.encoded, Protocol::Resp2)
     }
+
+    /// Adds a key, or an array of the key and its values with their expiry times.
+    pub(super) fn push_entry(&mut self, ScanEntry { key, values, .. }: &ScanEntry, has_values: bool) {
+        let mut writer = self.push();
+        if !has_values {
+            return writer.bulk(key.bytes());
+        }
+        writer.array(1 + values.len());
+        writer.bulk(key.bytes());
+        for value in values {
+            writer.array(2);
+            writer.bulk(&value.value);
+            writer.integer(value.expires_at_millis().map_or(-1, |millis| i64::try_from(millis).unwrap_or(i64::MAX)));
+        }
+    }
 }
 
 impl Answer {
@@ -70,12 +86,16 @@ impl Answer {
 
     /// Returns the page that was read at `cursor`. Its `next` is `None` at the end of that partition.
     pub(super) fn into_page(self, exchange: &Exchange, cursor: &ScanCursor) -> Result<ScanPage, String> {
+        let mut page = self.into_whole_page(exchange)?;
+        page.next.take_if(|next| (next.group(), next.partition()) != (cursor.group(), cursor.partition()));
+        Ok(page)
+    }
+
+    /// Returns the page as the node gave it.
+    pub(super) fn into_whole_page(self, exchange: &Exchange) -> Result<ScanPage, String> {
         let Self::Node(response) = &self else { panic!("the node answers the calls that it was given") };
         match response.outcome.page().cloned() {
-            Ok(mut page) => {
-                page.next.take_if(|next| (next.group(), next.partition()) != (cursor.group(), cursor.partition()));
-                Ok(page)
-            }
+            Ok(page) => Ok(page),
             Err(ScanError::Failed) => {
                 self.into_success(exchange, RequestContext::new(None, Consistency::Keyspace, true))?;
                 Err(format!("TRYAGAIN {}", ScanError::Failed))

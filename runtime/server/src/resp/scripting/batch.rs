@@ -1,5 +1,6 @@
 //! A batch of scripts, and the host's place to run it. Lua 5.1 cannot yield across `pcall`, so a batch occupies its thread.
 
+use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use crate::resp::script_request::ScriptRequest;
 
 /// A batch starts no further script after this time, or once its replies have this size.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
-const BATCH_REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Scripts to run in order on one view.
 #[derive(Debug)]
@@ -24,6 +24,7 @@ pub(crate) struct Batch {
     pub(crate) view: KeyView,
     pub(crate) clock: ClockStatus,
     pub(crate) calls: Vec<ScriptRequest>,
+    pub(crate) limits: FrontendLimits,
 }
 
 /// The results of the leading scripts of a batch, at least one, and the view after them.
@@ -56,7 +57,7 @@ pub(crate) trait ScriptRunner: Debug {
 
 impl Batch {
     pub(crate) fn run(self, interpreter: &mut Interpreter) -> FinishedBatch {
-        let Self { number, connection, mut view, clock, calls } = self;
+        let Self { number, connection, mut view, clock, calls, limits } = self;
         let stopwatch = interpreter.stopwatch();
         let deadline = stopwatch() + BATCH_TIME_MAX;
 
@@ -71,7 +72,7 @@ impl Batch {
             };
             bytes += execution.reply.encoded.len();
             executions.push(execution);
-            if bytes > BATCH_REPLY_BYTES_MAX || stopwatch() > deadline {
+            if limits.is_exceeded(FrontendLimit::ScriptBatchBytes, bytes) || stopwatch() > deadline {
                 break;
             }
         }

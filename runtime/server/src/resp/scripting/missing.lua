@@ -1,4 +1,4 @@
--- The names that scripts have in Redis and lack here. docs/scripts.md lists them.
+-- The names that scripts have in Redis and lack here. docs/applications/scripts.md lists them.
 --
 -- They behave like any undefined name, so that a script can test for one and do without it. A script that looks one up
 -- and then fails on an undefined name is aborted, with an error that names what is missing.

@@ -39,6 +39,7 @@ pub(crate) use batch::{Batch, FinishedBatch, ScriptRunner, Ticket};
 pub(crate) use inline::InlineRunner;
 pub(crate) use interpreter::Interpreter;
 
+use crate::frontend_limits::FrontendLimit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -68,8 +69,6 @@ use random::Entropy;
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// Further memory that only small calls may use, so that a few large ones cannot shut them out.
 const SMALL_CALLS_BYTES: usize = 16 << 20;
-/// Number of consecutive commits without a conflict after which a cycle pauses, in case another node keeps losing.
-const COMMITS_PER_PAUSE: u32 = 16;
 
 const OVERLOADED: &str = "TRYAGAIN overloaded with scripts, nothing was done";
 const TIMED_OUT: &str =
@@ -255,7 +254,14 @@ impl Scripts {
                 // A loser must finish its doomed commit and then read, so the pause must be able to outlast a commit.
                 let percent = match std::mem::take(&mut cycle.has_conflicted) {
                     true => self.entropy.below(150),
-                    false if cycle.commits_since_pause >= COMMITS_PER_PAUSE => 100 + self.entropy.below(200),
+                    false
+                        if self
+                            .shared
+                            .limits
+                            .is_reached(FrontendLimit::ScriptCommits, cycle.commits_since_pause as usize) =>
+                    {
+                        100 + self.entropy.below(200)
+                    }
                     false => 0,
                 };
                 if percent > 0 {
@@ -304,8 +310,13 @@ impl Scripts {
         let calls = cycle.jobs.iter().map(|job| job.call.clone()).collect();
         let deadline = cycle.jobs.iter().map(|job| job.deadline).min().expect("a cycle has a job");
         let (connection, clock) = (cycle.jobs[0].caller.connection, self.shared.clock.get());
-        cycle.queued =
-            Some((deadline, self.runner.send(now.monotonic, Batch { number, connection, view, clock, calls })));
+        cycle.queued = Some((
+            deadline,
+            self.runner.send(
+                now.monotonic,
+                Batch { number, connection, view, clock, calls, limits: self.shared.limits.clone() },
+            ),
+        ));
         self.queued.insert((deadline, number));
     }
 

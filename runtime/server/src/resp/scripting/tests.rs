@@ -231,7 +231,8 @@ fn ttl_that_follows_from_the_old_one_does_not_count_from_the_commit() {
 #[test]
 fn missing_part_of_the_environment_is_named_and_documented_and_can_be_tested_for() {
     let mut interpreter = interpreter_with_clock();
-    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/scripts.md")).unwrap();
+    let manual =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/applications/scripts.md")).unwrap();
     let names = include_str!("missing.lua").split_once("[[").unwrap().1.split_once("]]").unwrap().0;
     for name in names.split_whitespace() {
         assert!(manual.contains(&format!("`{}`", name.rsplit('.').next().unwrap())), "{name}");
@@ -481,7 +482,7 @@ fn large_calls_leave_room_for_small_ones() {
 fn large_reply_is_refused_while_the_buffers_are_full() {
     let mut host = Host::new();
     // A budget without a limit is exhausted.
-    host.scripts.shared = Rc::new(SharedState::within(Arc::default(), 0));
+    host.scripts.shared = Rc::new(SharedState::within(Arc::default(), Default::default(), 0));
     host.submit("redis.call('set', KEYS[1], 1) return ('x'):rep(2^10):rep(2^11)");
     host.answer(true, Outcome::Missing);
     assert!(host.reply().starts_with("-TRYAGAIN this node's buffers") && host.is_idle());

@@ -3,7 +3,7 @@
 use super::{NO_KEY, ONE_KEY, row};
 use crate::resp::command::Action::{Admin, Connection, Immediate, Read, Write};
 use crate::resp::command::Command;
-use crate::resp::commands::{connection, data, explain, operator, overview, server, strings};
+use crate::resp::commands::{connection, data, explain, listing, operator, overview, server, strings};
 
 pub(super) const ROWS: &[Command] = &[
     row(
@@ -39,6 +39,24 @@ pub(super) const ROWS: &[Command] = &[
         "quorate",
         "Compare-and-set. Sets a value if the key is missing, or has the given value or version: NIL|value|VALUE \
          v|VERSION v new [TTL ms] [ID client seq]. Returns 1 if set, otherwise 0. Chain keyspaces only.",
+    ),
+    row(
+        "q.add",
+        6,
+        Write(strings::add),
+        ONE_KEY,
+        "quorate",
+        "Adds to an integer exactly once, however often the request is retried: delta ID client seq. Chain keyspaces \
+         only.",
+    ),
+    row(
+        "q.range",
+        -2,
+        Read(listing::q_range),
+        ONE_KEY,
+        "quorate",
+        "Lists the keys with a prefix that contains a hash tag, in byte order: [FROM key] [AFTER key] [TO key] \
+         [COUNT n] [VALUES] [LEVEL l] [TIMEOUT ms] [CLUSTER id].",
     ),
     row(
         "q.register",

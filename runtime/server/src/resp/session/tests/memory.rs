@@ -6,7 +6,7 @@ const MIB: usize = 1 << 20;
 
 fn sessions<const N: usize>(budget: usize) -> [TestSession; N] {
     let endpoint = endpoint(None, SessionLimits { all_bytes_max: budget, ..SessionLimits::default() });
-    let shared = Rc::new(SharedState::within(Arc::default(), 0));
+    let shared = Rc::new(SharedState::within(Arc::default(), Default::default(), 0));
     std::array::from_fn(|id| {
         let (state, security) = ((Rc::clone(&endpoint), Rc::clone(&shared)), Security::with_password(None));
         let session =
