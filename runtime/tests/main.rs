@@ -1,9 +1,10 @@
 //! The tests of the binary and of the workspace's structure that `cargo test` runs.
 //!
-//! Most tests on real nodes are in the target `acceptance`; see `docs/testing.md`.
+//! Most tests on real nodes are in the target `acceptance`; see `docs/contributors/testing.md`.
 
 mod architecture;
 mod cli;
+mod constants;
 mod endpoints;
 mod gate;
 mod import_cycles;

@@ -278,14 +278,14 @@ mod tests {
         paths.filter(|path| path.extension().is_some_and(|extension| extension == "mutant")).filter_map(read).collect()
     }
 
-    /// `QUORATE_WRITE_DOCS=1 cargo test -p quorate-cli terms` regenerates `docs/properties.md`.
+    /// `QUORATE_WRITE_DOCS=1 cargo test -p quorate-cli terms` regenerates `docs/simulator/properties.md`.
     #[test]
     fn generated_docs_are_up_to_date() {
         let mut text = String::from(
             "# Properties\n\n\
              Oracles check these properties in [simulated runs](simulation.md); `quorate help PROPERTY` prints a \
              definition. The last\n\
-             column gives one [mutant](mutation-testing.md) in `sim/mutants` whose `Oracle:` header names the \
+             column gives one [mutant](../contributors/mutation-testing.md) in `sim/mutants` whose `Oracle:` header names the \
              property.\n\n\
              | property | guarantee | mutant |\n\
              |---|---|---|\n",
@@ -320,7 +320,7 @@ mod tests {
             writeln!(text, "| {name} | {property} | {} | {} |", guarantee.meaning(), guarantee.mutants().join(", "))
                 .unwrap();
         }
-        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/properties.md");
+        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/simulator/properties.md");
         // The sections after the tables are not generated.
         let current = std::fs::read_to_string(&page).expect("the page exists");
         text.push_str(current.find("\n## Protocol steps").map_or("", |at| &current[at..]));

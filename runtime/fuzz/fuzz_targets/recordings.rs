@@ -51,8 +51,9 @@ static HEADER: LazyLock<Vec<u8>> = LazyLock::new(|| {
     header
 });
 
-/// A node trace of this build.
-static RECORDED: LazyLock<NodeTrace> = LazyLock::new(|| record(&small_plan(), NodeId(1)).1.unwrap());
+/// A node trace of this build. A node that is down at the end of the run has none.
+static RECORDED: LazyLock<NodeTrace> =
+    LazyLock::new(|| (1..=3).find_map(|node| record(&small_plan(), NodeId(node)).1).unwrap());
 static FIRST_LINE: LazyLock<String> = LazyLock::new(|| NodeTrace::head(&RECORDED.start, BUILD));
 
 fuzz_target!(init: initialize(), |data: &[u8]| decode(data));

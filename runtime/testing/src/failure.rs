@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use quorate_sim::failure::trace;
-use quorate_sim::internal::describe_faults;
+use quorate_sim::internal::{describe_calls, describe_faults};
 use quorate_traces::Origin;
 
 use crate::run::Run;
@@ -27,16 +27,19 @@ impl Failure {
 
     /// Describes a run of the test `name`, and saves its trace.
     pub(crate) fn of_run(name: &str, seed: Option<u64>, run: &Run, message: String) -> Self {
-        let faults = describe_faults(run.recording.live_plan());
+        let plan = run.to_plan();
+        let faults = describe_faults(&plan);
         let mut details = vec![("faults", if faults.is_empty() { "none".to_owned() } else { faults.join("\n") })];
+        let calls = describe_calls(&run.journal.events());
+        details.extend((!calls.is_empty()).then(|| ("calls", calls.join("\n"))));
+
         let command = format!("cargo test {name} -- --exact --include-ignored");
         details.push(("repeat", seed.map_or(command.clone(), |seed| format!("QUORATE_SEED={seed:#x} {command}"))));
 
         let stem = format!("{}-{:x}", name.replace(|it: char| !it.is_ascii_alphanumeric(), "_"), run.report.seed);
         let file = trace_folder().join(format!("{stem}.trace.jsonl"));
         let origin = Origin { seed: run.report.seed, ..Origin::default() };
-        let saved =
-            trace(&stem, &quorate_sim::build_fingerprint(), &run.recording.to_plan(), &run.report, origin).save(&file);
+        let saved = trace(&stem, &quorate_sim::build_fingerprint(), &plan, &run.report, origin).save(&file);
         match &saved {
             Ok(()) => details.extend([
                 ("shrunk", format!("QUORATE_REPLAY={} {command}", quoted(&file))),

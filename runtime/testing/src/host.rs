@@ -10,7 +10,7 @@ use quorate_node::Node;
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::id::NodeId;
 use quorate_server::config::Sections;
-use quorate_server::internal::{Action, ConnectionId, Frontend};
+use quorate_server::internal::{Action, ConnectionId, Frontend, FrontendLimits};
 use quorate_sim::internal::LiveRun;
 use quorate_traces::Plan;
 use tokio::sync::Notify;
@@ -22,10 +22,14 @@ use crate::socket::Socket;
 /// The interval between the checks of the connections' timeouts, in microseconds.
 const TICK_INTERVAL: u64 = 1_000_000;
 
+/// The settings that the nodes take in turn, and the fixed limits of their front ends.
+pub(crate) type Settings<'a> = (&'a [Sections], &'a FrontendLimits);
+
 pub(crate) struct Host<'a> {
     pub(crate) cluster: LiveRun,
     pub(crate) requests: RequestCounts,
     sections: &'a [Sections],
+    limits: &'a FrontendLimits,
     network: Arc<Network>,
     /// By node.
     processes: Vec<Option<Process>>,
@@ -38,6 +42,8 @@ pub(crate) struct Host<'a> {
 pub(crate) struct RequestCounts {
     pub(crate) answered: u64,
     pub(crate) succeeded: u64,
+    /// The writes that one replica alone has acknowledged.
+    pub(crate) single_copies: u64,
 }
 
 struct Process {
@@ -68,13 +74,14 @@ impl Wake for ConnectionWaker {
 }
 
 impl<'a> Host<'a> {
-    pub(crate) fn new(plan: &Plan, sections: &'a [Sections], network: Arc<Network>) -> Result<Self, String> {
+    pub(crate) fn new(plan: &Plan, (sections, limits): Settings<'a>, network: Arc<Network>) -> Result<Self, String> {
         Ok(Self {
             cluster: LiveRun::new(plan)?,
             requests: RequestCounts::default(),
             sections,
+            limits,
             network,
-            processes: (0..plan.shape.cluster.nodes).map(|_| None).collect(),
+            processes: (0..plan.shape.cluster.machines()).map(|_| None).collect(),
             now: 0,
             random: Random::new(plan.shape.seed, Purpose::Frontends),
         })
@@ -124,6 +131,13 @@ impl<'a> Host<'a> {
             );
             self.requests.answered += 1;
             self.requests.succeeded += u64::from(!has_failed);
+            if matches!(
+                response.outcome,
+                Outcome::Stored | Outcome::Changed { .. } | Outcome::Evaluated { is_applied: true, .. }
+            ) {
+                self.requests.single_copies += u64::from(response.acks == 1);
+                self.network.journal(|journal, _| journal.stored.on_acknowledged(response.version));
+            }
 
             let now = self.cluster.clock(node);
             let Some((process, state)) = self.parts(node) else { continue };
@@ -137,11 +151,13 @@ impl<'a> Host<'a> {
         let socket = Socket::new(&self.network, end);
         // Dropping the socket refuses the connection.
         let Some(live) = self.cluster.process(node) else { return };
+        let machines = self.processes.len() as u32;
         let process = self.processes[node].get_or_insert_with(|| Process {
             frontend: Frontend::simulated(
                 &self.sections[node % self.sections.len()],
                 self.cluster.bootstrap(),
-                NodeId(node as u32 + 1),
+                (NodeId(node as u32 + 1), machines),
+                self.limits.clone(),
                 self.random.next(),
             ),
             generation: live.generation,

@@ -19,18 +19,24 @@
 //! | file | contents |
 //! |---|---|
 //! | `random`, `panics`, `config` | seeded numbers, the capture of panics, and the simulated cluster's settings |
-//! | `traffic`, `network`, `socket` | the connections between clients and nodes, their faults and their record |
+//! | `watchdog` | the thread that notices a clock that stands still |
+//! | `traffic`, `journal/` | the bytes on the clients' connections, and the application's calls |
+//! | `network`, `process`, `socket` | those connections, their faults, and the pause or end of their task |
 //! | `host` | the front end of each simulated process |
 //! | `sim` | the handle that a test gets |
-//! | `run`, `shrink` | one run of a test, and the removal of faults that a failure does not need |
-//! | `failure`, `simulation` | the report of a failure, and the run of many seeds |
+//! | `supervision`, `run` | the limits of a run, and one run of a test |
+//! | `exposure`, `shrink` | the calls that faults can meet, and the removal of faults that a failure does not need |
+//! | `failure`, `subject`, `simulation` | the report of a failure, the runs of one seed, and those of many |
 //! | `scenario/` | the workloads and oracles of `quorate sim --scenario resp` |
 
 mod config;
+mod exposure;
 mod failure;
 mod host;
+mod journal;
 mod network;
 mod panics;
+mod process;
 mod random;
 mod run;
 mod scenario;
@@ -38,7 +44,10 @@ mod shrink;
 mod sim;
 mod simulation;
 mod socket;
+mod subject;
+mod supervision;
 mod traffic;
+mod watchdog;
 
 pub use failure::Failure;
 pub use quorate_traces::FaultKind;

@@ -10,12 +10,14 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_node::types::id::NodeId;
 use quorate_sim::internal::CLIENTS_START;
 use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, PlanSteps};
 use quorate_traces::{Latency, Plan};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::journal::{Journal, Origin};
 use crate::random::{Purpose, Random};
 use crate::traffic::{Side, Write};
 
@@ -46,6 +48,8 @@ pub(crate) struct Links {
     /// The time of the last delivery.
     pub(crate) now: u64,
     pub(crate) traffic: Vec<Write>,
+    /// Only an application test has one, and only until it ends.
+    pub(crate) journal: Option<Journal>,
     all: Vec<Link>,
     /// The packets in flight with their receivers, by time and number.
     arrivals: BTreeMap<(u64, u64), (End, Packet)>,
@@ -94,6 +98,7 @@ impl Network {
         let links = Links {
             now: 0,
             traffic: Vec::new(),
+            journal: None,
             all: Vec::new(),
             arrivals: BTreeMap::new(),
             packets: 0,
@@ -116,6 +121,11 @@ impl Network {
     pub(crate) fn links(&self) -> MutexGuard<'_, Links> {
         lock(&self.links)
     }
+
+    /// Gives the journal, if there is one, and the clients' time to `update`.
+    pub(crate) fn journal<T>(&self, update: impl FnOnce(&mut Journal, u64) -> T) -> Option<T> {
+        self.links().journal.as_mut().map(|journal| update(journal, self.now()))
+    }
 }
 
 impl End {
@@ -126,9 +136,10 @@ impl End {
 
 impl Links {
     /// Opens a connection, and returns the client's end.
-    pub(crate) fn open(&mut self, now: u64, machine: u32, node: usize) -> End {
+    pub(crate) fn open(&mut self, now: u64, origin: &Origin, node: usize) -> End {
         let end = End { link: self.all.len(), side: Side::Client };
-        self.all.push(Link { node, machine, is_cut: false, pipes: Default::default() });
+        self.all.push(Link { node, machine: origin.machine, is_cut: false, pipes: Default::default() });
+        self.record(|journal| journal.on_open(end.link, origin.clone(), NodeId(node as u32 + 1)));
         self.send(now, end, Packet::Open);
         end
     }
@@ -144,6 +155,7 @@ impl Links {
         };
         let mut bytes = Bytes::copy_from_slice(&bytes[..accepted]);
         self.traffic.push(Write { at: now, node: self.all[from.link].node, by: from.side, bytes: bytes.clone() });
+        self.record(|journal| journal.on_write(now, from.link, from.side, &bytes));
         self.pipe(from.peer()).unread += accepted;
 
         let loss = match from.side {
@@ -206,6 +218,9 @@ impl Links {
         pipe.is_reader_gone = true;
         let packet = if pipe.arrived.is_empty() { Packet::Finish } else { Packet::Reset };
         self.send(now, end, packet);
+        if end.side == Side::Client {
+            self.record(|journal| journal.on_end(now, end.link, Side::Client));
+        }
     }
 
     pub(crate) fn next_arrival(&self) -> Option<u64> {
@@ -218,6 +233,7 @@ impl Links {
         let mut opened = Vec::new();
         while let Some(first) = self.arrivals.first_entry().filter(|first| first.key().0 <= now) {
             let (to, packet) = first.remove();
+            self.record_arrival(to, &packet);
             let pipe = self.pipe(to);
             wake(&mut pipe.reader);
             match packet {
@@ -232,6 +248,21 @@ impl Links {
             }
         }
         opened
+    }
+
+    fn record(&mut self, update: impl FnOnce(&mut Journal)) {
+        if let Some(journal) = &mut self.journal {
+            update(journal);
+        }
+    }
+
+    fn record_arrival(&mut self, to: End, packet: &Packet) {
+        let (now, is_read) = (self.now, !self.pipe(to).is_reader_gone);
+        self.record(|journal| match packet {
+            Packet::Data(bytes) if is_read => journal.on_arrival(now, to.link, to.side, bytes.len()),
+            Packet::Finish | Packet::Reset if to.side == Side::Client => journal.on_end(now, to.link, Side::Node),
+            Packet::Open | Packet::Data(_) | Packet::Finish | Packet::Reset => {}
+        });
     }
 
     fn send(&mut self, now: u64, from: End, packet: Packet) {
@@ -269,6 +300,7 @@ impl Links {
             Connections::All => true,
             Connections::Node(node) => node.0 as usize == link.node + 1,
             Connections::Machine(machine) => machine == link.machine,
+            Connections::Between(machine, node) => machine == link.machine && node.0 as usize == link.node + 1,
         };
         let current = self.faults.iter().filter(|fault| fault.kind == kind && (fault.at..fault.until).contains(&now));
         current.filter(is_affected).map(|fault| fault.until).max()

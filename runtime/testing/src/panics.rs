@@ -14,15 +14,18 @@ pub(crate) struct Panic {
 
 thread_local! {
     static IS_CAPTURING: Cell<bool> = const { Cell::new(false) };
+    static IS_PRINTING: Cell<bool> = const { Cell::new(false) };
     static FIRST: RefCell<Option<Panic>> = const { RefCell::new(None) };
 }
 
 /// Runs `work`, and returns the first panic on this thread instead of its result, even if something has caught that.
-pub(crate) fn capture<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
+/// If `is_printing`, that panic is also printed as usual, with its backtrace.
+pub(crate) fn capture<T>(is_printing: bool, work: impl FnOnce() -> T) -> Result<T, Panic> {
     static HOOK: Once = Once::new();
     HOOK.call_once(install_hook);
 
     IS_CAPTURING.set(true);
+    IS_PRINTING.set(is_printing);
     let result = panic::catch_unwind(AssertUnwindSafe(work));
     IS_CAPTURING.set(false);
 
@@ -45,6 +48,9 @@ fn install_hook() {
             let literal = info.payload().downcast_ref::<&str>().map(|text| (*text).to_owned());
             let message = literal.or_else(|| info.payload().downcast_ref::<String>().cloned()).unwrap_or_default();
             FIRST.set(Some(Panic { location: info.location().map(ToString::to_string).unwrap_or_default(), message }));
+            if IS_PRINTING.get() {
+                previous(info);
+            }
         }
     }));
 }

@@ -2,6 +2,7 @@
 //!
 //! A plan has about ten faults, so they are tried one at a time.
 
+use quorate_sim::internal::without_member_change;
 use quorate_traces::{Plan, WorkloadStep};
 
 use crate::run::Run;
@@ -19,7 +20,7 @@ pub(crate) fn shrink(mut failed: Run, mut rerun: impl FnMut(&Plan) -> Option<Run
 
 /// Returns the plans that lack one fault of `plan`.
 fn smaller_plans(plan: &Plan) -> Vec<Plan> {
-    let mut plans = Vec::new();
+    let mut plans = Vec::from_iter(without_member_change(plan));
     for index in 0..plan.faults.len() {
         let mut smaller = plan.clone();
         smaller.faults.remove(index);
@@ -27,7 +28,7 @@ fn smaller_plans(plan: &Plan) -> Vec<Plan> {
     }
 
     for (index, directive) in plan.directives.iter().enumerate() {
-        if let Some(WorkloadStep::ConnectionFault(_)) = directive.workload_step() {
+        if let Some(WorkloadStep::ConnectionFault(_) | WorkloadStep::TaskFault(_)) = directive.workload_step() {
             let mut smaller = plan.clone();
             smaller.directives.remove(index);
             plans.push(smaller);

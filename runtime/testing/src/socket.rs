@@ -3,29 +3,39 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
 use quorate_server::internal::Transport;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::journal::Origin;
 use crate::network::{End, Links, Network};
+use crate::process::Process;
 use crate::traffic::Side;
 
 #[derive(Debug)]
 pub(crate) struct Socket {
     network: Arc<Network>,
     end: End,
+    /// The task that a client belongs to, if any.
+    process: Option<Arc<Process>>,
 }
 
 impl Socket {
-    pub(crate) fn dial(network: &Arc<Network>, machine: u32, node: usize) -> Self {
+    pub(crate) fn dial(network: &Arc<Network>, origin: &Origin, process: Option<Arc<Process>>, node: usize) -> Self {
         network.wakeup.notify_one();
-        Self::new(network, network.links().open(network.now(), machine, node))
+        let end = network.links().open(network.now(), origin, node);
+        process.iter().for_each(|process| process.add_connection(end));
+        Self { network: Arc::clone(network), end, process }
     }
 
     pub(crate) fn new(network: &Arc<Network>, end: End) -> Self {
-        Self { network: Arc::clone(network), end }
+        Self { network: Arc::clone(network), end, process: None }
+    }
+
+    fn poll_running(&self, cx: &Context<'_>) -> Poll<()> {
+        self.process.as_ref().map_or(Poll::Ready(()), |process| process.poll_running(cx))
     }
 
     /// Sends something at this end's time.
@@ -50,6 +60,7 @@ impl Drop for Socket {
 
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_running(cx));
         self.network
             .links()
             .poll_read(self.end, cx.waker(), buffer.remaining())
@@ -58,7 +69,8 @@ impl AsyncRead for Socket {
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_running(cx));
         Poll::Ready(self.send(|links, now, end| links.write(now, end, bytes)))
     }
 

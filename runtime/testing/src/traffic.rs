@@ -1,8 +1,7 @@
 //! The record of all writes on the clients' connections. Two runs of a deterministic test have the same one.
 
-use std::fmt;
-
 use bytes::Bytes;
+use quorate_traces::internal::Seconds;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The bytes that a report shows of a write, on either side of the first difference.
@@ -29,15 +28,6 @@ impl Side {
             Self::Client => Self::Node,
             Self::Node => Self::Client,
         }
-    }
-}
-
-/// A simulated time in microseconds, as reports show it.
-pub(crate) struct Seconds(pub(crate) u64);
-
-impl fmt::Display for Seconds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:03}s", self.0 / 1_000_000, self.0 / 1_000 % 1_000)
     }
 }
 

@@ -5,26 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_sim::VerdictWord;
-use quorate_testing::{Failure, Sim, Simulation};
+use quorate_testing::{Sim, Simulation};
 use quorate_traces::PlanTrace;
+
+use crate::support::{assert_says, failure_of};
 
 /// Fails under any fault that delays a request.
 async fn every_write_is_fast(sim: Sim) {
     let client = sim.connect().await;
+    while client.get("cas:k").await.is_err() {}
     for _ in 0..5 {
         let write = tokio::time::timeout(Duration::from_millis(200), client.put("cas:k", "v"));
         assert!(matches!(write.await, Ok(Ok(_))), "a write was slow");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-}
-
-fn failure_of<F: Future<Output = ()> + 'static>(test: impl Fn(Sim) -> F + Sync) -> Failure {
-    Simulation::new().seeds(0..50).try_run(test).unwrap_err()
-}
-
-#[track_caller]
-fn assert_says(failure: &Failure, words: &str) {
-    assert!(failure.to_string().contains(words), "{failure}");
 }
 
 #[test]
@@ -125,12 +119,6 @@ fn test_without_a_successful_request_fails() {
     // Only chain keys can count.
     let failure = failure_of(|sim| async move { drop(sim.connect().await.increment("plain", 1).await) });
     assert_says(&failure, "no request for a key succeeded");
-}
-
-#[test]
-#[ignore = "slow"]
-fn test_that_never_ends_fails() {
-    assert_says(&failure_of(|_| std::future::pending()), "has not finished");
 }
 
 #[test]

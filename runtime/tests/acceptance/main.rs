@@ -1,5 +1,5 @@
 //! Tests on real `quorate serve` processes. `cargo test` builds them only with `--test acceptance`, and `.ci/run` runs
-//! them against the release binary; see `docs/testing.md`.
+//! them against the release binary; see `docs/contributors/testing.md`.
 #![cfg(unix)]
 
 mod cluster;

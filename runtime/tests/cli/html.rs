@@ -20,7 +20,7 @@ const LONG_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/
 /// Text for a key and a value that would run scripts if it were inserted as markup.
 const HOSTILE: &str = r#"</script><script>showError('run')</script><!--<img src=x onerror=showError(1)>&\"'"#;
 
-fn browser() -> Option<PathBuf> {
+pub(super) fn browser() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let find_on_path =
         |name: &str| std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
@@ -34,7 +34,7 @@ fn browser() -> Option<PathBuf> {
 
 /// Opens `page` in the browser and returns its DOM after all scripts have run. Asserts that the page reported no
 /// errors.
-fn render_dom(browser: &Path, page: &Path, fragment: &str) -> String {
+pub(super) fn render_dom(browser: &Path, page: &Path, fragment: &str) -> String {
     let profile = TempDir::new().unwrap();
     let out = profile.path().join("dom");
     let mut child = Command::new(browser)

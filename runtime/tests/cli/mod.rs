@@ -1,5 +1,7 @@
 //! Tests of the binary's commands that need no running cluster.
 
+#[cfg(feature = "store")]
+mod application;
 mod cert;
 mod check;
 mod debugger;

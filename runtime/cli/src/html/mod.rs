@@ -12,11 +12,13 @@
 //! | strings.rs | the table of interned strings |
 //! | recording.rs | the recording of a run for its page |
 //! | run.rs, run.js | the space-time diagram of a run |
+//! | application/ | the sequence diagram of an application test, above that of its run |
 //! | plots.rs | latency and throughput over time |
 //! | history.rs, history.js | a checked history |
 //! | sweep.rs, sweep.js | the results of a sweep |
 //! | experiment.rs, experiment.js | the metrics of an experiment |
 
+mod application;
 #[cfg(feature = "store")]
 pub(crate) mod experiment;
 pub(crate) mod history;
@@ -44,7 +46,7 @@ pub(crate) struct Page<'a> {
     /// A note on the content omitted from this file, with the command that includes it.
     pub(crate) omission_note: Option<String>,
     /// The HTML elements that the script fills in.
-    pub(crate) body: &'static str,
+    pub(crate) body: &'a str,
     pub(crate) script: &'static str,
     pub(crate) data: &'a Value,
 }

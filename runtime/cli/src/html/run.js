@@ -439,6 +439,7 @@ function inspector(i) {
     ...changesOf(i).filter(Boolean));
 }
 
+if ($('application')) $('application').scrollTop = $('application').dataset.top;
 const fields = [control('show', 'show'), control('axis', 'axis'), control('filter', 'filter'), control('find', 'find')];
 $('find').addEventListener('keydown', (event) => event.key === 'Enter' && find(event.shiftKey ? -1 : 1));
 $('closer').addEventListener('click', () => zoom(0.5));

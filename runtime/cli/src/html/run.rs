@@ -5,15 +5,17 @@ use std::ops::Range;
 
 use quorate_node::types::id::NodeId;
 use quorate_sim::causality::CausalAnalysis;
+use quorate_sim::internal::fault_periods;
 use quorate_sim::{Action, Ending, OpRecord, Plan, Report};
 use quorate_traces::MessageName;
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
 use quorate_traces::words::counted;
 use serde_json::{Value, json};
 
 use super::recording::{RecordedEvent, RunRecording, record};
 use super::strings::StringTable;
-use super::{Page, delta_encode, fit_to_budget};
+use super::{Page, application, delta_encode, fit_to_budget};
 
 pub(super) const SCRIPT: &str = include_str!("run.js");
 
@@ -25,6 +27,9 @@ const STATE_BYTES_MIN: u64 = 800;
 
 /// Approximate bytes per operation. All operations are included if they take at most a quarter of the file.
 const OP_BYTES: u64 = 100;
+
+/// The description, the start and the end of a fault.
+type ShownFault = (String, u64, Option<u64>);
 
 /// The inputs for a run's page.
 pub(crate) struct RunPage<'a> {
@@ -45,19 +50,37 @@ pub(crate) struct RunPage<'a> {
 impl RunPage<'_> {
     /// Renders the complete page.
     pub(crate) fn html(&self) -> Result<String, String> {
+        let steps = PlanSteps::decode(&self.plan.directives);
+        let body = application::html(self.plan, self.report, &steps.application, self.bytes_max / 4)
+            + include_str!("run.html");
+        let faults = self.faults(steps.frontend.is_some());
+        let page = |recording: &RunRecording, events, states| self.page((&body, &faults), recording, events, states);
+
         let recording = record(
             self.plan,
             &self.around(self.bytes_max / EVENT_BYTES_MIN),
             &self.around(self.bytes_max / STATE_BYTES_MIN),
         )?;
         let count = recording.entries.len();
-        let full_page = self.page(&recording, count, count);
+        let full_page = page(&recording, count, count);
         if full_page.len() as u64 <= self.bytes_max {
             return Ok(full_page);
         }
         // Fit the events first, because every state diff belongs to an event. The states get the remaining space.
-        let (events, _) = fit_to_budget(self.bytes_max / 10 * 7, count, |events| self.page(&recording, events, 0));
-        Ok(fit_to_budget(self.bytes_max, events, |states| self.page(&recording, events, states)).1)
+        let (events, _) = fit_to_budget(self.bytes_max / 10 * 7, count, |events| page(&recording, events, 0));
+        Ok(fit_to_budget(self.bytes_max, events, |states| page(&recording, events, states)).1)
+    }
+
+    /// Returns the faults that had started by the end of the run.
+    fn faults(&self, has_frontend: bool) -> Vec<ShownFault> {
+        let mut faults: Vec<ShownFault> = match has_frontend {
+            true => {
+                fault_periods(self.plan).into_iter().map(|fault| (fault.words, fault.at, Some(fault.until))).collect()
+            }
+            false => self.plan.faults.iter().map(|it| (it.fault.to_string(), it.at, it.fault.until())).collect(),
+        };
+        faults.retain(|(_, at, _)| *at <= self.report.sim_time);
+        faults
     }
 
     fn center(&self) -> u64 {
@@ -78,7 +101,13 @@ impl RunPage<'_> {
         from..from + count
     }
 
-    fn page(&self, recording: &RunRecording, events: usize, states: usize) -> String {
+    fn page(
+        &self,
+        (body, faults): (&str, &[ShownFault]),
+        recording: &RunRecording,
+        events: usize,
+        states: usize,
+    ) -> String {
         let Self { report, plan, .. } = self;
         let (events, states) = (self.nearest_entries(recording, events), self.nearest_entries(recording, states));
         let entries = &recording.entries[events.clone()];
@@ -98,7 +127,7 @@ impl RunPage<'_> {
             "states": state_columns(recording, &events, &states, &mut strings),
             "ops": op_columns(report, &self.operations(entries), &clients, &mut strings),
             "clients": clients,
-            "faults": fault_columns(plan, report, &mut strings),
+            "faults": fault_columns(faults, &mut strings),
             "conditions": recording.conditions.iter().map(|changes| {
                 changes.iter().map(|(step, at, status)| json!([step, at, strings.intern(status)])).collect::<Vec<_>>()
             }).collect::<Vec<_>>(),
@@ -121,7 +150,7 @@ impl RunPage<'_> {
             headline: &format!("{property}scenario {}, seed {:#x}", report.scenario, report.seed),
             report_text: &self.report_text,
             omission_note: self.omission_note(recording, entries, &states),
-            body: include_str!("run.html"),
+            body,
             script: SCRIPT,
             data: &data,
         }
@@ -310,13 +339,11 @@ fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut
     })
 }
 
-/// Encodes the faults that had started by the end of the run.
-fn fault_columns(plan: &Plan, report: &Report, strings: &mut StringTable) -> Value {
-    let faults: Vec<_> = plan.faults.iter().filter(|record| record.at <= report.sim_time).collect();
+fn fault_columns(faults: &[ShownFault], strings: &mut StringTable) -> Value {
     json!({
-        "words": faults.iter().map(|record| strings.intern(&record.fault.to_string())).collect::<Vec<_>>(),
-        "from": faults.iter().map(|record| record.at).collect::<Vec<_>>(),
-        "to": faults.iter().map(|record| record.fault.until().map_or(-1, |until| until as i64)).collect::<Vec<_>>(),
+        "words": faults.iter().map(|(words, ..)| strings.intern(words)).collect::<Vec<_>>(),
+        "from": faults.iter().map(|(_, at, _)| at).collect::<Vec<_>>(),
+        "to": faults.iter().map(|(.., until)| until.map_or(-1, |until| until as i64)).collect::<Vec<_>>(),
     })
 }
 

@@ -1,12 +1,15 @@
 //! Prints a run event by event, for `quorate trace show TRACE --events` and `quorate replay -v`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::Write;
+use std::iter;
 
 use clap::Args;
 use quorate_node::types::id::NodeId;
-use quorate_sim::{EventInfo, Session, StepReport};
+use quorate_sim::internal::fault_periods;
+use quorate_sim::{EventInfo, Plan, Session, StepReport};
 use quorate_traces::MessageName;
+use quorate_traces::internal::PlanSteps;
 use serde_json::{Value, json};
 
 use crate::shared::console::{Console, Format, ignore_broken_pipe};
@@ -116,8 +119,17 @@ impl EventFilter {
             Format::Json => ("{\"schema\":\"quorate.events/1\",\"events\":[\n", ",", "]}\n"),
         };
         let mut count = 0;
-        while session.events() < until {
-            let Some(report) = session.step_with_report() else { break };
+        let mut of_clients = client_events(session.plan(), session.now());
+        let of_cluster = iter::from_fn(|| if session.events() < until { session.step_with_report() } else { None });
+        let reports = of_cluster.flat_map(|report| {
+            let due = of_clients.partition_point(|event| event.at <= report.moment.at);
+            let step = report.moment.step - 1;
+            let earlier = of_clients
+                .drain(..due)
+                .map(|event| StepReport { moment: EventInfo { step, ..event }, deeds: Vec::new() });
+            earlier.chain([report]).collect::<Vec<_>>()
+        });
+        for report in reports {
             if !self.matches(scope, &report, &mut followed) {
                 continue;
             }
@@ -134,6 +146,35 @@ impl EventFilter {
         ignore_broken_pipe(write!(out, "{pending_head}{tail}").and_then(|()| out.flush()))?;
         Ok(count)
     }
+}
+
+/// Returns what only the clients of a run through the request path meet, from the time `from` on. The replay has no
+/// events for that, so each gets the number of the one before it.
+fn client_events(plan: &Plan, from: u64) -> VecDeque<EventInfo> {
+    let mut events = Vec::new();
+    for fault in fault_periods(plan).into_iter().filter(|fault| fault.is_outside_cluster) {
+        events.push((fault.at, "begin", format!("begins: {}", fault.words)));
+        events.push((fault.until, "finish", format!("ends: {}", fault.words)));
+    }
+    for event in PlanSteps::decode(&plan.directives).application {
+        let end = event.call().and_then(|call| call.end.as_ref()).map(|end| end.at);
+        events.push((end.unwrap_or(event.at()), "application", event.to_string()));
+    }
+    events.sort_by_key(|(at, ..)| *at);
+
+    let info = |(at, event, words)| EventInfo {
+        step: 0,
+        at,
+        event,
+        node: None,
+        is_at_client: true,
+        message: None,
+        op: None,
+        fault: None,
+        request: None,
+        words,
+    };
+    events.into_iter().filter(|(at, ..)| *at >= from).map(info).collect()
 }
 
 fn text(report: &StepReport) -> String {

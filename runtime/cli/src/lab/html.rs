@@ -7,7 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use quorate_sim::causality::analyze_causes;
 use quorate_sim::failure::{FailureContext, format_failure};
+use quorate_sim::internal::fault_periods;
 use quorate_sim::{Session, TimeTravel, run};
+use quorate_traces::internal::PlanSteps;
 use quorate_traces::words::counted;
 
 use super::debugger::{RunPosition, seek_to};
@@ -35,7 +37,7 @@ pub(super) struct Html {
     /// Maximum size of the page; content that does not fit is omitted, with a note
     #[arg(long, default_value = "5MB", value_parser = units::size, value_name = "SIZE")]
     budget: u64,
-    /// Event or time to open on, and to centre on if the run does not fit [default: the failure, otherwise the beginning]
+    /// Event or time to open on, and to centre on if the run does not fit [default: the failure, or an application's first fault; otherwise the beginning]
     #[arg(long, value_parser = RunPosition::from_str, value_name = "EVENT|TIME")]
     at: Option<RunPosition>,
     /// Time to spend on finding the causes of a failure, by rerunning without each candidate; 0s disables this
@@ -75,7 +77,11 @@ impl Html {
         if let Some(why) = &why {
             summary += &describe_causes(why, (plan.ops.len(), plan.faults.len()));
         }
-        let around = self.at.map(|position| {
+        // The clients of such a run may notice a fault long after it, but its trace has only the faults that they need.
+        let has_frontend = PlanSteps::decode(&plan.directives).frontend.is_some();
+        let first_fault =
+            fault_periods(&plan).first().filter(|_| has_frontend).map(|fault| RunPosition::Time(fault.at));
+        let around = self.at.or(first_fault).map(|position| {
             let session = Session::new(&plan).map_err(Failure::usage)?;
             let mut time_travel = TimeTravel::new(session);
             seek_to(&mut time_travel, position);

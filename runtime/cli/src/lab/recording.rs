@@ -76,7 +76,8 @@ fn opened_input(recorded: &Value) -> Option<Value> {
         | Input::DiskVersionRaised(_)
         | Input::DiskFull(_)
         | Input::DiskFailed
-        | Input::ValueDamaged { .. } => serde_json::to_value(&input).ok(),
+        | Input::ValueDamaged { .. }
+        | Input::RowsLost(_) => serde_json::to_value(&input).ok(),
         Input::Propose { change } if change.min_version() > ClusterVersion::INITIAL => {
             Some(json!({"Propose": format!("{change:?}")}))
         }

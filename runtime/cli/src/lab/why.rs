@@ -10,20 +10,26 @@ use std::time::Duration;
 use clap::Args;
 use quorate_sim::bisect::{Divergence, bisect};
 use quorate_sim::causality::{self, analyze_causes};
-use quorate_sim::{Session, run};
+use quorate_sim::internal::{describe_calls, describe_faults};
+use quorate_sim::{Plan, Session, VerdictWord, run};
+use quorate_traces::internal::PlanSteps;
 use serde_json::{Value, json};
 
 use super::sim::WallClockStopwatch;
 use super::sim::select::{Selection, Subject};
 use super::sim::verify::find_divergence_across_processes;
 use crate::shared::console::{Console, Format, ResultFile};
-use crate::shared::escape::escape;
+use crate::shared::escape::{escape, escape_json};
 use crate::shared::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::shared::files::Files;
 use crate::shared::units;
 
 /// Maximum number of entries per section in text output.
 const LISTED_MAX: usize = 24;
+
+const PASSES: &str = "this run does not fail, so there is nothing to explain";
+const DIVERGES: &str = "the nodes of this build do not answer as recorded, so the recorded result does not apply; run the \
+    test again with QUORATE_REPLAY, or its seed again";
 
 /// Find the causes of a failure, and the event from which it was inevitable
 #[derive(Args, Debug)]
@@ -44,10 +50,13 @@ impl Why {
     pub(super) fn run(&self, console: &Console) -> CommandResult {
         Files::default().reads(self.subject.file()).writes("--output", &self.file.output).check()?;
         let (plan, _) = self.selection.plan(&self.subject, console)?;
-        let Some(why) = analyze_causes(&plan, &WallClockStopwatch::start(), self.time.as_millis() as u64) else {
-            let error = anyhow::anyhow!("this run does not fail, so there is nothing to explain");
-            return Err(Failure { exit: Exit::NothingRun, error });
-        };
+        let steps = PlanSteps::decode(&plan.directives);
+        if steps.frontend.is_some() {
+            console.print(&self.file, &explain_recording(&plan, &steps, console.format)?)?;
+            return Ok(Exit::Violation);
+        }
+        let why = analyze_causes(&plan, &WallClockStopwatch::start(), self.time.as_millis() as u64);
+        let why = why.ok_or_else(|| nothing_to_explain(PASSES))?;
         let text = match console.format {
             Format::Text => {
                 let report = run(&plan);
@@ -59,6 +68,33 @@ impl Why {
         console.print(&self.file, &text)?;
         Ok(Exit::Violation)
     }
+}
+
+fn nothing_to_explain(reason: &str) -> Failure {
+    Failure { exit: Exit::NothingRun, error: anyhow::anyhow!("{reason}") }
+}
+
+/// Explains a run through the request path from its record. Without its clients, no changed run could be judged.
+fn explain_recording(plan: &Plan, steps: &PlanSteps, format: Format) -> Result<String, Failure> {
+    let report = run(plan);
+    let reason = if report.verdict == VerdictWord::Unknown { DIVERGES } else { PASSES };
+    let violation = report.first().ok_or_else(|| nothing_to_explain(reason))?;
+    let (faults, calls) = (describe_faults(plan), describe_calls(&steps.application));
+    if format != Format::Text {
+        let object = json!({
+            "schema": "quorate.recorded-why/1", "property": violation.property.name(), "events": report.events,
+            "words": violation.words, "faults": faults, "calls": calls,
+        });
+        return Ok(escape_json(&format!("{object}\n")));
+    }
+
+    let mut text = format!("{} is violated after {} events\n", violation.property.name(), report.events);
+    text += &format!("  {}\n", escape(&violation.words));
+    for (title, lines) in [("faults", faults), ("calls", calls)].into_iter().filter(|(_, lines)| !lines.is_empty()) {
+        text += &format!("{title}\n");
+        text.extend(lines.iter().map(|line| format!("  {}\n", escape(line))));
+    }
+    Ok(text + "the clients are not part of a trace, so no run without one of these was tried here\n")
 }
 
 fn seconds(micros: u64) -> String {

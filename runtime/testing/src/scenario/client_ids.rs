@@ -13,7 +13,7 @@ use super::context::{CheckResult, Context};
 pub(super) async fn run(cx: &Context) -> CheckResult {
     let writes = try_join_all((0..2 + cx.below(3)).map(|_| run_client(cx))).await?.concat();
 
-    cx.sim.healed().await;
+    cx.sim.stable().await;
     let reads = writes.iter().map(|write| command!("GET {}", write.command[1])).collect();
     for (write, read) in writes.iter().zip(Connection::new(cx).pipeline(reads).await?) {
         let exists = read.parse(text)?.is_some_and(|value| !value.is_empty());

@@ -13,7 +13,7 @@ use quorate_sim::internal::Guarantee::CommandService;
 use tokio::time::timeout_at;
 
 use super::context::{CheckResult, Context, Violation};
-use crate::traffic::Seconds;
+use quorate_traces::internal::Seconds;
 
 /// The wait for one reply in microseconds: of a client that gives up, and of any other once the cluster is stable.
 const IMPATIENT_WAIT: u64 = 700_000;
@@ -94,7 +94,11 @@ impl<'a> Connection<'a> {
     /// Sends commands without waiting, and returns an answer for each.
     pub(super) async fn pipeline(&mut self, commands: Vec<Command>) -> CheckResult<Vec<Answer>> {
         let cx = self.cx;
-        let any_node = || 1 + cx.below(cx.plan.shape.cluster.nodes as usize) as u32;
+        // While that may fail, a client also tries the node that is being removed.
+        let any_node = || match cx.now() < cx.plan.shape.phases.heal_at && cx.sim.shared.unstable.contains(&cx.now()) {
+            true => 1 + cx.below(cx.plan.shape.cluster.nodes as usize) as u32,
+            false => cx.pick(&cx.lasting_nodes()),
+        };
         let mut open = self.open.take().unwrap_or_else(|| Open::new(cx, any_node()));
         let sent = cx.now();
         for command in &commands {
@@ -110,6 +114,8 @@ impl<'a> Connection<'a> {
                 Some(reason) => Err(reason),
                 None => open.read(cx, &command).await?,
             };
+            let reply =
+                reply.map(|reply| if command[0] == "MGET" { streamed_error(&reply).unwrap_or(reply) } else { reply });
             let outcome = reply.map_or_else(|reason| Outcome::Indeterminate(loss.insert(reason).clone()), Outcome::of);
             let connection = Some((open.number, open.node));
             let answer = Answer { command, connection, number: cx.next_number(), sent, received: cx.now(), outcome };
@@ -137,13 +143,13 @@ impl Open {
 
     /// Returns the next reply, or the reason why the connection has ended.
     async fn read(&mut self, cx: &Context, command: &Command) -> CheckResult<Result<Reply, String>> {
-        let unstable = &cx.sim.0.unstable;
+        let unstable = &cx.sim.shared.unstable;
         let gives_up = !self.is_patient && unstable.contains(&cx.now());
         let deadline = if gives_up { cx.now() + IMPATIENT_WAIT } else { cx.now().max(unstable.end) + PATIENT_WAIT };
 
         let violation =
             |problem: &str| (CommandService, format!("n{} {problem} to {}", self.node, shorten(command.join(" "))));
-        match timeout_at(cx.sim.0.network.instant_of(deadline), self.wire.read()).await {
+        match timeout_at(cx.sim.shared.network.instant_of(deadline), self.wire.read()).await {
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
                 Err(violation("sent a malformed reply"))
             }
@@ -213,9 +219,14 @@ impl fmt::Display for Answer {
     }
 }
 
+/// Returns the first of the errors that take the place of values, if a read fails after an `MGET` has begun its reply.
+fn streamed_error(reply: &Reply) -> Option<Reply> {
+    items(reply)?.iter().find(|item| matches!(item, Reply::Error(_))).cloned()
+}
+
 /// Requires a command to succeed unless it may have met a fault.
 pub(super) fn require_service(cx: &Context, answer: &Answer) -> CheckResult {
-    let unstable = &cx.sim.0.unstable;
+    let unstable = &cx.sim.shared.unstable;
     match answer.received < unstable.start || answer.sent >= unstable.end {
         true => cx.require(CommandService, answer.reply().is_some(), || format!("without a fault, {answer}")),
         false => Ok(()),
@@ -224,12 +235,12 @@ pub(super) fn require_service(cx: &Context, answer: &Answer) -> CheckResult {
 
 /// Requires every node to serve every mode, once the faults have ended.
 pub(super) async fn check_final_service(cx: &Context) -> CheckResult {
-    cx.sim.healed().await;
+    cx.sim.stable().await;
     let check = |node| async move {
         let writes = ["", "sib:", "lin:", "cas:"].map(|prefix| command!("SET {prefix}last{node} 1"));
         Connection { cx, open: Some(Open::new(cx, node)) }.pipeline(writes.into()).await
     };
-    try_join_all((1..=cx.plan.shape.cluster.nodes).map(check)).await.map(drop)
+    try_join_all(cx.lasting_nodes().into_iter().map(check)).await.map(drop)
 }
 
 pub(super) fn integer(reply: &Reply) -> Option<i64> {

@@ -30,7 +30,7 @@ impl Context {
     }
 
     pub(super) fn now(&self) -> u64 {
-        self.sim.0.network.now()
+        self.sim.shared.network.now()
     }
 
     /// Waits for the next round, or returns false if there is none. All clients act at about the same time, so that few
@@ -42,6 +42,12 @@ impl Context {
                 .await;
         }
         worked < SPAN
+    }
+
+    /// Returns the first members, except one that is removed.
+    pub(super) fn lasting_nodes(&self) -> Vec<u32> {
+        let removed = self.plan.shape.service.as_ref().map(|service| service.leaves);
+        (1..=self.plan.shape.cluster.nodes).filter(|node| Some(*node) != removed).collect()
     }
 
     /// Returns a number above all earlier ones.

@@ -12,17 +12,19 @@ use super::context::{CheckResult, Context};
 
 const PREFIXES: [&str; 4] = ["item", "sib:item", "lin:item", "cas:item"];
 /// A scan of these few keys that takes more pages does not advance.
-const PAGES_MAX: usize = 2_000;
+pub(super) const PAGES_MAX: usize = 2_000;
+/// The value of every key.
+pub(super) const VALUE: &str = "1";
 
 /// Whether each key exists, if that is known, and the command that decided it.
-type Keys = BTreeMap<String, (Option<bool>, Answer)>;
+pub(super) type Keys = BTreeMap<String, (Option<bool>, Answer)>;
 
 pub(super) async fn run(cx: &Context) -> CheckResult {
     let mut connection = Connection::new(cx);
     let mut keys = Keys::new();
     while cx.next_round().await {
-        create(cx, &mut connection, &mut keys).await?;
-        delete(cx, &mut connection, &mut keys).await?;
+        create(cx, &mut connection, &mut keys, || format!("{}{}", cx.pick(&PREFIXES), cx.next_number())).await?;
+        delete(cx, &mut connection, &mut keys, 8).await?;
         if cx.one_in(3) {
             connection.close();
         }
@@ -47,17 +49,28 @@ pub(super) async fn run(cx: &Context) -> CheckResult {
     Ok(())
 }
 
-async fn create(cx: &Context, connection: &mut Connection<'_>, keys: &mut Keys) -> CheckResult {
-    let new: Vec<String> =
-        (0..1 + cx.below(8)).map(|_| format!("{}{}", cx.pick(&PREFIXES), cx.next_number())).collect();
-    let answer = connection.call(command!("MSET {} 1", new.join(" 1 "))).await?;
+/// Creates a few keys. `new_key` must never return the same twice.
+pub(super) async fn create(
+    cx: &Context,
+    connection: &mut Connection<'_>,
+    keys: &mut Keys,
+    new_key: impl Fn() -> String,
+) -> CheckResult {
+    let new: Vec<String> = (0..1 + cx.below(8)).map(|_| new_key()).collect();
+    let answer = connection.call(command!("MSET {} {VALUE}", new.join(&format!(" {VALUE} ")))).await?;
     answer.parse(ok)?;
     keys.extend(new.into_iter().map(|key| (key, (has_taken_effect(&answer), answer.clone()))));
     Ok(())
 }
 
-async fn delete(cx: &Context, connection: &mut Connection<'_>, keys: &mut Keys) -> CheckResult {
-    let present = keys.iter().filter(|(_, (exists, _))| *exists == Some(true) && cx.one_in(8));
+/// Deletes one in `one_in` of the keys that exist.
+pub(super) async fn delete(
+    cx: &Context,
+    connection: &mut Connection<'_>,
+    keys: &mut Keys,
+    one_in: usize,
+) -> CheckResult {
+    let present = keys.iter().filter(|(_, (exists, _))| *exists == Some(true) && cx.one_in(one_in));
     let chosen: Vec<String> = present.map(|(key, _)| key.clone()).collect();
     if chosen.is_empty() {
         return Ok(());

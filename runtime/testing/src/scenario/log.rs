@@ -36,7 +36,7 @@ pub(super) async fn run(cx: &Context) -> CheckResult {
     let connections = try_join_all((0..2 + cx.below(2)).map(|_| run_connection(cx, &history)));
     join(connections, run_rust_client(cx, &history)).await.0?;
 
-    cx.sim.healed().await;
+    cx.sim.stable().await;
     let log = Connection::new(cx).call(command!("GET {KEY}")).await?.parse(text)?;
     check(cx, &history.into_inner(), &log.expect("a command without a fault has succeeded"))
 }

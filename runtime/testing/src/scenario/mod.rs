@@ -11,10 +11,13 @@
 //! | `session` | a session at level `one` that moves between nodes |
 //! | `expiry` | every way to set an expiry time |
 //! | `listing` | commands on many keys, and scans |
+//! | `ranges` | ordered reads of the keys with one hash tag |
+//! | `additions` | additions that are retried |
 //! | `scripts` | scripts without a key |
 //! | `client_ids` | several Rust clients whose ids evict each other |
 //! | `sizes` | values that exceed the `storage.max_value` of some nodes |
 
+mod additions;
 mod client_ids;
 mod connection;
 mod context;
@@ -22,6 +25,7 @@ mod expiry;
 mod listing;
 mod log;
 mod order;
+mod ranges;
 mod registers;
 mod scripts;
 mod session;
@@ -31,7 +35,8 @@ use futures::FutureExt;
 use futures::future::try_join_all;
 use quorate_node::types::id::NodeId;
 use quorate_server::config::{Config, MemberEntry, Sections, Size};
-use quorate_sim::internal::{Findings, Recording};
+use quorate_server::internal::FrontendLimits;
+use quorate_sim::internal::{Findings, Recording, add_cluster_changes, choose_limits};
 use quorate_sim::shrink::Shrunk;
 use quorate_sim::{GenerateOptions, Report, Stopwatch};
 use quorate_traces::internal::PlanSteps;
@@ -46,6 +51,7 @@ use context::{Context, SPAN};
 /// Generates the cluster and the faults of a seed.
 pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let mut plan = cluster(seed, options.nodes).deployment.frontend_plan(seed, options, SPAN);
+    add_cluster_changes(SPAN, options, &mut plan);
     let mut random = Random::new(seed, Purpose::Limits);
     if random.below(2) == 0 {
         plan.directives.push(WorkloadStep::ChainClientsMax(1 + random.below(3) as u16).into());
@@ -96,7 +102,8 @@ fn cluster(seed: u64, nodes: Option<u32>) -> ClusterConfig {
 }
 
 fn run_clients(plan: &Plan) -> Result<Run, String> {
-    crate::run::run(plan, &node_sections(plan), &|sim| run_workloads(sim, plan.clone()).boxed_local())
+    let limits = FrontendLimits::with(&choose_limits(plan.shape.seed));
+    crate::run::run(plan, (&node_sections(plan), &limits), None, &|sim| run_workloads(sim, plan.clone()).boxed_local())
 }
 
 /// Returns the settings of each front end. Some differ from the cluster's, as during a rolling change.
@@ -113,7 +120,7 @@ fn node_sections(plan: &Plan) -> Vec<Sections> {
         }
         sections
     };
-    (1..=plan.shape.cluster.nodes).map(of_node).collect()
+    (1..=plan.shape.cluster.machines()).map(of_node).collect()
 }
 
 async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
@@ -127,6 +134,8 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         scripts::run(&cx).boxed_local(),
         client_ids::run(&cx).boxed_local(),
         sizes::run(&cx).boxed_local(),
+        ranges::run(&cx).boxed_local(),
+        additions::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
 

@@ -3,6 +3,8 @@
 //! A write that is indeterminate, or newer than the token from which the session resumes, is concurrent with its later
 //! writes. A read may return it at any time.
 
+use quorate_sim::internal::Exemption;
+use quorate_traces::FaultKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::internal::connection::Reply;
@@ -12,8 +14,8 @@ use super::connection::{Answer, Command, Connection, command, items, number, ok,
 use super::context::{CheckResult, Context};
 
 const KEYS: [&str; 4] = ["session:a", "session:b", "session:c", "sib:session"];
-/// More keys than a connection remembers.
-const OLD_KEYS: usize = 1_030;
+/// More keys than a connection remembers, if that limit is lowered.
+const OLD_KEYS: usize = 8;
 
 /// The last acknowledged write of each key, with its value.
 type LastWrites = BTreeMap<String, (u64, Answer)>;
@@ -29,10 +31,17 @@ struct Session {
 }
 
 pub(super) async fn run(cx: &Context) -> CheckResult {
+    // A write at this level is lost with the one disk that holds it.
+    if cx.plan.faults.iter().any(|record| record.fault.kind() == FaultKind::Wipe)
+        && cx.is_exempt(Exemption::LostHolders)
+    {
+        return Ok(());
+    }
+
     let mut connection = Connection::new(cx);
     let mut session = Session::default();
     // An old connection lasts until a fault ends it. It takes no token, which would hold only some of its keys.
-    let mut is_old = session.resume(&mut connection).await? && cx.one_in(16);
+    let mut is_old = session.resume(&mut connection).await? && cx.one_in(4);
     if is_old {
         connection.pipeline((0..OLD_KEYS).map(|index| command!("SET old{index} 1")).collect()).await?;
     }

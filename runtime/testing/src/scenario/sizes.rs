@@ -37,7 +37,7 @@ pub(super) async fn run(cx: &Context) -> CheckResult {
         writes.push((key, answer));
     }
 
-    cx.sim.healed().await;
+    cx.sim.stable().await;
     let reads = writes.iter().map(|(key, _)| command!("STRLEN {key}")).collect();
     for ((_, write), read) in writes.iter().zip(Connection::new(cx).pipeline(reads).await?) {
         let is_stored = read.parse(integer)? == Some(VALUE_BYTES as i64);

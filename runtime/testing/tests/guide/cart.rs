@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::Level;
 use quorate_testing::{Sim, Simulation};
 
-/// An item is one byte.
+/// An item is one letter.
 type Cart = BTreeSet<u8>;
 
 fn newest(siblings: &[Vec<u8>]) -> Cart {
@@ -20,7 +20,7 @@ fn merged(siblings: &[Vec<u8>]) -> Cart {
 async fn no_item_is_lost(sim: Sim, read_cart: fn(&[Vec<u8>]) -> Cart) {
     let devices = [sim.connect().await, sim.connect().await];
     let mut added = Cart::new();
-    for (item, device) in (0..20).zip(devices.iter().cycle()) {
+    for (item, device) in (b'a'..=b't').zip(devices.iter().cycle()) {
         let add = |siblings: &[Vec<u8>]| read_cart(siblings).into_iter().chain([item]).collect();
         if device.with_level(Level::One).update("sib:cart", add).await.is_ok() {
             added.insert(item);
@@ -30,8 +30,8 @@ async fn no_item_is_lost(sim: Sim, read_cart: fn(&[Vec<u8>]) -> Cart) {
 
     sim.healed().await;
     let entry = devices[0].with_level(Level::All).get("sib:cart").await.unwrap();
-    let lost = &added - &read_cart(&entry.values);
-    assert!(lost.is_empty(), "the cart has lost {lost:?}");
+    let lost: String = added.difference(&read_cart(&entry.values)).map(|item| char::from(*item)).collect();
+    assert!(lost.is_empty(), "the cart has lost {lost}");
 }
 
 #[test]

@@ -58,7 +58,10 @@ int open64(const char *path, int flags, ...) {
     va_start(rest, flags);
     mode_t mode = flags & O_CREAT ? va_arg(rest, mode_t) : 0;
     va_end(rest);
-    int error = flags & O_CREAT ? injected_error(path, 1) : 0;
+    char folder[2048], absolute[4096];
+    int is_relative = path[0] != '/' && getcwd(folder, sizeof folder);
+    if (is_relative) snprintf(absolute, sizeof absolute, "%s/%s", folder, strncmp(path, "./", 2) ? path : path + 2);
+    int error = flags & O_CREAT ? injected_error(is_relative ? absolute : path, 1) : 0;
     if (error > 0) { errno = error; return -1; }
     return real(path, flags, mode);
 }

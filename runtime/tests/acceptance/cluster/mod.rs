@@ -3,6 +3,7 @@
 
 mod clocks;
 #[cfg(target_os = "linux")]
+mod damaged_tables;
 mod disks;
 mod peers;
 

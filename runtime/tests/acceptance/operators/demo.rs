@@ -81,6 +81,20 @@ fn ctrl_c_prints_the_verdict() {
 }
 
 #[test]
+fn first_status_has_no_warning() {
+    let mut demo = Demo::start(&[]);
+    let mut line = demo.send_command("status");
+    while !line.starts_with("64 partitions, seen by") {
+        line.clear();
+        assert!(demo.output.read_line(&mut line).unwrap() > 0, "the demo has ended");
+    }
+    // Warnings stand between that line and the demo's own.
+    let next = read_output_line(&mut demo.output);
+    assert!(next.starts_with("clients:"), "{next}");
+    demo.stop_with_signal("-INT");
+}
+
+#[test]
 fn killed_demo_leaves_no_processes_or_files() {
     let mut demo = Demo::start(&[]);
     // Even a stopped (SIGSTOP) node must be cleaned up.

@@ -13,6 +13,7 @@ fn requests() -> impl Iterator<Item = (String, Option<&'static serde_json::Value
         let target = match path.as_str() {
             KEY_PATH => "/v1/kv/k",
             HOST_PATH => "/stopz/127.0.0.1",
+            "/v1/range" => "/v1/range?prefix=%7Bk%7D",
             path => path,
         };
         METHODS.map(|method| (format!("{method} {target}"), item.get(method.to_ascii_lowercase())))
@@ -86,7 +87,8 @@ fn responses_are_as_documented_before_the_cluster_has_formed() {
     let port = cluster[0].addresses.admin;
     eventually("the admin port answers", || try_http(port, "GET /livez", &[], b"").ok());
     for (line, _) in requests().filter(|(_, operation)| operation.is_some()) {
-        let needs_cluster = ["/readyz", "/stopz/", "/v1/kv/", "/v1/keys"].iter().any(|path| line.contains(path));
+        let needs_cluster =
+            ["/readyz", "/stopz/", "/v1/kv/", "/v1/keys", "/v1/range"].iter().any(|path| line.contains(path));
         assert_eq!(http(port, &line, &[], b"").status == 503, needs_cluster, "{line}");
     }
 }

@@ -5,6 +5,7 @@
 #![cfg(target_os = "linux")]
 
 mod openapi;
+mod ranges;
 mod request;
 mod sockets;
 mod wire;

@@ -1,6 +1,6 @@
 //! No cursor or token tells a user about keys that it may not read.
 
-use quorate_server::grpc::proto::ScanRequest;
+use quorate_server::grpc::proto::{AddRequest, RangeRequest, RegisterRequest, ScanRequest};
 use serde_json::Value;
 
 use super::members;
@@ -144,4 +144,36 @@ fn watch_of_another_user_does_not_tell_whether_its_key_has_changed() {
         resp.try_run(line).unwrap();
     }
     assert_refused(resp.try_run("EXEC"), "may not read this key");
+}
+
+#[test]
+fn range_needs_the_right_to_its_whole_prefix() {
+    let (node, _owner) = start();
+    let app = client("app");
+    let (mut resp, mut kv) = (app.resp(&node.addresses).unwrap(), app.grpc(&node.addresses).unwrap());
+    let mut in_every_way = |prefix: &'static str| {
+        let grpc = run_grpc(kv.range(RangeRequest { prefix: prefix.into(), from: "!".into(), ..Default::default() }));
+        let path = format!("/v1/range?from=!&prefix={}", prefix.replace("{p}", "%7Bp%7D"));
+        let http = app.http(&node.addresses, "GET", &path, &[], "");
+        [resp.try_run(&format!("Q.RANGE {prefix} FROM !")), grpc.map(|reply| format!("{reply:?}")), http]
+    };
+    for reply in in_every_way("{p}m").map(Result::unwrap) {
+        assert!(reply.contains("{p}m2") && !reply.contains("{p}c"), "{reply}");
+    }
+    in_every_way("{p}").into_iter().for_each(|reply| assert_refused(reply, "may not read"));
+}
+
+#[test]
+fn addition_needs_both_rights_and_an_id_of_its_user() {
+    let (node, mut owner) = start();
+    let app = client("app");
+    let (mut resp, mut kv) = (app.resp(&node.addresses).unwrap(), app.grpc(&node.addresses).unwrap());
+    let id = run_grpc(kv.register(RegisterRequest {})).unwrap().client_id;
+    let request = || AddRequest { key: "cas:n".into(), delta: 1, client_id: id.clone(), sequence: 1 };
+
+    // An overflow would reveal the value.
+    assert_refused(resp.try_run(&format!("Q.ADD cas:n 1 ID {id} 1")), "may not read");
+    assert_refused(run_grpc(kv.add(request())), "may not read");
+    assert_refused(owner.try_run(&format!("Q.ADD cas:n 1 ID {id} 1")), "Q.REGISTER");
+    assert_refused(run_grpc(client("owner").grpc(&node.addresses).unwrap().add(request())), "Q.REGISTER");
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use quorate_server::grpc::proto::compare_and_set_request::Condition;
 use quorate_server::grpc::proto::{
-    BatchGetRequest, CompareAndSetRequest, DeleteRequest, ExpireRequest, GetRequest, IncrementRequest, PutRequest,
-    ScanRequest,
+    AddRequest, BatchGetRequest, CompareAndSetRequest, DeleteRequest, ExpireRequest, GetRequest, IncrementRequest,
+    PutRequest, RangeRequest, RegisterRequest, ScanRequest,
 };
 
 use super::members;
@@ -43,7 +43,7 @@ const USERS: [(&str, &str, &[Need]); 7] = [
     ("scripter", "scripts = true", &[Scripts]),
 ];
 
-/// `K` stands for the key and `P` for the password. A request whose result depends on the value reveals it, and so needs both rights.
+/// `K` stands for the key, `P` for the password and `C` for a client id. A request whose result depends on the value reveals it, and so needs both rights.
 const COMMANDS: &[(Need, &[&str])] = &[
     (Nothing, &["AUTH none P", "HELLO 2 AUTH none P", "QUIT", "RESET"]),
     (Login, &["HELLO 2", "PING", "ECHO x", "ACL WHOAMI", "CLIENT ID", "SELECT 0", "READONLY", "READWRITE", "ASKING"]),
@@ -53,7 +53,8 @@ const COMMANDS: &[(Need, &[&str])] = &[
     (Login, &["Q.REGISTER", "Q.CONSISTENCY", "Q.SESSION", "Q.CLUSTER", "Q.EPOCH"]),
     (Login, &["ROLE", "Q.GOAWAY"]),
     (Scripts, &["EVAL return 0", "EVAL_RO return 0", "EVALSHA x 0", "EVALSHA_RO x 0", "SCRIPT EXISTS x"]),
-    (Read, &["MEMORY USAGE K"]),
+    (Read, &["MEMORY USAGE K", "Q.RANGE app:{k}"]),
+    (ReadWrite, &["Q.ADD K 1 ID C 1"]),
     (Read, &["GET K", "EXISTS K", "MGET K", "STRLEN K", "TYPE K", "TTL K", "PTTL K", "Q.GET K", "Q.SIBLINGS K"]),
     (Read, &["Q.VERSION K", "Q.HELD K", "Q.MISSED K", "Q.WAITSYNC K 30000", "Q.EXPLAIN K"]),
     (Write, &["SET K 2", "MSET K 2", "DEL K", "UNLINK K", "SETEX K 900 2", "PSETEX K 900000 2", "Q.PUT K 2"]),
@@ -173,7 +174,11 @@ fn every_command_needs_its_rights() {
             other => other,
         });
         let command = words.collect::<Vec<_>>().join(" ");
-        let call = |client: &Client, node: &Node| client.resp(&node.addresses)?.try_run(&command).map(drop);
+        let call = |client: &Client, node: &Node| {
+            let mut resp = client.resp(&node.addresses)?;
+            let id = if command.contains(" C ") { resp.try_run("Q.REGISTER")? } else { String::new() };
+            resp.try_run(&command.replace(" C ", &format!(" {id} "))).map(drop)
+        };
         fixture.check((line, need), ["NOAUTH", "NOPERM"], call);
     }
     assert!(fixture.node.metric("quorate_auth_denied_total") > 0.0);
@@ -208,6 +213,9 @@ fn every_grpc_call_needs_its_rights() {
         ("Increment", ReadWrite),
         ("Expire", Write),
         ("Scan", Login),
+        ("Range", Read),
+        ("Register", Login),
+        ("Add", ReadWrite),
     ];
     let service = include_str!("../../../server/proto/quorate/v1/kv.proto").lines();
     let declared: BTreeSet<_> =
@@ -232,6 +240,14 @@ fn every_grpc_call_needs_its_rights() {
                 "Increment" => run_grpc(kv.increment(IncrementRequest { key, delta: None })).map(drop),
                 "Expire" => run_grpc(kv.expire(ExpireRequest { key, ttl_ms: 900_000, ..Default::default() })).map(drop),
                 "Scan" => run_grpc(kv.scan(ScanRequest::default())).map(drop),
+                "Range" => {
+                    run_grpc(kv.range(RangeRequest { prefix: "app:{k}".into(), ..Default::default() })).map(drop)
+                }
+                "Register" => run_grpc(kv.register(RegisterRequest {})).map(drop),
+                "Add" => {
+                    let client_id = run_grpc(kv.register(RegisterRequest {}))?.client_id;
+                    run_grpc(kv.add(AddRequest { key, delta: 1, client_id, sequence: 1 })).map(drop)
+                }
                 other => panic!("no request for {other}"),
             }
         });

@@ -185,10 +185,10 @@ fn deadlines(summary: &Summary) -> String {
     }
 }
 
-/// Lists the weaknesses of the store and the gaps of the model that some seed has met.
+/// Lists the weaknesses of the store, and the gaps of the model and of the checks, that some seed has met.
 fn excused_weaknesses(summary: &Summary) -> Option<String> {
     let used: Vec<String> = exemption_counts(&summary.audit)
-        .filter(|(it, runs)| *runs > 0 && matches!(it.class(), ExemptionClass::Weakness | ExemptionClass::ModelGap))
+        .filter(|(it, runs)| *runs > 0 && !matches!(it.class(), ExemptionClass::Impossible | ExemptionClass::Stated))
         .map(|(exemption, runs)| format!("{} in {}", exemption.name(), units::seeds(runs)))
         .collect();
     (!used.is_empty()).then(|| format!("excused: {}", used.join(", ")))

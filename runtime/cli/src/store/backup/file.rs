@@ -1,8 +1,8 @@
 //! The file of one partition: a header, LZ4-compressed blocks of entries, and an empty block that marks the end.
 //!
 //! Each block ends with the XXH3 hash of all earlier bytes of the file. A reader can therefore trust a block before it
-//! has seen the rest, and a block is valid only at its own position in its own file. `runtime/docs/backup.md` gives the
-//! layout.
+//! has seen the rest, and a block is valid only at its own position in its own file.
+//! `runtime/docs/operations/backup.md` gives the layout.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};

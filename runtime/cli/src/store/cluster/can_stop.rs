@@ -44,8 +44,13 @@ impl CanStop {
         let (client, began, mut has_waited) = (self.control.admins.client()?, Instant::now(), false);
         loop {
             let (is_safe, reason) = client.ask_to_stop(self.host.as_deref()).await?;
-            let objection = if is_safe { self.objection_of_others(client).await } else { None };
-            let (is_safe, reason) = objection.map_or((is_safe, reason), |reason| (false, reason));
+            let (is_safe, reason) = match if is_safe { self.objection_of_others(client).await } else { Ok(None) } {
+                Ok(Some(objection)) => (false, objection),
+                Ok(None) => (is_safe, reason),
+                Err(gap) => {
+                    (is_safe, format!("{reason}; the links between the other members were not checked, because {gap}"))
+                }
+            };
             if is_safe || began.elapsed() >= self.within.unwrap_or_default() {
                 let output = match console.format {
                     Format::Text => format!("{}  {reason}\n", if is_safe { "SAFE" } else { "NOT SAFE" }),
@@ -62,12 +67,18 @@ impl CanStop {
         }
     }
 
-    /// Returns what would fail across a cut link between other members, as far as their reports can be read.
-    async fn objection_of_others(&self, client: &AdminClient) -> Option<String> {
-        let mut reports = client.fetch_reports().await.ok()?;
+    /// Returns what would fail across a cut link between other members, or the reason why that is unknown.
+    async fn objection_of_others(&self, client: &AdminClient) -> Result<Option<String>, &'static str> {
+        const NO_REPORTS: &str = "their reports could not be read, which needs the admin right";
+        let mut reports = client.fetch_reports().await.map_err(|_| NO_REPORTS)?;
         reports.sort_by_key(|report| !client.admin.contains(&report.source));
-        let asked = reports.first()?;
-        let details = asked.status.own_details().filter(|node| node.node_state() == Some(NodeState::Ready))?;
+        let asked = reports.first().ok_or(NO_REPORTS)?;
+        // A node that does not serve can be stopped whatever the others can reach.
+        let details = asked.status.own_details().ok_or(NO_REPORTS)?;
+        if details.node_state() != Some(NodeState::Ready) {
+            return Ok(None);
+        }
+        // A release without this setting acknowledges a write on one member.
         let minimum = details.settings.get("cluster.chain_members_min").and_then(|it| it.parse().ok()).unwrap_or(1);
 
         let is_stopping = |member: &&MemberStatus| match &self.host {
@@ -75,8 +86,8 @@ impl CanStop {
             None => member.name == asked.status.seen_by,
         };
         let stopping: Vec<NodeId> = asked.members().iter().filter(is_stopping).map(|it| NodeId(it.id)).collect();
-        let state = client.fetch_metadata(&asked.source).await?;
+        let state = client.fetch_metadata(&asked.source).await.ok_or("the cluster metadata could not be read")?;
         let surveys: Vec<Survey> = reports.iter().map(|report| report.survey.clone()).collect();
-        failures_across_cut_links(&state, &stopping, &surveys, minimum)
+        Ok(failures_across_cut_links(&state, &stopping, &surveys, minimum))
     }
 }

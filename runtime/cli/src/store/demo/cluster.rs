@@ -427,7 +427,7 @@ fn free_ports(nodes: usize) -> anyhow::Result<(Vec<Ports>, Vec<TcpListener>)> {
 /// Generates one node's configuration file.
 ///
 /// The peer addresses are those of the relays. The memtable is small, so that tables are written within minutes and are
-/// exposed to disk faults. The timeouts are the server's defaults.
+/// exposed to disk faults. The timeouts are the server's defaults, and chains need two members, as after `config new`.
 fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, folder: &Path) -> String {
     use std::fmt::Write;
     let Ports { client, peer, admin, grpc, cluster_client } = ports[me];
@@ -447,6 +447,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          name = \"{CLUSTER_NAME}\"\n\
          partitions = 64\n\
          rf = {rf}\n\
+         chain_members_min = 2\n\
          bootstrap = true\n\n\
          [storage]\n\
          memtable = \"1MiB\"\n",
