@@ -1,4 +1,4 @@
-# The gate for every change, and each long step every night. runtime/docs/testing.md describes both lists.
+# The gate for every change, and each long step every night. runtime/docs/contributors/testing.md describes both lists.
 name: CI
 
 on:

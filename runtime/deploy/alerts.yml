@@ -58,6 +58,14 @@ groups:
           summary: "{{ $labels.instance }} has a disk alarm: {{ $labels.kind }}"
           description: See /readyz?verbose on its admin port for the affected file, the impact and the next step.
 
+      - alert: QuorateCompactionFailing
+        expr: quorate_lsm_compaction_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Compaction is failing on {{ $labels.instance }}"
+          description: Its reads get slower and its disk fills up. `quorate cluster status` shows the error.
+
       - alert: QuorateGcBehind
         expr: quorate_gc_lag_seconds > 3600
         for: 30m

@@ -1,4 +1,4 @@
-# Three replicas on one machine. See ../docs/containers.md, also for the files in ./secrets.
+# Three replicas on one machine. See ../docs/operations/containers.md, also for the files in ./secrets.
 name: quorate
 
 x-replica: &replica

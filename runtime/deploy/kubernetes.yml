@@ -1,4 +1,4 @@
-# Three replicas. See ../docs/containers.md, also for the Secret named quorate.
+# Three replicas. See ../docs/operations/containers.md, also for the Secret named quorate.
 apiVersion: v1
 kind: ConfigMap
 metadata:

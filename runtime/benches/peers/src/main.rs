@@ -5,7 +5,9 @@
 //! ```
 //!
 //! It needs Linux, `redis-server`, etcd 3.4 or later and, to build, `protoc`. Keys have 14 bytes and values 100,
-//! and clusters three nodes. The last two suites need `kvrocks` in the `PATH`, and run only if they are named.
+//! and clusters three nodes. The last four suites run only if they are named, and the last three need `kvrocks` in the `PATH`.
+//! `QUORATE` may list several binaries, separated by commas. `writes` and `sustained` run all of them in the same rounds, and
+//! the other suites the first.
 //!
 //! | suite | compares |
 //! |---|---|
@@ -13,6 +15,8 @@
 //! | `slow` | quorum reads in an open loop with one slow replica, and with none |
 //! | `etcd` | durable quorum and chain keys with etcd, at 50 clients |
 //! | `chains` | chain keys with etcd at 1 and 200 clients and in an open loop; reads through one to three members |
+//! | `writes` | only the writes of `memory` and `durable` |
+//! | `sustained` | durable, pipelined writes of 10 million keys with Redis, and with Kvrocks, which also has two replicas and syncs; give it 60 seconds |
 //! | `kvrocks` | pipelined reads on one node with Kvrocks |
 //! | `zipfian` | one node with Kvrocks, both syncing every write: `GIGABYTES` (20) of 1 kB values, from a cold page cache |
 //!
@@ -31,12 +35,13 @@ use servers::{Cluster, Processes};
 use std::time::Duration;
 use workload::Kind;
 
-const SUITES: [&str; 7] = ["memory", "durable", "slow", "etcd", "chains", "kvrocks", "zipfian"];
+const SUITES: [&str; 9] = ["memory", "durable", "slow", "etcd", "chains", "writes", "sustained", "kvrocks", "zipfian"];
 const DEFAULT_SUITES: usize = 5;
 const CHAIN_KINDS: [Kind; 3] = [Kind::Put, Kind::Get, Kind::Swap];
+const SUSTAINED_KEYS: u64 = 10_000_000;
 
 struct Bench {
-    quorate: String,
+    builds: Vec<String>,
     etcd: String,
     rounds: usize,
     time: Duration,
@@ -44,7 +49,7 @@ struct Bench {
 
 impl Bench {
     async fn against_redis(&self, is_durable: bool) -> Result<()> {
-        let quorate = Cluster::quorate(&self.quorate, if is_durable { "lsm" } else { "memory" }, 3)?;
+        let quorate = Cluster::quorate(&self.builds[0], if is_durable { "lsm" } else { "memory" }, 3)?;
         let redis = Cluster::redis(is_durable)?;
         let target = |cluster, access| Target { cluster, access, nodes: 1, keys: 100_000 };
         let sides = [target(&quorate, Access::Quorum), target(&redis, Access::Redis)];
@@ -72,11 +77,32 @@ impl Bench {
         Ok(())
     }
 
+    async fn writes_of_builds(&self) -> Result<()> {
+        for engine in ["memory", "lsm"] {
+            let (ours, redis) = (self.start_builds(engine)?, Cluster::redis(engine == "lsm")?);
+            let sides = filled_sides(&ours, [&redis], 100_000).await?;
+            for pipeline in [1, 16] {
+                self.compare_all(&sides, Load { pipeline, ..closed_loop(Kind::Put, 50) }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn sustained_writes(&self) -> Result<()> {
+        let (ours, kvrocks, redis) = (self.start_builds("lsm")?, Cluster::kvrocks(3)?, Cluster::redis(true)?);
+        let sides = filled_sides(&ours, [&kvrocks, &redis], SUSTAINED_KEYS).await?;
+        self.compare_all(&sides, Load { pipeline: 16, ..closed_loop(Kind::Put, 50) }).await.map(drop)
+    }
+
+    fn start_builds(&self, engine: &str) -> Result<Vec<Cluster>> {
+        self.builds.iter().map(|build| Cluster::quorate(build, engine, 3)).collect()
+    }
+
     async fn with_slow_replica(&self) -> Result<()> {
-        let slow = Cluster::quorate(&self.quorate, "memory", 3)?;
+        let slow = Cluster::quorate(&self.builds[0], "memory", 3)?;
         let target = |cluster| Target { cluster, access: Access::Quorum, nodes: 1, keys: 10_000 };
         target(&slow).fill().await?;
-        let healthy = Cluster::quorate(&self.quorate, "memory", 3)?;
+        let healthy = Cluster::quorate(&self.builds[0], "memory", 3)?;
         target(&healthy).fill().await?;
 
         let _throttle = slow.processes.slow_down_last()?;
@@ -85,7 +111,7 @@ impl Bench {
     }
 
     async fn against_kvrocks(&self) -> Result<()> {
-        let clusters = [Cluster::quorate(&self.quorate, "lsm", 1)?, Cluster::kvrocks()?];
+        let clusters = [Cluster::quorate(&self.builds[0], "lsm", 1)?, Cluster::kvrocks(1)?];
         let sides =
             clusters.each_ref().map(|cluster| Target { cluster, access: Access::Plain, nodes: 1, keys: 100_000 });
         for side in sides {
@@ -96,7 +122,7 @@ impl Bench {
 
     async fn run_zipfian(&self) -> Result<()> {
         let (mut quorate, mut kvrocks, keys) =
-            (Cluster::quorate(&self.quorate, "lsm", 1)?, Cluster::kvrocks()?, zipfian::keys()?);
+            (Cluster::quorate(&self.builds[0], "lsm", 1)?, Cluster::kvrocks(1)?, zipfian::keys()?);
         zipfian::load("Quorate", &quorate, keys).await?;
         zipfian::load("Kvrocks", &kvrocks, keys).await?;
         zipfian::restart(&mut quorate, &[]).await?;
@@ -112,7 +138,7 @@ impl Bench {
     }
 
     async fn against_etcd(&self, in_detail: bool) -> Result<()> {
-        let (quorate, etcd) = (Cluster::quorate(&self.quorate, "lsm", 3)?, Cluster::etcd(&self.etcd)?);
+        let (quorate, etcd) = (Cluster::quorate(&self.builds[0], "lsm", 3)?, Cluster::etcd(&self.etcd)?);
         let target = |cluster, access| Target { cluster, access, nodes: 3, keys: 10_000 };
         let sides @ [chain, other] = [target(&quorate, Access::Chain), target(&etcd, Access::Etcd)];
         for side in sides {
@@ -132,27 +158,28 @@ impl Bench {
         if in_detail { self.measure_read_scaling(chain).await } else { Ok(()) }
     }
 
-    /// Prints one row, and returns the rate of the slower side.
     async fn compare(&self, sides: [Target<'_>; 2], load: Load) -> Result<f64> {
+        self.compare_all(&sides, load).await
+    }
+
+    /// Prints a row for each side against the last, and returns the rate of the slowest.
+    async fn compare_all(&self, sides: &[Target<'_>], load: Load) -> Result<f64> {
         let _spinners = (load.clients == 1).then(Processes::spinners).transpose()?;
-        let mut rounds = [Vec::new(), Vec::new()];
+        let mut rounds: Vec<Vec<Measurement>> = sides.iter().map(|_| Vec::new()).collect();
         for round in 0..self.rounds {
-            for side in [round % 2, 1 - round % 2] {
+            for side in (0..sides.len()).map(|turn| (round + turn) % sides.len()) {
                 rounds[side].push(sides[side].run(load, self.time).await?);
+                if sides[side].keys == SUSTAINED_KEYS {
+                    sides[side].cluster.processes.wait_until_idle().await?;
+                }
             }
         }
-        let medians =
-            |figure: &dyn Fn(&Measurement) -> f64| rounds.each_ref().map(|side| spread(side.iter().map(figure))[1]);
-        let [p50, p99] = [0.5, 0.99].map(|share| medians(&|round| round.latencies.value_at_quantile(share) as f64));
-        let (rates, cpu) = (medians(&|round| round.rate), medians(&|round| round.cpu.iter().sum()));
-        let [least, ratio, most] = spread(rounds[0].iter().zip(&rounds[1]).map(|(ours, other)| ours.rate / other.rate));
-        let Load { kind, clients, pipeline, rate } = load;
-        let Target { access, nodes, .. } = sides[0];
-        let name =
-            format!("{access:?} {kind:?}, {clients} x {pipeline} on {nodes}{}", rate.map_or("", |_| ", open loop"));
-        let cells = [rates, p50, p99, cpu].map(|[ours, other]| format!("{ours:.0} / {other:.0}")).join(" | ");
-        println!("| {} | {ratio:.2}x ({least:.2}-{most:.2}) | {cells} |", name.to_lowercase());
-        Ok(rates[0].min(rates[1]))
+
+        let (other, compared) = rounds.split_last().context("there is no side")?;
+        for (side, ours) in sides.iter().zip(compared) {
+            print_row(side, load, [ours, other]);
+        }
+        Ok(spread(rounds.iter().map(|side| spread(side.iter().map(|round| round.rate))[1]))[0])
     }
 
     async fn measure_read_scaling(&self, chain: Target<'_>) -> Result<()> {
@@ -167,6 +194,41 @@ impl Bench {
         }
         Ok(())
     }
+}
+
+/// Returns clusters of Quorate and their peers as sides, once they have all keys.
+async fn filled_sides<'a>(
+    ours: &'a [Cluster],
+    peers: impl IntoIterator<Item = &'a Cluster>,
+    keys: u64,
+) -> Result<Vec<Target<'a>>> {
+    let ours = ours.iter().map(|cluster| (cluster, Access::Quorum));
+    let mut sides = Vec::new();
+    for (cluster, access) in ours.chain(peers.into_iter().map(|cluster| (cluster, Access::Redis))) {
+        eprintln!("loading {keys} keys into {}", cluster.name);
+        let side = Target { cluster, access, nodes: 1, keys };
+        side.fill().await?;
+        cluster.processes.wait_until_idle().await?;
+        sides.push(side);
+    }
+    Ok(sides)
+}
+
+fn print_row(side: &Target<'_>, load: Load, rounds: [&[Measurement]; 2]) {
+    let medians = |figure: &dyn Fn(&Measurement) -> f64| rounds.map(|side| spread(side.iter().map(figure))[1]);
+    let [p50, p99] = [0.5, 0.99].map(|share| medians(&|round| round.latencies.value_at_quantile(share) as f64));
+    let (rates, [our_cpu, other_cpu]) = (medians(&|round| round.rate), medians(&|round| round.cpu.iter().sum()));
+    let [least, ratio, most] = spread(rounds[0].iter().zip(rounds[1]).map(|(ours, other)| ours.rate / other.rate));
+
+    let Load { kind, clients, pipeline, rate } = load;
+    let Target { access, nodes, cluster, .. } = side;
+    let name = format!("{access:?} {kind:?}, {clients} x {pipeline} on {nodes}{}", rate.map_or("", |_| ", open loop"));
+    let cells = [rates, p50, p99].map(|[ours, other]| format!("{ours:.0} / {other:.0}")).join(" | ");
+    println!(
+        "| {}, {} | {ratio:.2}x ({least:.2}-{most:.2}) | {cells} | {our_cpu:.1} / {other_cpu:.1} |",
+        name.to_lowercase(),
+        cluster.name
+    );
 }
 
 fn closed_loop(kind: Kind, clients: usize) -> Load {
@@ -188,7 +250,8 @@ async fn main() -> Result<()> {
     let rounds = arguments.next().map_or(Ok(5), |text| text.parse()).context("ROUNDS")?;
     let time = Duration::try_from_secs_f64(arguments.next().map_or(Ok(1.0), |text| text.parse()).context("SECONDS")?)?;
     ensure!(rounds > 0 && !time.is_zero(), "ROUNDS and SECONDS must be above 0");
-    let (bench, suites) = (Bench { quorate, etcd, rounds, time }, arguments.collect::<Vec<_>>());
+    let builds = quorate.split(',').map(str::to_owned).collect();
+    let (bench, suites) = (Bench { builds, etcd, rounds, time }, arguments.collect::<Vec<_>>());
     if let Some(unknown) = suites.iter().find(|suite| !SUITES.contains(&suite.as_str())) {
         bail!("unknown suite {unknown:?}; choose from {}", SUITES.join(", "));
     }
@@ -201,6 +264,8 @@ async fn main() -> Result<()> {
         match suite {
             "memory" | "durable" => bench.against_redis(suite == "durable").await?,
             "slow" => bench.with_slow_replica().await?,
+            "writes" => bench.writes_of_builds().await?,
+            "sustained" => bench.sustained_writes().await?,
             "kvrocks" => bench.against_kvrocks().await?,
             "zipfian" => bench.run_zipfian().await?,
             _ => bench.against_etcd(suite == "chains").await?,

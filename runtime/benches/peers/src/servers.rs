@@ -1,8 +1,9 @@
-//! Starts clusters of Quorate, Redis and etcd, and single nodes of Quorate and Kvrocks, on free loopback ports.
+//! Starts clusters of Quorate, Redis, Kvrocks and etcd on free loopback ports.
 
 use anyhow::{Context, Result, ensure};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Child processes that are killed on drop.
@@ -53,6 +54,21 @@ impl Processes {
         };
         self.0.iter().map(of).collect()
     }
+
+    /// Waits until the processes and their children use less than a fifth of a core, so that a compaction or a rewrite of the
+    /// log does not slow down another cluster's round.
+    pub async fn wait_until_idle(&self) -> Result<()> {
+        let has_children = |child: &Child| {
+            std::fs::read(format!("/proc/{0}/task/{0}/children", child.id())).is_ok_and(|list| !list.is_empty())
+        };
+        loop {
+            let before: f64 = self.cpu_seconds()?.iter().sum();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if self.cpu_seconds()?.iter().sum::<f64>() < before + 0.2 && !self.0.iter().any(has_children) {
+                return Ok(());
+            }
+        }
+    }
 }
 
 impl Drop for Processes {
@@ -67,6 +83,7 @@ impl Drop for Processes {
 
 /// A cluster that may still be starting.
 pub struct Cluster {
+    pub name: String,
     pub processes: Processes,
     /// The client, peer and admin port of each node.
     ports: [[u16; 3]; 3],
@@ -76,14 +93,20 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    fn reserve() -> Result<Self> {
+    fn reserve(name: &str) -> Result<Self> {
         let (mut ports, mut listeners) = ([[0; 3]; 3], Vec::new());
         for port in ports.as_flattened_mut() {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             *port = listener.local_addr()?.port();
             listeners.push(listener);
         }
-        Ok(Self { processes: Processes(Vec::new()), ports, folder: tempfile::tempdir()?, command: None })
+        Ok(Self {
+            name: name.to_owned(),
+            processes: Processes(Vec::new()),
+            ports,
+            folder: tempfile::tempdir()?,
+            command: None,
+        })
     }
 
     pub fn client_port(&self, node: usize) -> u16 {
@@ -92,7 +115,7 @@ impl Cluster {
 
     /// Keys that start with `cas:` use chains, those with `one:` quorums with R = 1, and the others R = W = 2.
     pub fn quorate(binary: &str, engine: &str, nodes: usize) -> Result<Self> {
-        let mut cluster = Self::reserve()?;
+        let mut cluster = Self::reserve(&format!("{binary} ({engine})"))?;
         let addresses =
             |[client, peer, _]: [u16; 3]| format!("client = '127.0.0.1:{client}'\npeer = '127.0.0.1:{peer}'\n");
         let mut shared = format!("[cluster]\nbootstrap = true\nrf = {nodes}\n[storage]\nengine = '{engine}'\n");
@@ -112,15 +135,24 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts one node, which does not sync its log.
-    pub fn kvrocks() -> Result<Self> {
-        let mut cluster = Self::reserve()?;
-        let port = cluster.client_port(0).to_string();
-        let command = cluster.command.insert(Command::new("kvrocks"));
-        // By default it keeps 16 GB of old WAL files for replicas, and this node has none.
-        command.args(["--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0"]);
-        command.args(["--bind", "127.0.0.1", "--port", &port, "--dir"]).arg(cluster.folder.path());
-        cluster.processes.spawn(command)?;
+    /// The first node is the primary. A single node does not sync its log.
+    pub fn kvrocks(nodes: usize) -> Result<Self> {
+        let mut cluster = Self::reserve("Kvrocks")?;
+        let primary = cluster.client_port(0).to_string();
+        for port in cluster.ports.map(|[client, ..]| client.to_string()).into_iter().take(nodes) {
+            let command = cluster.command.insert(Command::new("kvrocks"));
+            if nodes == 1 {
+                // By default it keeps 16 GB of old WAL files for replicas, and this node has none.
+                command.args(["--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0"]);
+            } else {
+                command.args(["--rocksdb.write_options.sync", "yes", "--replication-group-sync", "yes"]);
+            }
+            if port != primary {
+                command.args(["--replicaof", &format!("127.0.0.1 {primary}")]);
+            }
+            command.args(["--bind", "127.0.0.1", "--port", &port, "--dir"]).arg(cluster.folder.path().join(&port));
+            cluster.processes.spawn(command)?;
+        }
         Ok(cluster)
     }
 
@@ -151,7 +183,7 @@ impl Cluster {
 
     /// The first node is the primary.
     pub fn redis(is_durable: bool) -> Result<Self> {
-        let mut cluster = Self::reserve()?;
+        let mut cluster = Self::reserve("Redis")?;
         let primary = cluster.client_port(0).to_string();
         for port in cluster.ports.map(|[client, ..]| client.to_string()) {
             let data = cluster.folder.path().join(&port);
@@ -170,7 +202,7 @@ impl Cluster {
     }
 
     pub fn etcd(binary: &str) -> Result<Self> {
-        let mut cluster = Self::reserve()?;
+        let mut cluster = Self::reserve("etcd")?;
         let urls = cluster.ports.map(|ports| ports.map(|port| format!("http://127.0.0.1:{port}")));
         let all = [0, 1, 2].map(|node| format!("n{node}={}", urls[node][1])).join(",");
         for (node, [client, peer, _]) in urls.iter().enumerate() {
