@@ -1,6 +1,7 @@
 //! Runs the conformance suite on in-memory stores, and checks that it detects deliberately broken ones.
 
 mod conformance;
+mod facts;
 mod updates;
 
 use crate::scaled::scaled;

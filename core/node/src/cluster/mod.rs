@@ -97,8 +97,7 @@ impl TryFrom<StoredState> for ClusterState {
     fn try_from(StoredState { base, rows }: StoredState) -> Result<Self, Self::Error> {
         let initial = || Some(Layout::bootstrapped(&base)).filter(Layout::is_well_formed);
         let layout = rows.layout.as_ref().map_or_else(initial, |row| Some((*row.layout).clone()));
-        let is_valid = rows.members.values().all(MemberRow::is_valid);
-        let layout = layout.filter(|_| is_valid).ok_or("the layout is malformed")?;
+        let layout = layout.filter(|_| rows.has_valid_members()).ok_or("the layout is malformed")?;
         let state = Self { base, rows, resolved: Shared::new(layout.resolve()), census: Census::default() };
         Ok(Self { census: Census::of(&state), ..state })
     }
@@ -282,6 +281,10 @@ impl ClusterRow {
 }
 
 impl ClusterRows {
+    pub(crate) fn has_valid_members(&self) -> bool {
+        self.members.values().all(MemberRow::is_valid)
+    }
+
     /// Merges a row. A row older than the current one is ignored.
     pub(crate) fn merge_row(&mut self, row: ClusterRow) {
         match row {

@@ -594,6 +594,14 @@ pub struct DurableState {
 }
 
 impl DurableState {
+    /// Returns whether a node can start from these facts. A valid checksum does not show that a node has written them.
+    pub fn is_well_formed(&self) -> bool {
+        let is_valid = |IdentityRecord { me, founding, stage, .. }: &IdentityRecord| {
+            founding.is_well_formed() && (*stage != IdentityStage::Founding || founding.has_member(*me))
+        };
+        self.identity.iter().all(is_valid) && self.cluster.has_valid_members()
+    }
+
     /// Applies a fact, replacing any earlier fact about the same subject.
     pub fn learn(&mut self, fact: Fact) {
         match fact {

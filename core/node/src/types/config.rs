@@ -357,6 +357,12 @@ impl BootstrapConfig {
         Ok(Self(Shared::new(BootstrapRecord { cluster, members, partitions, rf, keyspaces })))
     }
 
+    /// Returns whether a decoded configuration is one that [`Self::checked`] builds.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        let BootstrapRecord { cluster, members, partitions, rf, keyspaces } = (*self.0).clone();
+        Self::checked(cluster, members, partitions, rf, keyspaces).is_ok_and(|checked| checked == *self)
+    }
+
     /// Returns the cluster id.
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster

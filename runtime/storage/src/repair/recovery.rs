@@ -406,7 +406,8 @@ pub(crate) fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     let stored =
         backup.own.iter().filter_map(|(name, value)| Fact::decode(value).filter(|fact| fact.row().encode() == name));
     stored.for_each(|fact| facts.learn(fact));
-    let Some(identity) = facts.identity else { return false };
+    let is_well_formed = facts.is_well_formed();
+    let Some(identity) = facts.identity.filter(|_| is_well_formed) else { return false };
     let state = ClusterState::recover(identity.founding, facts.cluster);
     // The backup is as old as the last flush, so a reduction that had only begun then may be complete.
     state.replicas_min() > 1 && state.keyspaces().iter().all(|keyspace| keyspace.n > 1)

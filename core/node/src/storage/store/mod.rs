@@ -442,7 +442,7 @@ impl<T: Tree> Store<T> {
 /// Loads the state a node recovers from: the facts stored in `tree` and the rows it has lost.
 ///
 /// # Errors
-/// Returns [`StoreError`] if a row cannot be read or does not contain a fact.
+/// Returns [`StoreError`] if a row cannot be read or does not contain a fact, or if the facts are malformed.
 pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
     scan_facts(tree.lost(), &|range, after| tree.scan(range, after, SCAN_BYTES_MAX))
 }
@@ -470,7 +470,7 @@ pub fn scan_facts(lost: Vec<LostRows>, scan: &PageReader<'_>) -> Result<DurableS
             }
         }
     }
-    Ok(facts)
+    if facts.is_well_formed() { Ok(facts) } else { Err(StoreError::Corrupt) }
 }
 
 /// Returns the results of `steps` if all of them are merges whose data is already stored. Such merges need no space, so
