@@ -9,6 +9,7 @@ use quorate_node::types::limits::Limit;
 use quorate_node::io::effect::{ChainNotice, Notice};
 use quorate_node::io::message::{Body, ChainId, ChainMessage, JoinBase, ScanMessage};
 use quorate_node::io::storage_op::Step;
+use quorate_node::types::chain_update::update_range;
 use quorate_node::types::dedup::{CLIENT_KEY_BYTES, row_of};
 use quorate_node::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
 use quorate_node::types::row::{Row, RowKind, RowRange};
@@ -76,17 +77,16 @@ impl ChainStateOracle {
                 self.check_client_table(check, *of, base);
             }
         }
+        // A head also orders the deletions of expired values, for which it emits no notice.
+        check.storage_steps().for_each(|step| self.on_logged(check, step));
         for notice in check.notices() {
             match notice {
                 Notice::Chain(ChainNotice::Committed { of, up_to }) => self.on_committed(check, *of, *up_to),
-                Notice::Chain(ChainNotice::Ordered { key, version, .. }) => {
+                Notice::Chain(ChainNotice::Ordered { key, .. }) => {
                     let PartitionRef { group, id: partition } = check.keys[check.keys.index_of(key.bytes())].partition;
-                    let epoch = check.cluster.partition_epoch(group, partition);
-                    let chain = ChainId { group, partition, epoch };
-                    self.on_update(chain, None, version.hlc.as_ticks());
                     // Without a successor, no message names the update's client.
                     if check.cluster.replicas(group, partition).chain().serving.len() == 1 {
-                        self.client_updates.retain(|row, _| row.range != table_of(chain));
+                        self.client_updates.retain(|row, _| row.range != update_range(group, partition));
                     }
                 }
                 _ => {}
@@ -99,6 +99,16 @@ impl ChainStateOracle {
                 self.check_eviction(check, row);
             }
         }
+    }
+
+    /// Records the update that a step writes to a chain's log, if it does.
+    fn on_logged(&mut self, check: &Check<'_>, step: &Step) {
+        let Step::Put { row, .. } = step else { return };
+        let RowRange { kind: RowKind::Chain, group, partition } = row.range else { return };
+        // The keys of the client table are longer.
+        let Ok(sequence) = row.key[..].try_into().map(u64::from_be_bytes) else { return };
+        let epoch = check.cluster.partition_epoch(group, partition);
+        self.on_update(ChainId { group, partition, epoch }, None, sequence);
     }
 
     fn on_update(&mut self, chain: ChainId, client: Option<ClientId>, sequence: u64) {
@@ -177,7 +187,7 @@ fn partition_of(chain: ChainId) -> PartitionRef {
 }
 
 fn table_of(ChainId { group, partition, .. }: ChainId) -> RowRange {
-    RowRange { kind: RowKind::Chain, group, partition }
+    update_range(group, partition)
 }
 
 fn is_client_row(row: &Row) -> bool {

@@ -83,11 +83,11 @@ impl ExclusionOracle {
         check.require(JustifiedExclusion, None, check.now() <= self.received_at + half_timeout, || {
             format!("receives nothing from any node, but blames {node}")
         });
-        check.require(
-            JustifiedExclusion,
-            None,
-            self.resumed_at.is_none_or(|at| check.now() >= at + half_timeout),
-            || format!("was paused itself, but blames {node}"),
-        );
+        let was_paused = self.resumed_at.is_some_and(|at| check.now() < at + half_timeout);
+        // A pause looks like silence, but does not make one link slower than the others.
+        let has_slow_link = || check.view.node.write_limits().slow_links.contains(&node);
+        check.require(JustifiedExclusion, None, !was_paused || has_slow_link(), || {
+            format!("was paused itself, but blames {node}")
+        });
     }
 }
