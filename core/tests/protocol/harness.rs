@@ -271,8 +271,8 @@ impl TestCluster {
                 // As on a real disk, a scan sees what is durable now, regardless of pending writes.
                 Effect::Store {
                     token,
-                    op: op @ (StoreOp::Scan { range, .. } | StoreOp::ScanMetadata { range, .. }),
-                } => scans.push((token, op, range.kind)),
+                    op: ref op @ (StoreOp::Scan { range, .. } | StoreOp::ScanMetadata { range, .. }),
+                } => scans.push((token, op.clone(), range.kind)),
                 Effect::Store { token, op } => self.hosts.get_mut(&id).unwrap().pending_storage.push_back((token, op)),
                 Effect::Notice(notice) => self.hosts.get_mut(&id).unwrap().notices.push(notice),
             }
