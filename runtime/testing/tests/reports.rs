@@ -78,8 +78,8 @@ fn one_marked_run_has_the_log_the_prints_and_the_backtrace() {
     assert!(!before.contains("has an answer") && !before.contains("panicked") && !after.contains("start of"));
 
     let position = |text| marked.find(text).unwrap_or_else(|| panic!("{text} is not in {marked}"));
-    let order =
-        ["s  client 1: INCRBY", "s  test: has an answer", "plain print", "panicked at", "reports::check_increment"];
+    // An optimized build inlines the test's own function, so the backtrace may not name it.
+    let order = ["s  client 1: INCRBY", "s  test: has an answer", "plain print", "panicked at", "stack backtrace:"];
     assert!(order.map(position).is_sorted(), "{marked}");
 }
 
