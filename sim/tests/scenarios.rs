@@ -48,11 +48,17 @@ fn realistic_runs_require_service_and_get_it() {
 #[ignore = "slow"]
 fn election_timeout_below_the_round_trip_is_reported() {
     let plans = (0..100).map(|seed| generate_realistic(seed, &GenerateOptions::default()));
-    let mut distant = plans.filter(|plan| plan.faults.is_empty() && plan.shape.net.region_penalty > 90_000);
-    let mut plan = distant.find(|plan| plan.shape.cluster.joins.is_empty()).expect("some quiet run has a long link");
-    plan.shape.patience.election = 50_000;
-    let property = run(&plan).first().map(|violation| violation.property);
-    assert!(matches!(property, Some(Property::Available | Property::NoFlapping)), "{property:?}");
+    let quiet = plans.filter(|plan| plan.faults.is_empty() && plan.shape.cluster.joins.is_empty());
+    let distant = quiet.filter(|plan| plan.shape.net.region_penalty > 90_000);
+    let violations = distant.take(4).filter_map(|mut plan| {
+        plan.shape.patience.election = 50_000;
+        run(&plan).violations.into_iter().next()
+    });
+    let violations = Vec::from_iter(violations);
+
+    // The timers of a chain follow the round trip, so it still sends each update once.
+    let is_expected = |property| matches!(property, Property::Available | Property::NoFlapping);
+    assert!(!violations.is_empty() && violations.iter().all(|it| is_expected(it.property)), "{violations:?}");
 }
 
 #[test]

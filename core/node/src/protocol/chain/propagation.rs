@@ -6,7 +6,7 @@ use super::link::LinkState;
 use super::members_min::{is_short, is_short_for_deletes};
 use super::overlap::OVERLAPPED_WRITE_TIME_MIN;
 use super::pending::{PendingUpdate, WriteState};
-use super::timing::half;
+use super::timing::SuccessorTimeouts;
 use super::{Chain, ReplicaInstance, StorePurpose};
 use crate::io::effect::ChainNotice;
 use crate::io::message::{Body, ChainMessage, ObservedValue};
@@ -208,8 +208,7 @@ impl Chain {
         // A commit after a long silence may be that of the one update that has probed the successor. If it postponed the
         // resend, a successor that has lost many would get one per probe.
         let silence = cx.instant().since(core::mem::replace(&mut link.successor_seen_at, cx.instant()));
-        let election_timeout = cx.shared.config.election_timeout;
-        if silence < half(election_timeout) || election_timeout.as_micros() == 0 {
+        if silence < SuccessorTimeouts::of(cx, link).probe || cx.shared.config.election_timeout.as_micros() == 0 {
             link.resend_at = cx.instant() + cx.shared.config.resend_interval;
         }
         let is_short = is_short(cx, partition);
