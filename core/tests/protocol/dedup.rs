@@ -1,9 +1,10 @@
 //! Request deduplication in chains: a write with a request ID takes effect once, however often and through whichever
 //! node it is retried, and no other write is acknowledged under that ID.
 
-use super::harness::{TestCluster, delete, get, put, value, with_request_id, with_ttl};
+use super::harness::{TestCluster, delete, get, key, put, value, with_request_id, with_ttl};
 use super::online_changes::{finalized, restart_all};
 use bytes::Bytes;
+use quorate_node::cluster::{Change, PartitionChange, Step as ClusterStep};
 use quorate_node::io::effect::{Outcome, RequestRefusal};
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
 use quorate_node::io::message::{Body, ChainMessage};
@@ -11,7 +12,7 @@ use quorate_node::io::storage_op::{Step, StoreOp};
 use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::config::Config;
 use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
-use quorate_node::types::id::{Boot, ClientId, ClusterId, Incarnation, OperationId};
+use quorate_node::types::id::{Boot, ClientId, ClusterId, Incarnation, NodeId, OperationId};
 use quorate_node::types::keyspace::{Consistency, Mode};
 use quorate_node::types::limits::{Limit, Limits};
 use quorate_node::types::row::{RowKind, RowValue};
@@ -138,7 +139,8 @@ fn retry_of_evicted_request_is_not_executed() {
 
 #[test]
 fn head_whose_table_lags_does_not_apply_what_an_earlier_head_has_refused() {
-    let mut cluster = started();
+    // Without a Raft log, the next head cannot exclude the tail whose commits it does not receive.
+    let mut cluster = TestCluster::new(3);
     cluster.hosts.values_mut().for_each(|host| host.node.set_limits(Limits::with(&[(Limit::ChainClients, 1)])));
     let [head, next, tail] = cluster.replicas(KEY)[..] else { panic!("there are three replicas") };
     assert_eq!(ask(&mut cluster, tail, add(1, 1)), Outcome::Stored);
@@ -149,10 +151,14 @@ fn head_whose_table_lags_does_not_apply_what_an_earlier_head_has_refused() {
     assert_eq!(ask(&mut cluster, tail, add(1, 2)), EVICTED);
 
     cluster.crash(head);
-    [next, tail].into_iter().for_each(|id| cluster.lose_connection(id, head));
-    cluster.run_for(Duration::from_millis(1_500));
+    let place = cluster.hosts[&tail].node.cluster().unwrap().locate(&key(KEY)).unwrap();
+    let step = ClusterStep::Out { node: NodeId(head) };
+    let exclusion = PartitionChange { group: place.group, partition: place.partition, step };
+    cluster.commit(&[next, tail], 2, &Change::Partitions(vec![exclusion]));
     let duplicate = cluster.submit(tail, add(1, 2));
-    cluster.deliver();
+    cluster.run_for(Duration::from_millis(50));
+    assert!(!cluster.responses.contains_key(&duplicate), "the eviction may still be lost with the new head");
+
     cluster.hold(|_, _| false);
     cluster.run_for(Duration::from_millis(900));
     assert_eq!(cluster.responses[&duplicate].outcome, EVICTED);

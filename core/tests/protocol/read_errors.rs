@@ -9,6 +9,7 @@ use quorate_node::types::chain_update::{Attempt, Edit};
 use quorate_node::types::config::Config;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
+use quorate_node::types::limits::{Limit, Limits};
 use quorate_node::types::row::RowKind;
 use quorate_node::types::time::Duration;
 use quorate_node::types::version::Version;
@@ -50,6 +51,27 @@ fn hint_stays_until_its_record_can_be_read() {
         cluster.run_for(A_WHILE);
         assert!(cluster.stored_record(3, "k").is_some() && cluster.hosts[&1].node.hints().is_empty(), "{error}");
     }
+}
+
+#[test]
+fn holder_that_cannot_read_its_hints_lets_another_replay() {
+    let mut cluster = TestCluster::with(3, Config { repair_interval: Duration::ZERO, ..scripted_config() });
+    cluster.hosts.get_mut(&3).unwrap().node.set_limits(Limits::with(&[(Limit::HintSenders, 1)]));
+    cluster.partition(&[3], &[1, 2]);
+    cluster.put(1, "first", "v");
+    cluster.put(2, "second", "v");
+    cluster.run_for(A_WHILE);
+
+    // Node 1 takes the only grant, and offers its hint again and again.
+    fail_reads(&mut cluster, &[1], Some((RowKind::Missed, StoreError::Io)));
+    cluster.heal();
+    cluster.partition(&[3], &[2]);
+    cluster.run_for(A_WHILE);
+
+    cluster.heal();
+    cluster.run_for(A_WHILE);
+    assert!(cluster.stored_record(3, "first").is_none());
+    assert!(cluster.stored_record(3, "second").is_some());
 }
 
 #[test]

@@ -115,10 +115,15 @@ fn chain_takes_writes_while_a_joiner_waits_for_a_damaged_value() {
     cluster.run_until(|cluster| cluster.is_settled(a));
 }
 
+/// Returns a value so large that a scan for its key reads no other.
+fn large_value(k: &str) -> String {
+    k.repeat(200)
+}
+
 /// Damages 40 values of a replica while it is cut off. Returns their keys, after the replica has tried each.
 fn damage_many_during_outage(cluster: &mut TestCluster, [a, b, c]: [u32; 3]) -> Vec<String> {
     let keys: Vec<String> = (10..50).map(|number| format!("{{p64}}{number}")).collect();
-    keys.iter().for_each(|k| drop(call(cluster, a, put(k, k))));
+    keys.iter().for_each(|k| drop(call(cluster, a, put(k, &large_value(k)))));
     cluster.run_for(A_WHILE);
     cluster.partition(&[a], &[b, c]);
     for peer in [b, c] {
@@ -146,6 +151,22 @@ fn values_that_waited_for_a_source_are_repaired_together_when_it_returns() {
 }
 
 #[test]
+fn values_that_need_a_missing_source_do_not_delay_those_that_another_has() {
+    for is_b_back in [true, false] {
+        let (mut cluster, replicas @ [a, b, c]) = cluster_with_keys(Mode::Lww);
+        let (back, missing) = if is_b_back { (b, c) } else { (c, b) };
+        let keys = damage_many_during_outage(&mut cluster, replicas);
+        keys.iter().step_by(2).for_each(|k| damage(&mut cluster, back, k));
+        cluster.heal();
+        cluster.partition(&[a], &[missing]);
+        cluster.handle(a, Input::PeerBack { peer: NodeId(back) });
+
+        cluster.run_for(A_WHILE);
+        assert_eq!(cluster.hosts[&a].node.damaged_values().count(), keys.len() / 2, "{back} is back");
+    }
+}
+
+#[test]
 fn requested_value_is_repaired_before_those_without_an_intact_copy() {
     let (mut cluster, replicas @ [a, b, c]) = cluster_with_keys(Mode::Lww);
     let keys = damage_many_during_outage(&mut cluster, replicas);
@@ -154,7 +175,7 @@ fn requested_value_is_repaired_before_those_without_an_intact_copy() {
     cluster.heal();
     cluster.handle(a, Input::PeerBack { peer: NodeId(b) });
 
-    assert_eq!(&value(&call(&mut cluster, a, get(requested))), requested);
+    assert_eq!(value(&call(&mut cluster, a, get(requested))), large_value(requested));
     cluster.run_for(Duration::from_millis(100));
     assert_eq!(cluster.hosts[&a].node.damaged_values().count(), others.len());
 }
