@@ -34,7 +34,7 @@ is_selected() {
 
 # report LINE: prints the result of a step. The file collects the results of the steps in the background too.
 report() {
-    echo "$1" | tee -a "$logs/results"
+    echo "$1" | tee -a "$results" || exit
 }
 
 # hash_files PATHSPEC...: hashes the names, modes and contents of the files that git does not ignore.
@@ -63,7 +63,8 @@ fingerprint() {
 }
 
 begin() {
-    : >"$logs/results"
+    # Outside $logs, so that neither another run in this checkout nor a reset of that folder can hide a failure.
+    results=$(mktemp) || exit
     code_at_start=$(hash_code)
 }
 
@@ -135,7 +136,8 @@ wait_for_background() {
 
 finish() {
     local result counts=()
-    for result in ok FAIL skip; do counts+=("$(grep -c "^$result" "$logs/results")"); done
+    for result in ok FAIL skip; do counts+=("$(grep -c "^$result" "$results")"); done
+    mv "$results" "$logs/results" || exit
     echo "$((SECONDS / 60)) minutes; the logs are in $logs"
     echo "${counts[0]} passed, ${counts[1]} failed, ${counts[2]} skipped"
     exit $((counts[1] > 0))

@@ -26,6 +26,17 @@ const STEPS: &str = r#"
     finish
 "#;
 
+/// Runs the script `$1` as the body of a run. `other_run COMMAND` is a second, whole run in the same checkout.
+const RUN: &str = r#"
+    logs=$PWD/target PROPTEST_RNG_SEED=0
+    source "$0"
+    other_run() (begin; step other "$1"; finish)
+    select_steps $'own\nother'
+    begin
+    eval "$1"
+    finish
+"#;
+
 fn ci(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci").join(name)
 }
@@ -102,6 +113,21 @@ fn no_step_counts_as_passed_after_an_edit_during_the_run() {
     repository.write("target/edit", "two");
     for ran in ["code examples breakable ", "code examples breakable ", ""] {
         assert_eq!(repository.check(), (true, ran.into()));
+    }
+}
+
+#[test]
+fn run_succeeds_only_if_its_own_steps_have_passed() {
+    for (body, code) in [
+        ("step own true; other_run false", 0),
+        ("step own false; other_run true", 1),
+        ("step own false; rm -r target; mkdir target", 1),
+        ("step own false; rm $results", 1),
+        // Writing the result fails, as on a full disk.
+        ("tee() { cat; false; }; step own false", 1),
+    ] {
+        let output = Repository::new().bash(&[RUN, ci("steps.sh").to_str().unwrap(), body]);
+        assert_eq!(output.status.code(), Some(code), "{body}: {output:?}");
     }
 }
 
