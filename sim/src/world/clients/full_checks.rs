@@ -59,6 +59,40 @@ fn is_check_due(position: u32, length: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Property;
+    use crate::generate::{GenerateOptions, Scenario, generate};
+    use crate::world::World;
+    use quorate_traces::OpKind;
+
+    /// Runs a fault-free plan with a long history on one chain key, up to the final checks.
+    fn run_long_history() -> World {
+        let options = GenerateOptions { faults: Vec::new(), ops: Some(400), ..GenerateOptions::of(Scenario::Chains) };
+        let mut plan = generate(0, &options);
+        // A key with TTLs or transactions is checked against the chain's log instead.
+        plan.directives.clear();
+        plan.ops.retain(|op| op.lasts.is_none() && op.what != OpKind::Expire);
+        let key = plan.ops.iter().find(|op| op.key.0.starts_with(b"cas/")).unwrap().key.clone();
+        plan.ops.iter_mut().for_each(|op| op.key = key.clone());
+        assert!(plan.ops.len() > SHORT_HISTORY_MAX as usize);
+
+        let mut world = World::new(&plan).unwrap();
+        while !world.is_over() && world.step() {}
+        world
+    }
+
+    #[test]
+    fn illegal_read_at_the_end_of_a_long_history_is_found_by_the_final_check() {
+        let mut world = run_long_history();
+        let mut correct = world.clone();
+        correct.run_final_checks();
+        assert_eq!(correct.cx.violations, []);
+
+        let last_read = world.clients.ops.iter().rposition(|op| op.what == OpKind::Get).unwrap();
+        world.clients.progress[last_read].values = vec!["never written".into()];
+        world.run_final_checks();
+        let violated: Vec<Property> = world.cx.violations.iter().map(|violation| violation.property).collect();
+        assert_eq!(violated, [Property::Linearizable]);
+    }
 
     #[test]
     fn short_history_is_checked_at_every_response_and_a_long_one_eight_times_per_doubling() {
