@@ -125,6 +125,8 @@ fn run_succeeds_only_if_its_own_steps_have_passed() {
         ("step own false; rm $results", 1),
         // Writing the result fails, as on a full disk.
         ("tee() { cat; false; }; step own false", 1),
+        ("steps() { tee() { cat; false; }; step own false; }; in_background steps; wait_for_background", 1),
+        ("steps() { step own true; }; in_background steps; wait_for_background", 0),
     ] {
         let output = Repository::new().bash(&[RUN, ci("steps.sh").to_str().unwrap(), body]);
         assert_eq!(output.status.code(), Some(code), "{body}: {output:?}");
