@@ -156,6 +156,7 @@ fn values_that_need_a_missing_source_do_not_delay_those_that_another_has() {
         let (mut cluster, replicas @ [a, b, c]) = cluster_with_keys(Mode::Lww);
         let (back, missing) = if is_b_back { (b, c) } else { (c, b) };
         let keys = damage_many_during_outage(&mut cluster, replicas);
+        // The replica that returns can supply only every other value.
         keys.iter().step_by(2).for_each(|k| damage(&mut cluster, back, k));
         cluster.heal();
         cluster.partition(&[a], &[missing]);
