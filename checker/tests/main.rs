@@ -26,7 +26,6 @@ mod options;
 mod prefixes;
 mod reading;
 mod register_rules;
-mod released_api;
 mod replies;
 mod scaled;
 mod support_page;

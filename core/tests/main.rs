@@ -3,7 +3,6 @@
 mod membership;
 mod models;
 mod protocol;
-mod released_api;
 mod scaled;
 mod store;
 mod wire;

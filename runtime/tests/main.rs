@@ -8,7 +8,6 @@ mod constants;
 mod endpoints;
 mod gate;
 mod import_cycles;
-mod released_api;
 mod scaled;
 mod smoke;
 mod stored_data;

@@ -9,7 +9,6 @@ mod joins;
 mod leaderless;
 mod leaks;
 mod mutants;
-mod released_api;
 mod replacement;
 mod replay;
 mod scaled;

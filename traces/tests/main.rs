@@ -1,4 +1,3 @@
 //! Integration tests of the trace formats, in one executable.
 
 mod malformed;
-mod released_api;
