@@ -113,8 +113,8 @@ mod tests {
             let expected: Vec<usize> = (0..rows).map(|_| 8).chain([10]).collect();
             assert!(table.iter().eq(&expected));
             assert_eq!((table.get(rows), table.get(rows + 1)), (Some(&10), None));
-            let bytes = postcard::to_allocvec(&table).unwrap();
-            assert_eq!(bytes, postcard::to_allocvec(&expected).unwrap());
+            let bytes = postcard::to_vec(&table).unwrap();
+            assert_eq!(bytes, postcard::to_vec(&expected).unwrap());
             assert!(postcard::from_bytes::<Table<usize, 4>>(&bytes).unwrap().iter().eq(&expected));
         }
     }

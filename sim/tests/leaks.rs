@@ -42,7 +42,7 @@ fn nondeterministic_value(leak: &str) -> u64 {
                         for _ in 0..2_000 {
                             let update = |order: u64| Some(order.wrapping_mul(31).wrapping_add(thread));
                             order
-                                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update)
+                                .try_update(Ordering::Relaxed, Ordering::Relaxed, update)
                                 .expect("the update always returns Some");
                             // Otherwise the threads may run one after another on a busy machine.
                             std::thread::yield_now();

@@ -460,7 +460,7 @@ fn lost_request_is_retransmitted() {
 fn node_restored_from_snapshot_behaves_identically() {
     let mut cluster = TestCluster::new(3);
     cluster.put(1, "reg/x", "a");
-    let bytes = postcard::to_allocvec(&cluster.hosts[&1].node).unwrap();
+    let bytes = postcard::to_vec(&cluster.hosts[&1].node).unwrap();
     let mut copy: quorate_node::Node = postcard::from_bytes(&bytes).unwrap();
     let call = quorate_node::types::id::CallId { connection: 9, sequence: 9 };
     let input = Input::Client { call, request: put("reg/x", "b").into() };
@@ -474,7 +474,7 @@ fn node_restored_from_snapshot_behaves_identically() {
     copy.handle(now, input, &mut copy_effects);
     assert_eq!(original_effects.as_slice(), copy_effects.as_slice());
     assert!(!original_effects.as_slice().is_empty());
-    let after = |node: &quorate_node::Node| postcard::to_allocvec(node).unwrap();
+    let after = |node: &quorate_node::Node| postcard::to_vec(node).unwrap();
     assert_eq!(after(&cluster.hosts[&1].node), after(&copy));
     assert!(cluster.stored_record(1, "reg/x").is_some_and(|record| !record.summary().is_absent()));
     assert_eq!(key("a").bytes().len(), 1);

@@ -163,15 +163,15 @@ fn add_seeds(seeds: &Seeds) {
     }
     // Position 1, and one run with the table that exists and one that is missing.
     let table = |id: u64| (id, 0_u128, Some((data_row(), data_row())));
-    seeds.add(TABLE_INDEX, &postcard::to_allocvec(&(1_u64, vec![vec![table(0), table(1)]])).unwrap());
+    seeds.add(TABLE_INDEX, &postcard::to_vec(&(1_u64, vec![vec![table(0), table(1)]])).unwrap());
 
-    let loss = postcard::to_allocvec(&(data_row(), data_row(), "file", "reason", vec![(0_u8, 1_u16)])).unwrap();
+    let loss = postcard::to_vec(&(data_row(), data_row(), "file", "reason", vec![(0_u8, 1_u16)])).unwrap();
     for file in seeds.files("stored", "tree.ledger") {
         let (position, mut rows): (u64, Vec<(&[u8], &[u8])>) =
             postcard::from_bytes(&file[ATOMIC_HEADER_BYTES..]).unwrap();
         rows.truncate(8);
         rows.push((b"\0lost\0\0\0\0", &loss));
-        seeds.add(METADATA_BACKUP, &postcard::to_allocvec(&(position, &rows)).unwrap());
+        seeds.add(METADATA_BACKUP, &postcard::to_vec(&(position, &rows)).unwrap());
         let key = data_row();
         rows.extend([(&b"\0format"[..], &[3][..]), (b"\0applied", &[1; 8]), (&key, &[1; 32])]);
         let rows: Vec<_> = rows.into_iter().flat_map(|(key, value)| [key, value]).collect();

@@ -135,7 +135,7 @@ fn add_seeds(seeds: &Seeds) {
     for trace in seeds.files("recordings", ".node.jsonl") {
         seeds.add(NODE_TRACE, &trace.split_inclusive(|byte| *byte == b'\n').take(4).collect::<Vec<_>>().concat());
     }
-    seeds.add(NODE_STATE, &postcard::to_allocvec(&RECORDED.start).unwrap());
+    seeds.add(NODE_STATE, &postcard::to_vec(&RECORDED.start).unwrap());
     for step in RECORDED.steps.iter().take(500) {
         seeds.add(NODE_STEPS, step.line().as_bytes());
     }
@@ -145,7 +145,7 @@ fn add_seeds(seeds: &Seeds) {
         let state = &rest[u32::from_le_bytes(*length) as usize + 8..];
         // Only the plan and the end of the state are read.
         let (plan, rest) = postcard::take_from_bytes::<&str>(state).unwrap();
-        let state = [&postcard::to_allocvec(plan).unwrap(), &rest[rest.len() - 256..]].concat();
+        let state = [&postcard::to_vec(plan).unwrap(), &rest[rest.len() - 256..]].concat();
         seeds.add(SNAPSHOT_STATE_OF_FORMAT_1, &state);
         seeds.add(SNAPSHOT, &file[..128]);
     }

@@ -49,7 +49,7 @@ pub fn sync_parent_dir(path: &Path) -> io::Result<()> {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("serializing plain data cannot fail")
+    postcard::to_vec(value).expect("serializing plain data cannot fail")
 }
 
 fn verified_body<'a>(bytes: &'a [u8], magic: &Magic) -> Option<&'a [u8]> {

@@ -13,7 +13,7 @@ const COPIED_BYTES_MAX: usize = 1024;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// The encoded key of a row.
-pub(crate) type PackedKey = SmallVec<[u8; 32]>;
+pub(crate) type PackedKey = SmallVec<u8, 32>;
 
 pub(crate) fn pack_key(row: &Row) -> PackedKey {
     let range = row.range.encode();
@@ -24,7 +24,7 @@ pub(crate) fn pack_key(row: &Row) -> PackedKey {
 
     rest.copy_from_slice(&row.key);
     inline[..range.len()].copy_from_slice(&range);
-    PackedKey::from_buf_and_len(inline, range.len() + row.key.len())
+    PackedKey::inline_with_length(inline, range.len() + row.key.len())
 }
 
 /// Encodes a record in a buffer that is used again and again.

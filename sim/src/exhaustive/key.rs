@@ -311,7 +311,7 @@ impl State {
         let past = (&calls, &order, self.losses, self.crashes, &self.unaware, &in_flight);
         let nodes: Vec<_> = self.nodes.iter().map(|node| Some(saved::encode(node.as_ref()?, Vec::new()))).collect();
         let present = (nodes, &self.rows, &self.pending_stores);
-        let bytes = postcard::to_extend(&(past, present), Vec::new()).expect("the state is serializable");
+        let bytes = postcard::to_vec(&(past, present)).expect("the state is serializable");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 
@@ -358,7 +358,7 @@ impl State {
 }
 
 fn message_fingerprint((from, to, message): &(NodeId, NodeId, Message)) -> u64 {
-    let bytes = postcard::to_extend(&(from, to, message), Vec::new()).expect("the state is serializable");
+    let bytes = postcard::to_vec(&(from, to, message)).expect("the state is serializable");
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }
 

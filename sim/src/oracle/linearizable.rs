@@ -297,8 +297,7 @@ mod tests {
             let mut oracle = LinearizabilityOracle::new(1);
             assert_eq!(feed(&mut oracle, &ops), Some(3));
 
-            let mut saved: LinearizabilityOracle =
-                postcard::from_bytes(&postcard::to_allocvec(&oracle).unwrap()).unwrap();
+            let mut saved: LinearizabilityOracle = postcard::from_bytes(&postcard::to_vec(&oracle).unwrap()).unwrap();
             let event = saved.take_events(1);
             assert!(
                 event.len() == 12 && !saved.needs_full_check(0),

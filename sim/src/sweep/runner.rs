@@ -192,7 +192,7 @@ pub fn sweep_runs(
             }
             // Saturate: a counter that wrapped around would start again at seed 0.
             let advance = |seed: u64| (seed < sweep.seeds.end).then(|| seed.saturating_add(sweep.shard.1.max(1)));
-            let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance) else { break };
+            let Ok(seed) = next.try_update(Ordering::Relaxed, Ordering::Relaxed, advance) else { break };
             let started_at = (sweep.micros)();
             let Some((plan, report)) = run(seed) else {
                 local.interrupted = true;

@@ -94,7 +94,7 @@ impl FrontendCalls {
     }
 
     pub(crate) fn on_response(&mut self, at: u64, node: usize, call: CallId, response: ClientResponse) {
-        let encoded = postcard::to_allocvec(&(node, call, &response)).expect("a response always serializes");
+        let encoded = postcard::to_vec(&(node, call, &response)).expect("a response always serializes");
         self.response_digest.fold(at, xxhash_rust::xxh3::xxh3_64(&encoded));
 
         if let Some(position) = self.open.remove(&(node, call)) {

@@ -39,7 +39,7 @@ pub struct Requirement {
 
 /// A bitmap with one bit for each target of a tally.
 pub(crate) type TargetSet = u32;
-pub(crate) type Targets = SmallVec<[Target; 3]>;
+pub(crate) type Targets = SmallVec<Target, 3>;
 
 /// The responses to one request phase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -271,7 +271,7 @@ proptest! {
         }
         let recovered = ClusterState::recover(state.bootstrap().clone(), Shared::new(rows));
         prop_assert_eq!(&recovered, &state);
-        let written = postcard::to_allocvec(&state).unwrap();
+        let written = postcard::to_vec(&state).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<ClusterState>(&written).unwrap(), &state);
     }
 }

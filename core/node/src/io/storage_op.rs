@@ -506,7 +506,7 @@ impl Fact {
     pub fn encode(&self) -> Bytes {
         match postcard::to_slice(self, &mut [0; FACT_BUFFER_BYTES]) {
             Ok(bytes) => Bytes::copy_from_slice(bytes),
-            Err(_) => postcard::to_allocvec(self).expect("a fact always serializes").into(),
+            Err(_) => postcard::to_vec(self).expect("a fact always serializes").into(),
         }
     }
 

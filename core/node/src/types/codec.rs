@@ -4,13 +4,12 @@ use alloc::vec;
 use bytes::Bytes;
 use core::fmt;
 use core::marker::PhantomData;
-use postcard::ser_flavors::Size;
 use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// Returns the encoded size of a value in bytes.
 pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, Size::default()).expect("the value always serializes")
+    postcard::serialized_size(value).expect("the value always serializes")
 }
 
 /// Encodes a value. The size is computed first, because a growing buffer needs five allocations per chain update, and

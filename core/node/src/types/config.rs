@@ -397,7 +397,7 @@ impl BootstrapConfig {
     }
     /// Returns a hash of the whole configuration. Peers compare it to verify that they were bootstrapped identically.
     pub fn fingerprint(&self) -> u64 {
-        let bytes = postcard::to_allocvec(self).expect("a bootstrap configuration always serializes");
+        let bytes = postcard::to_vec(self).expect("a bootstrap configuration always serializes");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 }

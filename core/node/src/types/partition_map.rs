@@ -119,7 +119,7 @@ mod tests {
                     _ => prop_assert_eq!(map.get_or_default(partition), model.entry(partition).or_default()),
                 }
             }
-            prop_assert_eq!(postcard::to_allocvec(&map), postcard::to_allocvec(&model));
+            prop_assert_eq!(postcard::to_vec(&map), postcard::to_vec(&model));
         }
     }
 }

@@ -63,8 +63,8 @@ mod tests {
         let before = numbers.clone();
         numbers.make_mut()[0] = 9;
         assert_eq!((*before, *numbers), ([1, 2], [9, 2]));
-        let bytes = postcard::to_allocvec(&numbers).unwrap();
-        assert_eq!(bytes, postcard::to_allocvec(&[9u8, 2]).unwrap());
+        let bytes = postcard::to_vec(&numbers).unwrap();
+        assert_eq!(bytes, postcard::to_vec(&[9u8, 2]).unwrap());
         assert_eq!(postcard::from_bytes::<Shared<[u8; 2]>>(&bytes).unwrap(), numbers);
     }
 }

@@ -118,7 +118,7 @@ impl Decoder {
 
     fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
         loop {
-            let mut next = SmallVec::<[Message; 1]>::new();
+            let mut next = SmallVec::<Message, 1>::new();
             if self.batch.next(&mut next)? {
                 return Ok(next.pop());
             }

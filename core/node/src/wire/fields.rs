@@ -184,10 +184,7 @@ pub(super) fn encode_tail(value: &impl serde::Serialize) -> Bytes {
 
 /// Decodes a tail written by `tail`.
 pub(super) fn decode_tail<T: serde::de::DeserializeOwned>(tail: &[u8], field: &'static str) -> Result<T, FrameError> {
-    match postcard::take_from_bytes(tail) {
-        Ok((value, [])) => Ok(value),
-        Ok(_) | Err(_) => Err(malformed(field, Fault::Unreadable)),
-    }
+    postcard::from_bytes_exact(tail).map_err(|_| malformed(field, Fault::Unreadable))
 }
 
 /// The wire form of a record: its newest version in the meta, and either its value or the whole record in the tail.

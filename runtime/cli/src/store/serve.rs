@@ -42,19 +42,10 @@ pub(crate) struct Serve {
 }
 
 const DEFAULT_FILE: &str = "quorate.toml";
-/// The milliseconds for which the allocator keeps freed memory. With its default of 1,000, a node that serves large
-/// values peaks about 100 MiB higher.
-const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "10");
 
 impl Serve {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
-        // The allocator reads its options before `main`, and has no safe function to change them.
-        if !(self.example_config || self.check_config || self.print_config)
-            && std::env::var_os(PURGE_DELAY.0).is_none()
-            && let Err(error) = restart_process()
-        {
-            console.print_diagnostic("warning", format!("cannot restart with {} set: {error}", PURGE_DELAY.0));
-        }
+        return_freed_memory_promptly();
         restore_process_name();
         if let Some(parent) = self.ends_with {
             exit_with_parent(parent).or_exit(Exit::Io)?;
@@ -135,16 +126,24 @@ impl Serve {
     }
 }
 
+/// Makes the allocator keep freed memory for 10 ms, unless the environment says otherwise. With its default of several
+/// seconds, a node that serves large values peaks about 100 MiB higher.
+fn return_freed_memory_promptly() {
+    for (variable, option, value) in [
+        ("MIMALLOC_PURGE_DELAY", mimalloc::sys::mi_option_purge_delay, 10),
+        ("MIMALLOC_ARENA_PURGE_MULT", mimalloc::sys::mi_option_arena_purge_mult, 1),
+    ] {
+        if std::env::var_os(variable).is_none() {
+            mimalloc::option_set(option, value);
+        }
+    }
+}
+
 /// Restarts this process with `exec` and its original arguments. The process ID stays the same, so a supervisor notices
 /// nothing, and no thread or open file survives. Returns only on failure.
 fn restart_process() -> std::io::Result<Exit> {
     let mut arguments = std::env::args_os();
-    let purge_delay = std::env::var_os(PURGE_DELAY.0).unwrap_or(PURGE_DELAY.1.into());
-    Err(current_exe::command()?
-        .env(PURGE_DELAY.0, purge_delay)
-        .arg0(arguments.next().unwrap_or_default())
-        .args(arguments)
-        .exec())
+    Err(current_exe::command()?.arg0(arguments.next().unwrap_or_default()).args(arguments).exec())
 }
 
 /// Names the process as it was started. A restart names it after the target of a symbolic link, or after the loader.

@@ -59,6 +59,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use prometheus_client::encoding::prometheus_text;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
@@ -327,7 +328,7 @@ async fn metrics(State(status): State<Arc<Status>>, headers: HeaderMap) -> Respo
     let (content_type, text) = if quality(&headers, "application/openmetrics-text") >= quality(&headers, "text/plain") {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", status.metrics.encode())
     } else {
-        ("text/plain; version=0.0.4; charset=utf-8", status.metrics.encode_as_prometheus_text())
+        (prometheus_text::CONTENT_TYPE, status.metrics.encode_as_prometheus_text())
     };
     ([(header::CONTENT_TYPE, content_type), (header::VARY, "accept")], text).into_response()
 }

@@ -22,7 +22,7 @@ struct PendingPhase {
     op: ReplicaOp,
     sent_at: Instant,
     /// The replicas that have not replied yet.
-    awaiting: SmallVec<[NodeId; 4]>,
+    awaiting: SmallVec<NodeId, 4>,
 }
 
 /// Matches replica replies to requests and updates the metrics. See the module documentation.

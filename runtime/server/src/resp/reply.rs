@@ -4,6 +4,7 @@
 //! a bulk string, so client input cannot break the framing of a reply.
 
 use bytes::{BufMut, BytesMut};
+use core::fmt::NumBuffer;
 use std::fmt::{self, Display, Write};
 
 /// The Redis version that this server reports. Clients use it to decide which commands they may send.
@@ -152,7 +153,7 @@ impl<'a> Writer<'a> {
     }
 
     fn number(&mut self, value: i64) {
-        self.out.put_slice(itoa::Buffer::new().format(value).as_bytes());
+        self.out.put_slice(value.format_into(&mut NumBuffer::new()).as_bytes());
         self.end();
     }
 }

@@ -77,7 +77,7 @@ impl ScriptCache {
     /// Clients must not know `seed`, or they could choose scripts that collide.
     pub(super) fn new(seed: u64) -> Self {
         let hasher = Xxh3Builder::new().with_seed(seed);
-        Self(Cache::with(1_024, CACHE_BYTES_MAX, SourceBytes, hasher, Default::default()))
+        Self(Cache::with(CACHE_BYTES_MAX, SourceBytes, hasher, Default::default()))
     }
 
     pub(super) fn get(&self, hash: &[u8]) -> Option<Script> {

@@ -32,7 +32,7 @@ impl ClientSlots {
     pub(crate) fn take(self: &Arc<Self>) -> Option<ClientSlot> {
         let max = self.max.load(Ordering::Relaxed);
         let taken =
-            self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |taken| (taken < max).then_some(taken + 1));
+            self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, |taken| (taken < max).then_some(taken + 1));
         taken.ok().map(|_| ClientSlot(Arc::clone(self)))
     }
 

@@ -20,7 +20,7 @@ use super::read_only::{LogView, TreeView};
 use crate::alarms::Alarms;
 use crate::log::disk::DirectoryError;
 use crate::log::last_segment::LastSegmentMarker;
-use crate::repair::recovery::{CURRENT, DiskOptions, StartError, check_before_opening, start_error};
+use crate::repair::recovery::{CURRENT, DiskOptions, StartError, check_manifest, start_error};
 use crate::tree::disk_engine::DiskEngine;
 use crate::tree::fault::{Fault, FaultKind};
 use crate::tree::lsm::{LsmTree, TreeOpenError};
@@ -142,7 +142,7 @@ pub(crate) fn check_last_segment(log: &Path) -> Result<(), StartError> {
 }
 
 fn read_tree(folder: &Path, options: &DiskOptions) -> Result<MetadataTree, TreeOpenError> {
-    check_before_opening(folder)?;
+    check_manifest(folder)?;
     metadata_of(&LsmTree::open(folder, &options.tree, &Alarms::default())?)
 }
 

@@ -25,7 +25,7 @@ use super::migration::Stage;
 use super::read_only::{LogView, TreeView};
 use crate::alarms::Alarms;
 use crate::log::disk::DirectoryError;
-use crate::repair::recovery::{StartError, check_before_opening};
+use crate::repair::recovery::{StartError, check_manifest};
 use crate::tree::disk_engine::DiskEngine;
 use crate::tree::lsm::{LsmOptions, LsmTree, TreeOpenError};
 use crate::tree::metadata_backup::MetadataBackup;
@@ -249,7 +249,7 @@ fn rows(
 }
 
 fn open_builtin(folder: &Path) -> Result<LsmTree, TreeOpenError> {
-    check_before_opening(folder)?;
+    check_manifest(folder)?;
     LsmTree::open(folder, &OPTIONS, &Alarms::default())
 }
 

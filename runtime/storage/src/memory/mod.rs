@@ -128,7 +128,7 @@ impl Tree for Rows {
         let prefix = range.encode();
         let from = match after {
             Some(after) => Bound::Excluded(pack_key(&range.row(after.clone()))),
-            None => Bound::Included(PackedKey::from_slice(&prefix)),
+            None => Bound::Included(PackedKey::from(&prefix[..])),
         };
         for key in self.order.range((from, Bound::Unbounded)).take_while(|key| key.starts_with(&prefix)) {
             let value = self.by_key.get(key.into()).expect("only stored rows have a sorted key");

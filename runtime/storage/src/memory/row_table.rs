@@ -82,7 +82,7 @@ impl RowTable {
 
     /// Reads the memory of these rows.
     pub(crate) fn warm_cpu_cache<'a>(&self, rows: impl Iterator<Item = &'a Row>) {
-        let hashes: SmallVec<[u64; 64]> = rows.map(|row| SplitKey::from(row).hash(&self.hasher)).collect();
+        let hashes: SmallVec<u64, 64> = rows.map(|row| SplitKey::from(row).hash(&self.hasher)).collect();
         // The shorter this loop, the more of its iterations the CPU runs at once. It therefore compares no keys.
         for hash in hashes {
             if let Some((key, value)) = self.entries.find(hash, |_| true) {

@@ -33,7 +33,6 @@ use quorate_node::storage::wal::{self, Disk, DiskError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::salvage::{adopt_all_tables, damaged_path, remove_dir_if_exists, salvage, unlink_adopted_files};
-use super::table_trailer;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 use crate::log::disk::DirectoryError;
@@ -330,7 +329,7 @@ fn prepare(
             // Files left by a file manager, a backup tool or an operator would confuse the library.
             move_foreign_files(folder, folder, is_tree_file)?;
             move_foreign_files(folder, &folder.join(TABLES), is_table)?;
-            check_before_opening(folder)?;
+            check_manifest(folder)?;
             if is_suspect { check_files(folder, options) } else { Ok(()) }
         }
         #[cfg(feature = "rocksdb")]
@@ -413,14 +412,9 @@ pub(crate) fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     state.replicas_min() > 1 && state.keyspaces().iter().all(|keyspace| keyspace.n > 1)
 }
 
-/// Checks the parts of a tree that the library trusts when it opens it.
-pub(crate) fn check_before_opening(folder: &Path) -> Result<(), Fault> {
-    check_manifest(folder).and_then(|()| table_trailer::check_all(folder))
-}
-
 /// Verifies the checksum of the manifest (the list of tables). The library writes it but never checks it, and a wrong
 /// manifest means a wrong tree.
-fn check_manifest(folder: &Path) -> Result<(), Fault> {
+pub(crate) fn check_manifest(folder: &Path) -> Result<(), Fault> {
     let current = match fs::read(folder.join(CURRENT)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // With tables but no manifest, the library would create a new tree and discard them.

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Checksum, Table};
 use quorate_node::storage::store::Tree;
 
-use super::table_trailer;
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
 use crate::tree::builtin::blobs::{self, BlobFiles, DamagedBlob, damaged_blobs};
@@ -148,7 +147,6 @@ fn adopt_table(
         return Err(Fault::damaged("checksum mismatch"));
     }
     fs::metadata(&from)?;
-    table_trailer::check(&from)?;
     link_or_copy(&from, &to)?;
     let open = || open(&to, entry, tree);
     catch_faults(open).inspect_err(|_| drop(fs::remove_file(&to)))

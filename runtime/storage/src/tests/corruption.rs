@@ -2,7 +2,7 @@
 //! value, and never report a lost key as absent.
 
 use crate::alarms::AlarmKind;
-use crate::repair::recovery::check_before_opening;
+use crate::repair::recovery::check_manifest;
 use crate::tests::{TestStore, merge, row};
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::lsm::{LsmOptions, library_config};
@@ -174,7 +174,7 @@ fn damage_to_any_byte_of_a_table_gives_an_error_or_the_right_rows() {
     fill(folder.path(), 1);
     let tree = folder.path().join("tree");
     let read = || -> Result<Vec<(Slice, Slice)>, Fault> {
-        check_before_opening(&tree)?;
+        check_manifest(&tree)?;
         catch_faults(|| {
             let opened = library_config(&tree, &OPTIONS).open()?;
             let rows = opened.iter(u64::MAX, None).map(Guard::into_inner).collect::<lsm_tree::Result<Vec<_>>>()?;

@@ -12,7 +12,7 @@ use crate::directory::marker;
 use crate::directory::mirrored_file::MirroredFile;
 use crate::directory::small_files::describe_damage;
 use crate::log::last_segment::LastSegmentMarker;
-use crate::repair::recovery::check_before_opening;
+use crate::repair::recovery::check_manifest;
 use crate::tree::fault::FaultKind;
 use crate::tree::metadata_backup::MetadataBackup;
 use crate::tree::table_index::TableIndex;
@@ -209,7 +209,7 @@ fn any_damage_to_the_manifest_is_detected() {
     for path in [&current, &manifest] {
         with_each_damage(path, |label| {
             let is_harmless = *path == current && used_part() == intact;
-            let found = check_before_opening(&tree).err().map(|fault| fault.kind);
+            let found = check_manifest(&tree).err().map(|fault| fault.kind);
             assert_eq!(found, (!is_harmless).then_some(FaultKind::Damaged), "{label}");
         });
     }

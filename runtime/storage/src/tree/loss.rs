@@ -59,12 +59,11 @@ impl LostRange {
 
     /// Encodes the loss for storage in the tree.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let loss = postcard::to_allocvec(self).expect("serializing a loss cannot fail");
-        let loss = postcard::to_extend(&self.written_off, loss).expect("serializing partition ids cannot fail");
-        match self.filters.is_empty() {
-            true => loss,
-            false => postcard::to_extend(&self.filters, loss).expect("serializing bytes cannot fail"),
+        let mut bytes = postcard::to_vec(&(self, &self.written_off)).expect("serializing a loss cannot fail");
+        if !self.filters.is_empty() {
+            postcard::to_extend(&self.filters, &mut bytes).expect("serializing bytes cannot fail");
         }
+        bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
@@ -159,7 +158,7 @@ mod tests {
     #[test]
     fn written_off_partition_is_readable_and_old_encoding_decodes() {
         let mut lost = loss((0, 3), (0, 9));
-        let old = postcard::to_allocvec(&lost).unwrap();
+        let old = postcard::to_vec(&lost).unwrap();
         assert_eq!(LostRange::decode(&old), Some(lost.clone()));
         lost.written_off.insert((GroupId(0), PartitionId(4)));
         assert_eq!(LostRange::decode(&lost.encode()), Some(lost.clone()));

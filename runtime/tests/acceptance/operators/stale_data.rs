@@ -13,7 +13,7 @@ fn put(cluster: &Cluster, key: &str) {
 }
 
 /// Returns a cluster in which n3 runs on a backup of its data directory that predates the key `later`.
-fn start_with_restored_member() -> Cluster {
+pub(super) fn start_with_restored_member() -> Cluster {
     let mut cluster = start(3);
     let (data, older) = (cluster[2].path("data"), cluster[2].path("older"));
     cluster[2].kill();
@@ -77,7 +77,7 @@ fn rejected_clone_does_not_affect_the_real_member() {
 
 /// Replaces n3 through the admin port of node `admin`. Asserts that n3 then holds the key `later` and has moved its old
 /// data aside.
-fn replace(cluster: &Cluster, admin: usize) {
+pub(super) fn replace(cluster: &Cluster, admin: usize) {
     let output = cluster.wait_for_status("the status suggests the replace command", |_, output| {
         output.contains("quorate cluster replace n3")
     });

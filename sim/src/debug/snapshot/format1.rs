@@ -77,8 +77,8 @@ mod tests {
         for events in [0_u64, 127, 128, 1_024, 300_000] {
             let checkpoints: Vec<_> =
                 (1..=events / 1_024).map(|index| (index * 1_024, format!("q:{:016x}", digest ^ index))).collect();
-            let of_303aaef = postcard::to_allocvec(&(300_u64, digest, events, events / 2, &checkpoints)).unwrap();
-            let of_c59d46f = postcard::to_allocvec(&(true, digest, events, &checkpoints)).unwrap();
+            let of_303aaef = postcard::to_vec(&(300_u64, digest, events, events / 2, &checkpoints)).unwrap();
+            let of_c59d46f = postcard::to_vec(&(true, digest, events, &checkpoints)).unwrap();
             assert_eq!(read_events_and_digest(&of_303aaef), Some((events, digest)));
             assert_eq!(read_events_and_digest(&of_c59d46f), Some((events, digest)));
         }

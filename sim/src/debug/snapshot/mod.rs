@@ -85,7 +85,7 @@ impl Session {
             edits: self.edits.clone(),
         };
         let header = serde_json::to_vec(&header).expect("the header is serializable");
-        encode(&header, &postcard::to_extend(&*self.world, Vec::new()).expect("the world is serializable"))
+        encode(&header, &postcard::to_vec(&*self.world).expect("the world is serializable"))
     }
 
     /// Continues exactly the run that [`Self::save`] wrote with the same `core`. [`Self::resume`] also accepts snapshots

@@ -132,7 +132,7 @@ impl ChainStateOracle {
         let Some(key) = check.keys_in(partition).next().filter(|_| serves) else { return };
         if let Some(position) = check.view.node.chain_position(&check.keys[key].key) {
             // Its fields are private.
-            let encoded = postcard::to_allocvec(&position).expect("a position can be serialized");
+            let encoded = postcard::to_vec(&position).expect("a position can be serialized");
             let (_, _, sequence): (GroupId, Epoch, u64) = postcard::from_bytes(&encoded).expect("it has these fields");
             check.require(ChainBookkeeping, key, sequence >= up_to, || {
                 format!("would date a watch at update {sequence}, but has committed {up_to}")

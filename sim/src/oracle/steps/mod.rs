@@ -386,7 +386,7 @@ impl<'a> Check<'a> {
         if self.topics & O::TOPICS != 0 || oracle.needs_step(self) {
             on_step(oracle);
         } else if cfg!(debug_assertions) && self.view.at.is_multiple_of(AUDIT_ONE_IN) {
-            let state = |oracle: &O| (postcard::to_allocvec(oracle), self.violations.borrow().found.len());
+            let state = |oracle: &O| (postcard::to_vec(oracle), self.violations.borrow().found.len());
             let before = state(oracle);
             on_step(oracle);
             assert!(state(oracle) == before, "{} lacks a topic of {:?}", std::any::type_name::<O>(), self.effects);

@@ -387,7 +387,7 @@ mod tests {
             assert_ne!(before.get(&row(key)).unwrap(), tree.get(&row(key)).unwrap());
         }
         assert_eq!((before.applied(), before.unflushed()), (LogPosition(1), 1));
-        let bytes = postcard::to_allocvec(&tree).unwrap();
+        let bytes = postcard::to_vec(&tree).unwrap();
         assert_eq!(postcard::from_bytes::<SimTree>(&bytes).unwrap(), tree);
     }
 }

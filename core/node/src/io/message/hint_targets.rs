@@ -59,11 +59,11 @@ mod tests {
     fn targets_are_stored_and_compared_like_a_plain_list() {
         for replicas in [vec![], vec![NodeId(3)], vec![NodeId(300), NodeId(2)]] {
             let targets = HintTargets::from(replicas.clone());
-            let encoded = postcard::to_allocvec(&replicas).unwrap();
+            let encoded = postcard::to_vec(&replicas).unwrap();
 
             assert_eq!(*targets, replicas);
             assert_eq!(targets == HintTargets::NONE, replicas.is_empty());
-            assert_eq!(postcard::to_allocvec(&targets).unwrap(), encoded);
+            assert_eq!(postcard::to_vec(&targets).unwrap(), encoded);
             assert_eq!(postcard::from_bytes::<HintTargets>(&encoded).unwrap(), targets);
         }
     }

@@ -145,8 +145,9 @@ saved_node! {
 }
 
 /// Appends the saved form of `node` to `buffer`.
-pub fn encode(node: &Node, buffer: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(node, buffer).expect("a node always serializes")
+pub fn encode(node: &Node, mut buffer: Vec<u8>) -> Vec<u8> {
+    postcard::to_extend(node, &mut buffer).expect("a node always serializes");
+    buffer
 }
 
 /// Returns the node that [`encode`] of this build has saved, or `None` if `bytes` are not its whole output.

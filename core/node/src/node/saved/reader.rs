@@ -7,10 +7,13 @@
 use crate::node::Node;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use postcard::Error;
+use core::convert::Infallible;
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::de::value::U32Deserializer;
 use serde::de::{DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+
+type Error = DeserializerError<UnexpectedEnd, Infallible>;
 
 /// The encoding of a field that was not saved: zero, `false`, `None` or empty.
 const ZEROS: &[u8] = &[0; 16];

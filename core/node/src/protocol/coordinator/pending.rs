@@ -37,7 +37,7 @@ pub(super) struct Delegate {
 pub(super) struct PendingRequest {
     pub(super) request: RequestId,
     /// The callers waiting for the response. Empty once it is sent; more than one if retries have joined.
-    pub(super) callers: SmallVec<[Caller; 1]>,
+    pub(super) callers: SmallVec<Caller, 1>,
     pub(super) id: Option<OperationId>,
     pub(super) key: Key,
     pub(super) group: GroupId,
@@ -154,7 +154,7 @@ pub(super) struct Query {
     /// The join of all returned records. `None` if there are none, or only summaries were requested.
     pub(super) record: Option<Record>,
     /// The summary that each responding replica reported.
-    pub(super) reported: SmallVec<[(NodeId, Summary); 2]>,
+    pub(super) reported: SmallVec<(NodeId, Summary), 2>,
     /// The values that replicas have returned. Kept only if the request has, or may get, values from another source.
     pub(super) from_replicas: Vec<Version>,
     /// The targets that have not been asked yet; see `partial_reads`.

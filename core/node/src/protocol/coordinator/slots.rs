@@ -74,7 +74,7 @@ mod tests {
             slots.free(slot);
         }
 
-        let mut restored: Slots<u32> = postcard::from_bytes(&postcard::to_allocvec(&slots).unwrap()).unwrap();
+        let mut restored: Slots<u32> = postcard::from_bytes(&postcard::to_vec(&slots).unwrap()).unwrap();
         assert_eq!(restored.len(), 1);
         assert_eq!([(); 4].map(|()| restored.reserve()), [3, 0, 2, 4]);
     }

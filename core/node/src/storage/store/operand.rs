@@ -155,7 +155,7 @@ fn encode<'a>(step: &'a Step, out: &mut BytesMut) -> Option<Cow<'a, Bytes>> {
             tail = Some(Cow::Owned(fact));
         }
         Step::WriteOff(written_off) => {
-            let written_off = postcard::to_allocvec(written_off).expect("serializing plain data cannot fail");
+            let written_off = postcard::to_vec(written_off).expect("serializing plain data cannot fail");
             out.put_u8(WRITE_OFF);
             out.put_u32_le(written_off.len() as u32);
             tail = Some(Cow::Owned(written_off.into()));

@@ -12,7 +12,6 @@
 //! | `members` | peer state and cluster health |
 //! | `replicas` | requests sent to other replicas on behalf of clients |
 //! | `background` | gossip, hinted handoff, anti-entropy and rebalancing |
-//! | `text_format` | the Prometheus text format, for clients that prefer it to OpenMetrics |
 
 mod background;
 mod labels;
@@ -23,7 +22,6 @@ mod replicas;
 mod request_histogram;
 mod requests;
 mod restart;
-mod text_format;
 
 pub(crate) use maintenance::{MaintenanceStatus, RebuildStatus};
 
@@ -46,7 +44,7 @@ use labels::{
     ApiLabel, CauseLabel, CommandLabel, DirectionLabel, DurationLabels, GossipLabels, HealthLabel, KindLabel, OpLabel,
     PeerLabel, PeerStateLabels, ReasonLabel, ReplicaLabels, RequestLabels, ResultLabel, StateLabel, ToLabel,
 };
-use prometheus_client::encoding::text;
+use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -472,18 +470,22 @@ impl Metrics {
 
     /// Encodes all metrics in the Prometheus text format, version 0.0.4.
     pub(crate) fn encode_as_prometheus_text(&self) -> String {
-        text_format::from_open_metrics(&self.encode())
+        self.encode_with(prometheus_text::encode)
     }
 
     /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
+        self.encode_with(text::encode)
+    }
+
+    fn encode_with(&self, encode: fn(&mut String, &Registry) -> fmt::Result) -> String {
         for kind in AlarmKind::ALL {
             let labels = KindLabel { kind: kind.label() };
             self.disk_alarms.get_or_create(&labels).set(i64::from(self.troubles.has(kind)));
         }
         self.clock_trusted.set(i64::from(self.clock_problem().is_none()));
         let mut text = String::new();
-        text::encode(&mut text, &self.registry).expect("writing to a String cannot fail");
+        encode(&mut text, &self.registry).expect("writing to a String cannot fail");
         text
     }
 }

@@ -21,7 +21,7 @@ use quorate_node::types::id::{Key, LogPosition};
 use quorate_node::types::version::Record;
 
 use super::read_only::LogView;
-use crate::repair::recovery::{StartError, check_before_opening, start_error};
+use crate::repair::recovery::{StartError, check_manifest, start_error};
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::lsm::{self, APPLIED_OF_FORMAT_1, FORMAT_ROW, LsmOptions};
 use crate::tree::metadata_backup::POSITION_MAX;
@@ -144,7 +144,7 @@ impl OldStore {
 }
 
 fn open_tree(folder: &Path, options: &LsmOptions) -> Result<(AnyTree, LogPosition), Fault> {
-    check_before_opening(folder)?;
+    check_manifest(folder)?;
     let tree = catch_faults(|| lsm::library_config(folder, options).open())?;
     let row = |name: &[u8]| catch_faults(|| tree.get(name, SeqNo::MAX));
     if row(FORMAT_ROW)?.is_some() {

@@ -42,7 +42,7 @@ fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 fn encode(levels: &Levels) -> io::Result<Vec<u8>> {
     let sections: [(&str, &[u8]); 8] = [
         ("format_version", &[3]),
-        ("crate_version", b"3.1.10"),
+        ("crate_version", b"3.1.14"),
         ("tree_type", &[0]),
         ("level_count", &[LEVELS as u8]),
         ("filter_hash_type", &[XXH3]),

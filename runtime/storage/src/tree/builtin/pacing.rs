@@ -37,7 +37,7 @@ impl PausePermits {
     }
 
     fn take(&self) -> bool {
-        self.0.fetch_update(Relaxed, Relaxed, |permits| permits.checked_sub(1)).is_ok()
+        self.0.try_update(Relaxed, Relaxed, |permits| permits.checked_sub(1)).is_ok()
     }
 }
 

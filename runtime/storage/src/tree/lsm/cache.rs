@@ -22,7 +22,6 @@ use crate::packed::{PackedKey, PackedValue};
 /// Approximate memory overhead of a cached record beyond its key and its encoding: the cache entry and its queue
 /// slot.
 const OVERHEAD_BYTES: u64 = 128;
-const AVERAGE_RECORD_BYTES: u64 = 512;
 
 /// Rows by their encoded key. See the module documentation.
 pub(super) struct RowCache {
@@ -71,8 +70,7 @@ impl Weighter<PackedKey, PackedValue> for RecordWeigher {
 
 impl RowCache {
     pub(super) fn new(bytes: u64) -> Self {
-        let items = usize::try_from(bytes / AVERAGE_RECORD_BYTES).unwrap_or(usize::MAX).max(16);
-        let records = Cache::with(items, bytes, RecordWeigher, RandomState::default(), DefaultLifecycle::default());
+        let records = Cache::with(bytes, RecordWeigher, RandomState::default(), DefaultLifecycle::default());
         Self { records, filling: HashMap::default(), prefetched: Prefetched::default() }
     }
 
@@ -120,7 +118,7 @@ impl RowCache {
     /// Sets the newest record of a row.
     pub(super) fn insert(&mut self, name: &[u8], record: Record) {
         self.cancel_fill(name);
-        self.records.insert(PackedKey::from_slice(name), PackedValue::new(RowValue::Record(record), identity));
+        self.records.insert(PackedKey::from(name), PackedValue::new(RowValue::Record(record), identity));
     }
 
     pub(super) fn remove(&mut self, name: &[u8]) {

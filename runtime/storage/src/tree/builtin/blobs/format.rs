@@ -123,7 +123,7 @@ impl Pointer {
 
 /// Returns the end of a file whose blobs have these keys and lengths.
 pub(super) fn encode_index(blobs: &[(Bytes, u32)]) -> Vec<u8> {
-    let mut out = postcard::to_allocvec(blobs).expect("serializing plain data cannot fail");
+    let mut out = postcard::to_vec(blobs).expect("serializing plain data cannot fail");
     let checksum = xxh3_64(&out);
     out.put_u64_le(blobs.iter().map(|(_, bytes)| u64::from(*bytes)).sum());
     out.put_u64_le(checksum);
@@ -141,7 +141,7 @@ pub(super) fn read_index(file: &File) -> io::Result<Index> {
     if xxh3_64(&encoded) != checksum {
         return Err(invalid("checksum mismatch"));
     }
-    let blobs: Vec<(Bytes, u32)> = postcard::from_bytes(&encoded).map_err(|error| invalid(error.to_string()))?;
+    let blobs: Vec<(Bytes, u32)> = postcard::from_bytes(&encoded).map_err(|_| invalid("its index is malformed"))?;
     let place = |end: &mut u64, (key, bytes): (Bytes, u32)| {
         let start = std::mem::replace(end, *end + u64::from(bytes));
         Some((key, start..*end))
