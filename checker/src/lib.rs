@@ -30,7 +30,6 @@ extern crate self as quorate_checker;
 
 mod certificate;
 mod check;
-mod compat;
 mod escape;
 mod explain;
 mod format;
@@ -47,8 +46,6 @@ mod workloads;
 
 pub use certificate::CertificateError;
 pub use check::{check_history, check_history_with, verify, verify_all};
-#[doc(hidden)]
-pub use compat::*;
 pub use escape::escape;
 pub use explain::describe;
 pub use explain::timeline::{label, timeline};

@@ -5,8 +5,6 @@ pub use quorate_node::cluster::{
     ClusterVersion, KeyLocation, MemberRow, MemberStage, Preview, ReplicaSlot, Replicas, Reservation, Stage, Voter,
     Voters,
 };
-#[doc(hidden)]
-pub use quorate_node::cluster::{AdmittedIncarnation as Life, KeyLocation as Place, ReplicaSlot as Home};
 pub use quorate_node::v2::cluster::{Change, ClusterRow, Entry, PartitionChange, PartitionConfig, Step};
 
 /// Replica placement: key -> slot -> partition -> replicas. All functions are pure.

@@ -33,11 +33,3 @@ impl Effects {
         &self.released
     }
 }
-
-#[doc(hidden)]
-impl Effects {
-    #[deprecated(note = "renamed to `without_tracing`")]
-    pub fn of_results() -> Self {
-        Self::without_tracing()
-    }
-}

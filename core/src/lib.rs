@@ -12,14 +12,13 @@
 //! | [`storage`] | the write-ahead log and the store built on it |
 //! | [`operator`] | operator commands and status advice, as state machines |
 //!
-//! Everything here stays in later releases, and speaks cluster version 2. The implementation is in `quorate-node`, whose
+//! Everything here speaks cluster version 2. The implementation is in `quorate-node`, whose
 //! types can grow; this crate re-exports those that are fixed, and converts the others.
 #![no_std]
 extern crate alloc;
 
 pub mod cluster;
 mod codec;
-mod compat;
 mod effects;
 pub mod io;
 mod logged_store;
@@ -30,22 +29,12 @@ mod timer_set;
 mod tree;
 pub mod types;
 
-#[doc(hidden)]
-pub use compat::{
-    Standing, config, durable, effect, id, input, keyspace, marks, message, named, placement, presence, quorum, reach,
-    row, several, shared, store, time, timers, update, version, wal, who_missed, wire,
-};
 pub use io::effect::{Effect, Effects};
 pub use io::input::Input;
 pub use node::Node;
 #[doc(hidden)]
 pub use quorate_node::SOURCE_HASH;
 pub use quorate_node::{GcStatus, IdentityStatus, hint_target};
-
-/// The rare branches that a simulator sweep should reach.
-pub mod coverage_points {
-    pub use quorate_node::coverage_points::{COVERAGE_POINTS, RELEASED_COVERAGE_POINTS};
-}
 
 /// Conversions for the other crates of this workspace. They may change in any release.
 #[doc(hidden)]

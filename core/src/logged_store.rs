@@ -238,21 +238,3 @@ pub fn facts<T: Tree + ?Sized>(tree: &T) -> Result<DurableState, StoreError> {
 pub fn execute<T: Tree>(tree: &mut T, op: StoreOp) -> StoreOutcome {
     store::execute(&mut Adapter(tree), op.into())
 }
-
-#[doc(hidden)]
-impl<T: Tree> Store<T> {
-    #[deprecated(note = "renamed to `seal_commit_marker`")]
-    pub fn seal_mark(&mut self) -> Option<Batch> {
-        self.seal_commit_marker()
-    }
-
-    #[deprecated(note = "renamed to `is_commit_marker_due`")]
-    pub fn mark_due(&self) -> bool {
-        self.is_commit_marker_due()
-    }
-
-    #[deprecated(note = "renamed to `abort_pending`")]
-    pub fn give_up(&mut self, completed: &mut Vec<(StoreToken, StoreOutcome)>) {
-        self.abort_pending(completed)
-    }
-}

@@ -197,11 +197,3 @@ impl Tree for MapTree {
         store::Tree::cut(&self.0)
     }
 }
-
-#[doc(hidden)]
-impl MapTree {
-    #[deprecated(note = "renamed to `execute`")]
-    pub fn carry_out(&mut self, op: StoreOp) -> StoreOutcome {
-        self.execute(op)
-    }
-}

@@ -56,7 +56,7 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 12] = [
         ],
         &["QUORATE_COMMIT"],
     ),
-    ("quorate-runtime", "runtime", &["quorate-cli", "quorate-console", "quorate-storage", "quorate-server"], &[]),
+    ("quorate-runtime", "runtime", &["quorate-cli"], &[]),
 ];
 
 /// External crates that core may depend on. None of them may read a clock, use entropy or call the operating system.

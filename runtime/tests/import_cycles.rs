@@ -37,7 +37,7 @@ fn read_sources(folder: &Path, module: &[String], into: &mut BTreeMap<Module, St
         };
         if path.is_dir() {
             read_sources(&path, &entry_module, into);
-        } else if is_rust && name != "tests" && name != "compat" {
+        } else if is_rust && name != "tests" {
             *into.entry(entry_module).or_default() +=
                 &strip_comments_and_tests(&fs::read_to_string(&path).expect("the source file is UTF-8"));
         }

@@ -13,7 +13,7 @@ use crate::exemption::{Exemption, ExemptionSet};
 use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Guarantee, Invariant, Property, RequestCounts, UNDETECTED_DISK_LOSS};
 use crate::pairs::PairCounts;
-use quorate_node::coverage_points::ALL_COVERAGE_POINTS;
+use quorate_node::types::coverage::ALL_COVERAGE_POINTS;
 use quorate_node::types::limits::Limit;
 use quorate_node::types::scaling::FixedLimit;
 use quorate_traces::{Fault, FaultKind, Plan};
@@ -330,6 +330,6 @@ mod tests {
         let all: BTreeSet<&str> = Audit::all_coverage_points().collect();
         assert_eq!(all.len(), Audit::all_coverage_points().count());
         assert!(all.contains("host: bootstrapped"));
-        assert!(all.contains(quorate_node::coverage_points::COVERAGE_POINTS[0]));
+        assert!(all.contains("clocks: a runaway HLC is set back"));
     }
 }

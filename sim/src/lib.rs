@@ -31,13 +31,11 @@
 //! | `exhaustive/` | bounded model checking of one key and of Raft elections |
 //! | `rng.rs`, `digest.rs`, `audit.rs` | random streams, determinism digests, and counts of faults and coverage points |
 //! | `table.rs`, `as_json.rs`, `saved_node.rs` | copy-on-write tables for cloned worlds; plans and nodes in snapshots |
-//! | `compat.rs` | aliases for the names of release 0.1.0 |
 #![forbid(unsafe_code)]
 
 mod action;
 mod as_json;
 mod audit;
-mod compat;
 mod debug;
 mod digest;
 mod exemption;
@@ -64,8 +62,6 @@ mod world;
 
 pub use action::Action;
 pub use audit::{Audit, FaultCounts};
-#[doc(hidden)]
-pub use compat::*;
 pub use debug::{
     Change, ChangeOutcome, Condition, EventInfo, Halt, Rerun, Session, SnapshotError, StepReport, TimeTravel,
 };
@@ -81,7 +77,6 @@ pub use world::machine::disk;
 
 /// The report of a failing run: the violation, the seed, the cause, and how to reproduce it.
 pub mod failure {
-    pub use crate::compat::failure_aliases::*;
     pub use crate::explain::failure::{FailureContext, SeedLine, format_failure, trace};
 }
 

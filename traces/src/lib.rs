@@ -19,12 +19,9 @@
 //!
 //! This crate neither runs clusters nor generates plans. A generated plan is plain data and stays valid when the
 //! generator changes.
-//!
-//! The names of release 0.1.0 remain available as hidden aliases.
 #![forbid(unsafe_code)]
 
 mod application;
-mod compat;
 pub mod corpus;
 mod directive;
 mod environment;
@@ -45,8 +42,6 @@ mod trigger;
 pub mod words;
 mod workload;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use directive::{Act, Directive, MessageName};
 pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
 pub use kind::FaultKind;

@@ -37,8 +37,6 @@ mod transactions;
 mod verify;
 mod versions;
 
-#[doc(hidden)]
-pub use crate::compat::txn_aliases::*;
 use crate::format::read::ReadError;
 use crate::history::{History, Kind};
 

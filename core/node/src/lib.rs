@@ -30,7 +30,7 @@
 //! | [`memory_host`] | a node with a store in memory, for benchmarks |
 //! | [`operator`] | operator commands and status advice, as state machines; used by tools and hosts |
 //!
-//! [`coverage_points`] lists the rare branches that a simulator sweep should reach.
+//! [`types::coverage`] lists the rare branches that a simulator sweep should reach.
 //!
 //! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node/inputs.rs`,
 //! `router.rs` and `protocol/coordinator/mod.rs`, in that order.
@@ -38,8 +38,6 @@
 extern crate alloc;
 
 pub mod cluster;
-pub mod compat;
-pub mod coverage_points;
 pub mod io;
 pub mod memory_host;
 pub mod node;

@@ -9,7 +9,7 @@ use quorate_node::types::time::Duration;
 fn exchange(cluster: &mut TestCluster, evidence: &mut ServingEvidence) {
     for _ in 0..4 {
         for message in cluster.take_in_flight(2, 1) {
-            quorate_node::operator::record_message(evidence, &message);
+            evidence.on_message(&message);
             cluster.receive(1, 2, message);
         }
         cluster.deliver_between(1, 2);

@@ -5,12 +5,9 @@
 //! | [`stderr`]         | a writer for standard error that a slow reader cannot block       |
 //! | [`mod@format`]     | sizes, counts and durations in human-readable form                |
 //! | [`units`]          | parsing of durations and sizes                                    |
-//! | [`log`]            | log macros with stable targets                                    |
 //! | [`failure_counts`] | counts of failed and slow requests, which are logged as a summary |
 
-mod compat;
 pub mod failure_counts;
 pub mod format;
-pub mod log;
 pub mod stderr;
 pub mod units;

@@ -15,10 +15,9 @@ use quorate_core::io::wire::{Hello, Names};
 use quorate_core::types::config::BootstrapConfig;
 use quorate_core::types::id::NodeId;
 use quorate_fuzz::seeds;
-use quorate_server::admin::{self, KeyAccess, Status};
+use quorate_server::admin::{self, Status};
 use quorate_server::client::{Connection, Connector, GrpcChannel};
 use quorate_server::config::Config;
-use quorate_server::driver::accept_internal;
 use quorate_server::observe::metrics::Metrics;
 use quorate_server::peer::Invitation;
 use quorate_server::process::{Serving, serve};
@@ -126,9 +125,7 @@ fn start_node() -> Node {
     let (status, bootstrap) =
         (Arc::new(Status::new(Arc::clone(&metrics), settings.view(), None, || 0)), settings.founding.clone());
     let started = move |serving: &Serving| {
-        let (door, sockets) = tokio::sync::mpsc::unbounded_channel();
-        tokio::task::spawn_local(accept_internal(serving.host.clone(), sockets, "http"));
-        status.open_data(KeyAccess { door, has_password: false });
+        status.open_data(&serving.host);
         let admin = admin::spawn(admin::bind("127.0.0.1:0").unwrap(), status).unwrap();
         sender.send(Node { client: serving.client, peer: serving.peer, admin, grpc, bootstrap }).unwrap();
     };

@@ -51,7 +51,7 @@ fn check_configuration(text: &str) {
     drop(config.print());
     // Validation reads the files that the configuration names, so do not let the input choose them.
     let sections = &mut config.sections;
-    (sections.auth, sections.listen.tls, sections.cluster.secret_file) = Default::default();
+    (sections.auth, sections.tls, sections.cluster.secret_file) = Default::default();
     sections.node.data_dir = "/nonexistent".to_owned();
     drop(config.check());
 }

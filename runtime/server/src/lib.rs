@@ -24,7 +24,7 @@
 //! | `frontend_limits` | the fixed limits of the request path, which a simulation lowers |
 //! | `sibling_limits` | the siblings that one key may have                              |
 //! | `recorder`     | records a node's inputs for replay                                |
-//! | `stream`       | a byte stream over TCP, TLS or a Unix socket                      |
+//! | `stream`       | a byte stream over TCP or TLS                                     |
 //! | `descriptors`  | the budget of file descriptors                                    |
 //! | `log_limiter`  | a rate limit for log lines                                        |
 //! | `secret`       | secrets that are redacted when printed                            |
@@ -39,8 +39,6 @@ mod build_info;
 #[cfg(feature = "process")]
 pub mod client;
 mod cluster_identity;
-#[cfg(feature = "process")]
-mod compat;
 pub mod config;
 mod descriptors;
 #[cfg(feature = "process")]
@@ -71,7 +69,6 @@ pub mod view;
 pub mod internal {
     pub use crate::build_info::set_commit;
     pub use crate::cluster_identity::ClusterIdentity;
-    pub use crate::config::compat::tls_section;
     pub use crate::config::joining::joining_nodes;
     pub use crate::config::topology::{Topology, topology};
     pub use crate::frontend::{Action, ConnectionId, Frontend, Transport};

@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use quorate_console::{info, warn};
 use quorate_core::{Effects, Input, Node};
 use quorate_node::types::time::Now;
 use quorate_traces::{NodeTrace, Step};
+use tracing::{info, warn};
 
 /// Maximum size of the queue. The limit is in bytes, not steps, because startup alone produces a burst of one small
 /// step per partition.

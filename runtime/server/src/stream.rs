@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 use crate::tls::Socket;
 use encrypted::Encrypted;
@@ -28,8 +28,6 @@ enum Transport {
     Plain(TcpStream),
     /// A TCP connection with TLS.
     Encrypted(Box<Encrypted>),
-    /// A connection from another thread of this process.
-    InProcess(UnixStream),
 }
 
 impl Stream {
@@ -50,15 +48,6 @@ impl Stream {
         })
     }
 
-    /// Wraps a connection from another thread of this process.
-    ///
-    /// # Errors
-    /// Returns the operating system error if the socket cannot be registered.
-    pub fn in_process(socket: std::os::unix::net::UnixStream) -> io::Result<Self> {
-        socket.set_nonblocking(true)?;
-        Ok(Self(Transport::InProcess(UnixStream::from_std(socket)?)))
-    }
-
     /// Reads the available bytes into the spare capacity of `buffer`. Returns `Ok(0)` at the end of the stream. If it
     /// returns `Pending`, the task is woken when data arrives.
     ///
@@ -68,7 +57,6 @@ impl Stream {
         match &mut self.0 {
             Transport::Plain(socket) => pin!(socket.read_buf(buffer)).poll(cx),
             Transport::Encrypted(stream) => stream.poll_read(cx, buffer),
-            Transport::InProcess(socket) => pin!(socket.read_buf(buffer)).poll(cx),
         }
     }
 
@@ -81,7 +69,6 @@ impl Stream {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write_vectored(slices),
             Transport::Encrypted(stream) => stream.try_write(slices),
-            Transport::InProcess(socket) => socket.try_write_vectored(slices),
         }
     }
 
@@ -94,7 +81,6 @@ impl Stream {
         match &self.0 {
             Transport::Plain(socket) => socket.poll_write_ready(cx),
             Transport::Encrypted(stream) => stream.socket.poll_write_ready(cx),
-            Transport::InProcess(socket) => socket.poll_write_ready(cx),
         }
     }
 
@@ -110,7 +96,6 @@ impl Stream {
                 stream.notify_close();
                 stream.socket.shutdown().await?;
             }
-            Transport::InProcess(socket) => socket.shutdown().await?,
         }
         let (mut buffer, mut dropped) = (BytesMut::with_capacity(64 << 10), 0);
         while dropped < bytes_max {

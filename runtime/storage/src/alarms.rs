@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use quorate_console::{error, info, warn};
+use tracing::{error, info, warn};
 
 /// Maximum number of active alarms kept. Further alarms are only counted and logged.
 const ALARMS_MAX: usize = 64;

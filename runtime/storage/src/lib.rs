@@ -15,15 +15,13 @@
 //! | `directory`   | a data directory as a whole: formats, migration, read-only inspection      |
 //! | `disk_store`  | the log, the tree and their threads: group commit, checkpoints, full disks |
 //! | `memory`      | an in-memory engine without a log, for comparison                          |
-//! | `operations`  | the server's interface to either engine                                    |
-//! | `compat`      | methods that keep programs written for earlier releases compiling          |
+//! | `operations`  | a host's interface to either engine                                        |
 //!
 //! The durability rules are in `quorate_node::store` and `quorate_node::wal`, which decide when a write is applied and
 //! acknowledged. This crate provides their files, tree and threads.
 
 pub mod alarms;
 pub mod atomic_file;
-mod compat;
 mod directory;
 mod disk_store;
 mod expiring;
@@ -54,7 +52,7 @@ pub mod internal {
     pub use crate::directory::mirrored_file::MirroredFile;
     pub use crate::directory::small_files::describe_damage;
     pub use crate::directory::stored_replicas::StoredReplicas;
-    pub use crate::operations::{Operations, open_store};
+    pub use crate::operations::open_store;
     pub use crate::tree::memory_limit::memory_limit;
 }
 

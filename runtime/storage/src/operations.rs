@@ -1,9 +1,10 @@
-//! The server's interface to an engine, in the core's internal types. `compat` offers the same in the released ones.
+//! A host's interface to either engine: opening it, and executing a node's storage operations.
 
 use crate::alarms::Alarms;
 use crate::log::disk::DirectoryGuard;
 use crate::tree::builtin::blobs;
 use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake};
+use quorate_core::internal::released_opened;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::effect::Effect;
 use quorate_node::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome};
@@ -14,52 +15,50 @@ use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::Row;
 use std::path::Path;
 
-/// Executes a node's storage operations.
-pub trait Operations {
-    /// Reads the memory that the storage operations among these effects will need at once, so that their cache misses
-    /// overlap. It changes no result.
-    fn warm_cpu_cache(&self, effects: &[Effect]);
-
-    /// Submits an operation. Returns its outcome if it completed immediately.
-    fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome>;
-
-    /// See [`DiskStore::commit`].
+impl<D: Disk + Send + 'static> DiskStore<D> {
+    /// Recovers from `disk` and the tree in `tree_folder`.
+    ///
+    /// `second` is another handle to the same disk, used to create and delete segments concurrently with syncs. `wake`
+    /// is called whenever [`Self::collect`] has something to collect. `claim` covers the directories that must not be
+    /// replaced while the node runs. Faults are reported to `alarms`.
     ///
     /// # Errors
-    /// Returns a [`Failure`] if the node must stop.
-    fn commit_writes(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>)
-    -> Result<(), Failure>;
+    /// Returns a [`StartError`] if the node must not serve.
+    pub fn open(
+        disk: D,
+        second: D,
+        tree_folder: &Path,
+        options: DiskOptions,
+        wake: &Wake,
+        claim: DirectoryGuard,
+        alarms: &Alarms,
+    ) -> Result<(Self, quorate_core::storage::store::Opened), StartError> {
+        Self::open_with_engine(DiskEngine::Lsm, [disk, second], tree_folder, options, wake, claim, alarms)
+    }
 
-    /// See [`DiskStore::collect`].
+    /// Like [`Self::open`], with a choice of engine. Call [`DiskEngine::record`] first, so that releases without that
+    /// engine refuse the data directory.
     ///
     /// # Errors
-    /// Returns a [`Failure`] if the node must stop.
-    fn collect_completions(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure>;
-
-    /// Fails those of these point reads that still wait for a thread.
-    fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>);
-
-    /// Returns whether writes that need space are rejected.
-    fn is_disk_full(&self) -> bool;
-
-    /// Returns whether an I/O error has stopped all writes until the next start.
-    fn has_disk_failed(&self) -> bool;
-
-    /// Returns the data rows whose value has proved unreadable since the last call, and which the node can repair.
-    fn take_damaged_values(&mut self) -> Vec<Row>;
-
-    /// Returns the rows that the repair of a table has given up since the last call, and which the node must rebuild.
-    fn take_lost_rows(&mut self) -> Vec<LostRows>;
-
-    /// Returns a message for each kind of compaction whose last step has failed.
-    fn compaction_failures(&self) -> Vec<String>;
-
-    /// Reports the disk version that the data directory durably records, so that the engine may use its formats.
-    fn on_disk_version(&self, version: ClusterVersion);
+    /// As for [`Self::open`].
+    pub fn open_with_engine(
+        engine: DiskEngine,
+        disks: [D; 2],
+        tree_folder: &Path,
+        options: DiskOptions,
+        wake: &Wake,
+        claim: DirectoryGuard,
+        alarms: &Alarms,
+    ) -> Result<(Self, quorate_core::storage::store::Opened), StartError> {
+        let (store, opened) = Self::recover(engine, disks, tree_folder, options, wake, claim, alarms)?;
+        Ok((store, released_opened(opened)))
+    }
 }
 
-impl<D: Disk + Send + 'static> Operations for Engine<D> {
-    fn warm_cpu_cache(&self, effects: &[Effect]) {
+impl<D: Disk + Send + 'static> Engine<D> {
+    /// Reads the memory that the storage operations among these effects will need at once, so that their cache misses
+    /// overlap. It changes no result.
+    pub fn warm_cpu_cache(&self, effects: &[Effect]) {
         // On disk, a write touches its row only after the sync.
         let includes_writes = matches!(self, Self::Memory(_));
         let rows = effects.iter().filter_map(|effect| match effect {
@@ -79,67 +78,79 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
         }
     }
 
-    fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
+    /// Submits an operation. Returns its outcome if it completed immediately.
+    pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         match self {
-            Self::Disk(store) => store.issue(token, op),
-            Self::Memory(store) => Some(store.issue(op)),
+            Self::Disk(store) => store.submit(token, op),
+            Self::Memory(store) => Some(store.submit(op)),
         }
     }
 
-    fn commit_writes(
-        &mut self,
-        inline: bool,
-        completions: &mut Vec<(StoreToken, StoreOutcome)>,
-    ) -> Result<(), Failure> {
+    /// See [`DiskStore::commit`].
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if the node must stop.
+    pub fn commit(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         match self {
-            Self::Disk(store) => store.commit_writes(inline, completions),
+            Self::Disk(store) => store.commit(inline, completions),
             Self::Memory(_) => Ok(()),
         }
     }
 
-    fn collect_completions(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
+    /// See [`DiskStore::collect`].
+    ///
+    /// # Errors
+    /// Returns a [`Failure`] if the node must stop.
+    pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         match self {
-            Self::Disk(store) => store.collect_completions(completions),
+            Self::Disk(store) => store.collect(completions),
             Self::Memory(_) => Ok(()),
         }
     }
 
-    fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>) {
+    /// Fails those of these point reads that still wait for a thread.
+    pub fn abandon_reads(&mut self, reads: &[StoreToken], completions: &mut Vec<(StoreToken, StoreOutcome)>) {
         if let Self::Disk(store) = self {
             store.abandon_reads(reads, completions);
         }
     }
 
-    fn is_disk_full(&self) -> bool {
+    /// Returns whether writes that need space are rejected.
+    pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Disk(store) if store.rejects_values())
     }
 
-    fn has_disk_failed(&self) -> bool {
+    /// Returns whether an I/O error has stopped all writes until the next start.
+    pub fn has_disk_failed(&self) -> bool {
         matches!(self, Self::Disk(store) if store.is_stopped())
     }
 
-    fn take_damaged_values(&mut self) -> Vec<Row> {
+    /// Returns the data rows whose value has proved unreadable since the last call, and which the node can repair.
+    pub fn take_damaged_values(&mut self) -> Vec<Row> {
         match self {
             Self::Disk(store) => store.take_damaged_values(),
             Self::Memory(_) => Vec::new(),
         }
     }
 
-    fn take_lost_rows(&mut self) -> Vec<LostRows> {
+    /// Returns the rows that the repair of a table has given up since the last call, and which the node must rebuild.
+    pub fn take_lost_rows(&mut self) -> Vec<LostRows> {
         match self {
             Self::Disk(store) => store.take_lost_rows(),
             Self::Memory(_) => Vec::new(),
         }
     }
 
-    fn compaction_failures(&self) -> Vec<String> {
+    /// Returns a message for each kind of compaction whose last step has failed.
+    pub fn compaction_failures(&self) -> Vec<String> {
         match self {
             Self::Disk(store) => store.compaction_failures(),
             Self::Memory(_) => Vec::new(),
         }
     }
 
-    fn on_disk_version(&self, version: ClusterVersion) {
+    /// Reports the disk version that the data directory durably records, so that the engine may use its formats.
+    pub fn on_disk_version(&self, version: ClusterVersion) {
         if let Self::Disk(store) = self
             && version >= blobs::DISK_VERSION
         {
@@ -148,7 +159,7 @@ impl<D: Disk + Send + 'static> Operations for Engine<D> {
     }
 }
 
-/// Recovers a store; see [`DiskStore::open_with_engine`].
+/// Like [`DiskStore::open_with_engine`], for a host of `quorate_node::Node`.
 ///
 /// # Errors
 /// Returns a [`StartError`] if the node must not serve.

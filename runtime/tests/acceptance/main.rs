@@ -3,9 +3,9 @@
 #![cfg(unix)]
 
 mod cluster;
+mod documented_names;
 mod operators;
 mod protocols;
-mod released_names;
 mod security;
 #[path = "../support/mod.rs"]
 mod support;

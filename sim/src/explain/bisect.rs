@@ -3,8 +3,6 @@
 //! Both runs are stepped in lockstep until their digests differ. The result names the event just processed and every
 //! node whose state differs.
 
-#[doc(hidden)]
-pub use crate::compat::bisect_aliases::*;
 use crate::debug::EventInfo;
 use crate::debug::Session;
 use crate::explain::difference::{Difference, differences};

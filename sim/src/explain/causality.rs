@@ -6,8 +6,6 @@
 //! latest point at which some branch still passes.
 
 use crate::Stopwatch;
-#[doc(hidden)]
-pub use crate::compat::causality_aliases::*;
 use crate::debug::Session;
 use crate::oracle::Property;
 use crate::run::{EVENTS_MAX, run};

@@ -28,14 +28,14 @@ impl ServingEvidence {
     pub fn serving_incarnation(&self) -> Option<Incarnation> {
         self.introduced.filter(|_| self.is_serving).map(|start| start.incarnation)
     }
-}
 
-/// Records a message from the peer.
-pub fn record_message(evidence: &mut ServingEvidence, Message { sender, body, .. }: &Message) {
-    if let Body::Identity(IdentityMessage::Introduce { recovered, .. }) = body {
-        evidence.introduced = Some(Sender { position: *recovered, ..*sender });
+    /// Records a message from the peer.
+    pub fn on_message(&mut self, Message { sender, body, .. }: &Message) {
+        if let Body::Identity(IdentityMessage::Introduce { recovered, .. }) = body {
+            self.introduced = Some(Sender { position: *recovered, ..*sender });
+        }
+        self.is_serving = self.introduced.is_some_and(|start| {
+            (start.incarnation, start.boot) == (sender.incarnation, sender.boot) && sender.position > start.position
+        });
     }
-    evidence.is_serving = evidence.introduced.is_some_and(|start| {
-        (start.incarnation, start.boot) == (sender.incarnation, sender.boot) && sender.position > start.position
-    });
 }

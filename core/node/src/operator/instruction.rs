@@ -122,7 +122,7 @@ impl NodeView {
     ///
     /// # Errors
     /// A [`Refusal`] if the instruction is invalid or unsafe as far as this node knows.
-    pub(crate) fn action_for(&self, instruction: &Instruction) -> Result<Action, Refusal> {
+    pub fn decide(&self, instruction: &Instruction) -> Result<Action, Refusal> {
         let is_allowed = match instruction {
             Instruction::Rejoin(_) => true,
             // A restarted node waits for a majority of the members, but forced recovery must work without one.
@@ -264,12 +264,4 @@ pub(super) fn removal(
 /// Returns the error that a change would have if it were committed next.
 fn error_of(state: &ClusterState, change: &Change) -> Option<ChangeError> {
     state.rows_for(EntryId { epoch: state.epoch().next(), ..state.last_applied() }, state.epoch(), change).1
-}
-
-/// Returns the action with which a node carries out an instruction.
-///
-/// # Errors
-/// A [`Refusal`] if the instruction is invalid or unsafe as far as the node knows.
-pub fn decide(view: &NodeView, instruction: &Instruction) -> Result<Action, Refusal> {
-    view.action_for(instruction)
 }

@@ -151,7 +151,7 @@ fn joiner_is_refused_for_a_taken_name_or_address_or_an_old_version() {
         let joiner = Joiner::new(member(id), Incarnation(7), name.into(), ClusterVersion(version));
         view.joiners = vec![Joiner { address: address.into(), ..joiner }];
         let answer =
-            view.action_for(&Instruction::Admit(name.into())).map_or_else(|it| it.to_string(), |_| "accepted".into());
+            view.decide(&Instruction::Admit(name.into())).map_or_else(|it| it.to_string(), |_| "accepted".into());
         assert!(answer.starts_with(expected), "{answer}");
     }
 }

@@ -45,7 +45,7 @@ impl CoveragePoint {
     }
 }
 
-pub(crate) const fn is_equal(a: &[u8], b: &[u8]) -> bool {
+const fn is_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }

@@ -1,7 +1,7 @@
 //! The released client requests and responses.
 //!
-//! A released outcome does not say whether its bytes are a value, a page or an observation. Converting one to the internal
-//! form therefore needs the [`RequestKind`].
+//! A released outcome does not say whether its bytes are a value, a page or an observation. Only the caller knows
+//! which request it answers.
 
 use super::attempt::{Envelope, placeholder_key};
 use super::mirror::mirror;
@@ -294,54 +294,17 @@ impl From<NoSuchLevel> for RequestRefusal {
     }
 }
 
-/// The part of a request that determines the meaning of its released outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
-    /// A read or write whose outcome holds values.
-    Plain,
-    /// A transaction.
-    Transaction,
-    /// A scan.
-    Scan,
-}
-
-impl RequestKind {
-    /// Returns the kind of a request.
-    pub fn of(request: &Request) -> Self {
-        match request {
-            Request::Scan(_) => Self::Scan,
-            Request::Key(input::KeyRequest { command: input::Command::Transaction(transaction), .. })
-                if transaction.as_plain().is_none() =>
-            {
-                Self::Transaction
-            }
-            Request::Key(_) => Self::Plain,
-        }
-    }
-
-    /// Converts the released response to a request of this kind.
-    pub fn read(self, response: ClientResponse) -> effect::ClientResponse {
-        let evaluated = |is_applied, bytes| {
-            Some(effect::Outcome::Evaluated { is_applied, observation: Observation::decode(bytes)?.into() })
-        };
-        let refused = |refusal| Some(effect::Outcome::Refused(refusal));
-        let opened = match (self, &response.outcome) {
-            (Self::Scan, Outcome::Values(values)) => {
-                postcard::from_bytes(&values.first).ok().map(effect::Outcome::Page)
-            }
-            (Self::Scan, Outcome::Refused(RequestRefusal::NotAChain)) => {
-                refused(effect::RequestRefusal::ScanNeedsUpgrade)
-            }
-            (Self::Scan, Outcome::Refused(RequestRefusal::NoKeyspace)) => {
-                refused(effect::RequestRefusal::InvalidCursor)
-            }
-            (Self::Transaction, Outcome::Changed { before: Some(bytes) }) => evaluated(true, bytes),
-            (Self::Transaction, Outcome::Unmet { held: Some(bytes) }) => evaluated(false, bytes),
-            _ => None,
-        };
-        let plain = effect::ClientResponse::from(response);
-        effect::ClientResponse { outcome: opened.unwrap_or(plain.outcome), ..plain }
-    }
+/// Converts the released response to a scan.
+pub(super) fn scan_response(response: ClientResponse) -> effect::ClientResponse {
+    let refused = |refusal| Some(effect::Outcome::Refused(refusal));
+    let opened = match &response.outcome {
+        Outcome::Values(values) => postcard::from_bytes(&values.first).ok().map(effect::Outcome::Page),
+        Outcome::Refused(RequestRefusal::NotAChain) => refused(effect::RequestRefusal::ScanNeedsUpgrade),
+        Outcome::Refused(RequestRefusal::NoKeyspace) => refused(effect::RequestRefusal::InvalidCursor),
+        _ => None,
+    };
+    let plain = effect::ClientResponse::from(response);
+    effect::ClientResponse { outcome: opened.unwrap_or(plain.outcome), ..plain }
 }
 
 impl ScanQuery {
@@ -371,6 +334,6 @@ impl ScanPage {
     /// # Errors
     /// [`ScanError`] if the response holds no page.
     pub fn from_response(response: &ClientResponse) -> Result<Self, ScanError> {
-        RequestKind::Scan.read(response.clone()).outcome.page().cloned()
+        scan_response(response.clone()).outcome.page().cloned()
     }
 }

@@ -105,7 +105,7 @@ fn scan_requests_and_pages_have_golden_bytes() {
     let released = |outcome: Outcome| {
         let response = ClientResponse::of(outcome, Version::ABSENT);
         let released = client::ClientResponse::from(response.clone());
-        assert_eq!(client::RequestKind::Scan.read(released.clone()), response);
+        assert_eq!(client::scan_response(released.clone()), response);
         codec::encode(&released.outcome)
     };
     assert_golden(

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use quorate_server::config::{Config, Problems};
-use quorate_server::internal::tls_section;
 
 use crate::shared::exit::Failure;
 use crate::shared::input_file::read_text;
@@ -43,7 +42,7 @@ impl Credentials {
     pub(crate) fn of(config: &Config) -> Self {
         // An operator's machine may have only some of a node's files.
         let existing = |path: &Path| path.exists().then(|| path.to_owned());
-        let (auth, tls) = (&config.sections.auth, tls_section(&config.sections));
+        let (auth, tls) = (&config.sections.auth, &config.sections.tls);
         let ca = (!tls.ca_file.is_empty() && tls.mode != "off").then(|| PathBuf::from(&tls.ca_file));
         let admin_file = |extension| existing(&ca.as_ref()?.with_file_name(format!("user-{ADMIN}.{extension}")));
         Self {

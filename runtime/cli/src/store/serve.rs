@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use quorate_server::config::{Config, Problems, Sections};
-use quorate_server::internal::tls_section;
 use quorate_server::process::{ServeError, ShutdownSignal as Signal, Stopped, check_data_dir, locate_data_dir, run};
 
 use super::node_config::{self, invalid_config};
@@ -70,8 +69,7 @@ impl Serve {
         }
         let settings = config.check().map_err(invalid_config)?;
         settings.check_metadata_size().map_err(invalid_config)?;
-        let Sections { auth, cluster, record, .. } = &settings.sections;
-        let tls = tls_section(&settings.sections);
+        let Sections { auth, cluster, record, tls, .. } = &settings.sections;
         Files::default()
             .reads([self.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE))])
             .reads([&auth.password_file, &auth.admin_token_file, &cluster.secret_file, &auth.users_file])

@@ -1,7 +1,6 @@
 //! `/v1/kv/KEY`: the HTTP adapter of the service, for single keys. `openapi.json` describes the requests and responses.
 
 use std::collections::BTreeMap;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -15,7 +14,6 @@ use quorate_node::types::chain_update::{Condition, Edit};
 use quorate_node::types::config::Config;
 use quorate_node::types::keyspace::Consistency;
 use serde_json::json;
-use tokio::sync::mpsc::UnboundedSender;
 
 use super::auth;
 use super::connections::RequestOrigin;
@@ -32,15 +30,6 @@ const CONTEXT: HeaderName = HeaderName::from_static("x-quorate-context");
 const SLOPPY: HeaderName = HeaderName::from_static("x-quorate-sloppy");
 /// How often a conditional write is evaluated again because another write came between its read and its write.
 const ATTEMPTS_MAX: usize = 8;
-
-/// The admin endpoint's access to the node's keys.
-#[derive(Debug)]
-pub struct KeyAccess {
-    /// The channel whose receiver is passed to `driver::accept_internal`.
-    pub door: UnboundedSender<UnixStream>,
-    /// Whether clients must authenticate with a password. The node's own setting takes precedence.
-    pub has_password: bool,
-}
 
 /// The state of the routes for keys.
 pub(super) struct KeyState {

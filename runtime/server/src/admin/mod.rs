@@ -31,7 +31,6 @@
 //! State: [`Status`], shared with the code that runs the node. Only `/v1/kv/` modifies anything.
 
 mod auth;
-pub(crate) mod compat;
 mod connections;
 pub(crate) mod document;
 mod domains;
@@ -46,11 +45,12 @@ mod status;
 mod stop_check;
 
 use crate::descriptors::Budget;
+use crate::driver::Host;
 use crate::observe::metrics::{Metrics, NodeState};
 use crate::observe::progress::ProgressWatch;
 use crate::secret::Secret;
 use crate::security::Security;
-use crate::service::{Service, ServiceError};
+use crate::service::ServiceError;
 use crate::tls::Port;
 use crate::view::ClusterView;
 use axum::extract::{Query, Request, State};
@@ -64,15 +64,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 pub use crate::observe::progress::STANDSTILL_MAX;
 use connections::RequestOrigin;
-pub use keys::KeyAccess;
 use keys::KeyState;
 use responses::{error_response, json};
 
@@ -94,8 +92,6 @@ pub struct Status {
     token: Option<Secret>,
     security: Arc<Security>,
     keys: Arc<KeyState>,
-    /// The way to the node in a program that has no service to set; see `compat`.
-    door: OnceLock<mpsc::UnboundedSender<UnixStream>>,
     storage_open: AtomicBool,
     log_replayed: AtomicBool,
     draining: AtomicBool,
@@ -126,7 +122,6 @@ impl Status {
             token: token.clone(),
             security: Security::with_password(None),
             keys: Arc::new(KeyState { service: OnceLock::new(), token }),
-            door: OnceLock::new(),
             storage_open: AtomicBool::new(false),
             log_replayed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -143,16 +138,10 @@ impl Status {
         *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
     }
 
-    /// Enables key access through `/v1/kv/`.
-    pub fn open_data(&self, data: KeyAccess) {
-        // A node is opened once, so the cell is still empty.
-        let _ = self.door.set(data.door);
-    }
-
-    /// Like [`Self::open_data`], given the node's service.
-    pub(crate) fn set_service(&self, service: Arc<Service>) {
+    /// Enables access to the keys of `host` through `/v1/kv/`.
+    pub fn open_data(&self, host: &Host) {
         // This is called once per node, so the cell is still empty.
-        let _ = self.keys.service.set(service);
+        let _ = self.keys.service.set(host.service());
     }
 
     fn cluster(&self) -> Arc<ClusterView> {
@@ -237,8 +226,11 @@ fn router(status: Arc<Status>) -> Router {
         .route("/ui/", get(|State(status): State<Arc<Status>>| async move { page::page(&status::report(&status)) }))
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
         .route_layer(from_fn_with_state(Arc::clone(&status), require_authorization));
-    let keys =
-        key_routes(Arc::clone(&status.keys)).route_layer(from_fn_with_state(Arc::clone(&status), compat::forward));
+    let keys = Router::new()
+        .route("/v1/keys", get(listing::serve_keys))
+        .route("/v1/range", get(listing::serve_range))
+        .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
+        .with_state(Arc::clone(&status.keys));
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -255,14 +247,6 @@ fn router(status: Arc<Status>) -> Router {
         })
         .layer(from_fn_with_state(Arc::clone(&status), check_connection))
         .with_state(status)
-}
-
-fn key_routes<S>(state: Arc<KeyState>) -> Router<S> {
-    Router::new()
-        .route("/v1/keys", get(listing::serve_keys))
-        .route("/v1/range", get(listing::serve_range))
-        .route("/v1/kv/{*key}", get(keys::serve).put(keys::serve).delete(keys::serve))
-        .with_state(state)
 }
 
 async fn livez(State(status): State<Arc<Status>>) -> Response {

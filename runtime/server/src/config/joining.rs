@@ -3,7 +3,6 @@
 //! The new node keeps the member's settings, except for those that describe one node or the bootstrap.
 
 use super::addresses::{is_unspecified, split_address};
-use super::compat::FileSections;
 use super::keys::{ClusterSection, ListenSection, NodeSection, Sections, TlsSection};
 use super::load::{Config, MemberEntry, Origin, Problems};
 use super::new::{NewCluster, PASSWORD_FILE, PORT_STEP, PORTS, SECRET_FILE, TOKEN_FILE, bracketed, listening_host};
@@ -63,13 +62,13 @@ impl JoiningNode {
         }
         // The node's certificate does not exist yet, so check everything but TLS.
         let mut without_tls = config.clone();
-        if !without_tls.sections.tls().cert_file.is_empty() {
-            *without_tls.sections.tls_mut() = TlsSection { mode: "off".to_owned(), ..TlsSection::default() };
+        if !without_tls.sections.tls.cert_file.is_empty() {
+            without_tls.sections.tls = TlsSection { mode: "off".to_owned(), ..TlsSection::default() };
         }
         without_tls.check()?;
 
         let copies = relocate_shared_files(&mut config.sections);
-        let tls = config.sections.tls_mut();
+        let tls = &mut config.sections.tls;
         let needs_certificate = !tls.cert_file.is_empty();
         if needs_certificate {
             [tls.cert_file, tls.key_file] =
@@ -165,7 +164,7 @@ fn inherited_sections(member: &Config, names: &[String], name: &str, host: &str)
     let cluster_client = if listen.cluster_client.is_empty() { String::new() } else { address(PORTS[0] + 1) };
     let ClusterSection { partitions, rf, bootstrap, dns_name, initial_members, .. } = ClusterSection::default();
     let seeds = seeds.join(",");
-    let mut sections = Sections {
+    Sections {
         node: NodeSection {
             id: name.to_owned(),
             data_dir: format!("{name}.data"),
@@ -176,9 +175,7 @@ fn inherited_sections(member: &Config, names: &[String], name: &str, host: &str)
         cluster: ClusterSection { seeds, partitions, rf, bootstrap, dns_name, initial_members, ..cluster.clone() },
         record: Sections::default().record,
         ..member.sections.clone()
-    };
-    *sections.tls_mut() = member.sections.tls().clone();
-    sections
+    }
 }
 
 /// Returns a section with the failure domains of the known members on `host`. A new host is a rack of its own.
@@ -210,7 +207,7 @@ fn failure_domains(member: &Config, name: &str, host: &str) -> NodeSection {
 
 /// Points the keys that name shared files at copies next to the new configuration file, and returns these.
 fn relocate_shared_files(sections: &mut Sections) -> Vec<CopiedFile> {
-    let FileSections { auth, cluster, tls, .. } = sections.file_sections();
+    let Sections { auth, cluster, tls, .. } = sections;
     let files = [
         (&mut auth.password_file, PASSWORD_FILE, true),
         (&mut auth.admin_token_file, TOKEN_FILE, true),

@@ -14,9 +14,11 @@ use std::collections::BTreeMap;
 pub struct Sections {
     pub node: NodeSection,
     pub listen: ListenSection,
+    pub tls: TlsSection,
     pub cluster: ClusterSection,
     pub timeouts: TimeoutsSection,
     pub storage: StorageSection,
+    pub gc: GcSection,
     pub limits: LimitsSection,
     pub auth: AuthSection,
     pub redis: RedisSection,
@@ -25,25 +27,11 @@ pub struct Sections {
     pub log: LogSection,
 }
 
-/// Selects a section: the field of the same name, or one inside the section that holds it.
-macro_rules! section {
-    ($sections:ident, tls) => {
-        $sections.listen.tls
-    };
-    ($sections:ident, gc) => {
-        $sections.storage.gc
-    };
-    ($sections:ident, $section:ident) => {
-        $sections.$section
-    };
-}
-
-/// Defines the sections and their keys. `holds` stores one section inside another; `compat.rs` gives the reason.
-/// `with` adds a field that is not a key.
+/// Defines the sections and their keys. `with` adds a field that is not a key.
 macro_rules! sections {
     ($(
         $(#[$section_doc:meta])*
-        $section:ident: $Section:ident $(holds $held:ident: $Held:ident)? $(with $extra:ident: $Extra:ident)? {
+        $section:ident: $Section:ident $(with $extra:ident: $Extra:ident)? {
             $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:expr $(, $allowed:expr)?; )+
         }
     )+) => {
@@ -52,12 +40,11 @@ macro_rules! sections {
             #[derive(Clone, Debug, PartialEq, Eq)]
             pub struct $Section {
                 $( $(#[doc = $doc])+ pub $key: $type, )+
-                $( #[doc = concat!("`[", stringify!($held), "]`.")] pub $held: $Held, )?
                 $( pub(super) $extra: $Extra, )?
             }
             impl Default for $Section {
                 fn default() -> Self {
-                    Self { $($key: $default,)+ $($held: $Held::default(),)? $($extra: $Extra::default(),)? }
+                    Self { $($key: $default,)+ $($extra: $Extra::default(),)? }
                 }
             }
         )+
@@ -73,7 +60,7 @@ macro_rules! sections {
                 match (section, key) {
                     $($(
                         (stringify!($section), stringify!($key)) => {
-                            Some(assign(&mut section!(self, $section).$key, raw))
+                            Some(assign(&mut self.$section.$key, raw))
                         }
                     )+)+
                     _ => None,
@@ -83,7 +70,7 @@ macro_rules! sections {
             /// Adds a problem for each disallowed value, stating what is allowed.
             pub(super) fn check(&self, problems: &mut Vec<String>) {
                 $($($(
-                    let problem = Allowed::<$type>::problem(&$allowed, &section!(self, $section).$key);
+                    let problem = Allowed::<$type>::problem(&$allowed, &self.$section.$key);
                     problems.extend(problem.map(|problem| {
                         format!(concat!(stringify!($section), ".", stringify!($key), " {}"), problem)
                     }));
@@ -93,7 +80,7 @@ macro_rules! sections {
             /// Returns the value of a key in TOML syntax.
             pub fn show(&self, section: &str, key: &str) -> Option<String> {
                 match (section, key) {
-                    $($( (stringify!($section), stringify!($key)) => Some(section!(self, $section).$key.show()), )+)+
+                    $($( (stringify!($section), stringify!($key)) => Some(self.$section.$key.show()), )+)+
                     _ => None,
                 }
             }
@@ -141,7 +128,7 @@ sections! {
         members_on_host: usize = 1, 1..=256;
     }
     /// `[listen]`: the addresses this node listens on, and those that it advertises if it has no `[[member]]` entry.
-    listen: ListenSection holds tls: TlsSection {
+    listen: ListenSection {
         /// Address for client connections (Redis protocol).
         client: String = "127.0.0.1:6379".to_owned();
         /// Address for Redis Cluster clients, announced by `CLUSTER SLOTS` in place of listen.client. Listings on it cover
@@ -258,7 +245,7 @@ sections! {
         drain: Span = Span::millis(10_000), TIMEOUT_RANGE;
     }
     /// `[storage]`: the storage engine.
-    storage: StorageSection holds gc: GcSection {
+    storage: StorageSection {
         /// `lsm`: on disk; a write is durable before it is acknowledged. `rocksdb`: the same on RocksDB, in a build with
         /// that cargo feature. `memory`: all data is lost when the process exits; for tests.
         engine: String = "lsm".to_owned(), ["lsm", "rocksdb", "memory"];

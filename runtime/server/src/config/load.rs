@@ -7,7 +7,6 @@
 //! A relative path in a file is relative to that file's directory, so the file and its data can be moved together and
 //! the node can be started from any working directory.
 
-use super::compat::FileSections;
 use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS, RESERVED_KEYS, RawValue, Sections};
 use super::link_variables::is_link_variable;
 use super::value::{Setting, nearest};
@@ -319,7 +318,7 @@ fn unknown_section(section: &str) -> String {
 
 /// Returns the settings that hold paths, each with its section and key.
 pub(super) fn paths(sections: &mut Sections) -> [(&'static str, &'static str, &mut String); 10] {
-    let FileSections { node, auth, cluster, record, tls } = sections.file_sections();
+    let Sections { node, auth, cluster, record, tls, .. } = sections;
     [
         ("node", "data_dir", &mut node.data_dir),
         ("auth", "password_file", &mut auth.password_file),

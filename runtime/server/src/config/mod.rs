@@ -12,7 +12,6 @@
 
 mod addresses;
 mod check;
-pub(crate) mod compat;
 mod endpoint;
 pub(crate) mod joining;
 mod keys;

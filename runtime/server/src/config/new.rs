@@ -127,6 +127,7 @@ impl NewCluster {
         };
         let mut config = Config::load(Some((&first.name, &self.file(0))), [], &[])?;
         config.sections.listen = Default::default();
+        config.sections.tls = Default::default();
         config.sections.auth = Default::default();
         config.sections.cluster.secret_file = String::new();
         config.sections.cluster.peer_auth = "auto".to_owned();

@@ -8,7 +8,7 @@ use crate::tls::NodeFiles;
 
 /// Returns the security settings of the node named `node`.
 pub(super) fn sources(sections: &Sections, node: &str, password: Option<Secret>, secret: Option<Secret>) -> Sources {
-    let tls = sections.tls().clone();
+    let tls = sections.tls.clone();
     Sources {
         cluster: sections.cluster.name.clone(),
         node: node.to_owned(),
@@ -26,7 +26,7 @@ pub(super) fn sources(sections: &Sections, node: &str, password: Option<Secret>,
 }
 
 fn tls_mode(sections: &Sections) -> TlsMode {
-    let tls = sections.tls();
+    let tls = &sections.tls;
     // With `auto`, any of the files turns TLS on, so that a forgotten one is an error and not a plaintext node.
     let is_configured =
         [&tls.cert_file, &tls.key_file, &tls.ca_file, &tls.deny_file].iter().any(|path| !path.is_empty());
@@ -37,8 +37,8 @@ fn tls_mode(sections: &Sections) -> TlsMode {
 /// Checks the keys against each other, and the listeners that other machines can reach. Adds errors to `problems` and
 /// returns the warnings.
 pub(super) fn check(sections: &Sections, problems: &mut Vec<String>) -> Vec<String> {
-    let Sections { listen, auth, cluster, admin, .. } = sections;
-    let (tls, mode) = (sections.tls(), tls_mode(sections));
+    let Sections { listen, tls, auth, cluster, admin, .. } = sections;
+    let mode = tls_mode(sections);
     for (key, path) in [("cert_file", &tls.cert_file), ("key_file", &tls.key_file), ("ca_file", &tls.ca_file)] {
         if mode != TlsMode::Off && path.is_empty() {
             problems.push(format!("tls.{key} is missing; TLS needs tls.cert_file, tls.key_file and tls.ca_file"));

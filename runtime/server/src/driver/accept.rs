@@ -1,18 +1,15 @@
-//! Accepts client connections, from TCP and from other threads of this process, and spawns one task for each.
+//! Accepts client connections, and spawns one task for each.
 
 use std::future::poll_fn;
-use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_console::warn;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_local;
+use tracing::warn;
 
 use super::Host;
-use crate::admin::compat::{is_forwarded, serve_forwarded};
 use crate::descriptors::Budget;
 use crate::resp::{Arrival, Protocol, Writer};
 use crate::security::{Remote, TlsMode};
@@ -62,24 +59,6 @@ async fn accept_tcp(host: Rc<Host>, listener: TcpListener, is_on_cluster_listene
             Err(error) => {
                 warn!(ev = "client.accept", "cannot accept a client connection: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
-/// Accepts connections from other threads of this process forever. `source` names them in place of a peer address.
-pub async fn accept_internal(host: Rc<Host>, mut sockets: UnboundedReceiver<UnixStream>, source: &str) {
-    while let Some(socket) = sockets.recv().await {
-        if is_forwarded(&socket) {
-            spawn_local(serve_forwarded(socket, host.service()));
-            continue;
-        }
-        let (host, arrival) = (Rc::clone(&host), Arrival { peer: source.to_owned(), ..Arrival::default() });
-        match (Stream::in_process(socket), host.service.admit()) {
-            (Ok(stream), Ok(slot)) => drop(spawn_local(serve(host, stream, Remote::default(), arrival, slot))),
-            (Ok(stream), Err(error)) => drop(spawn_local(async move { refuse(&host, stream, &error).await })),
-            (Err(error), _) => {
-                warn!(ev = "client.accept", "cannot accept an internal connection for {source}: {error}")
             }
         }
     }

@@ -3,9 +3,9 @@
 //! Changes of members, voters or settings are logged immediately. One operator command can cause hundreds of partition
 //! move steps, so those are aggregated and logged once per second.
 
-use quorate_console::info;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::id::NodeId;
+use tracing::info;
 
 use super::amendments;
 use crate::observe::epoch_history::{EpochChange, HistoryEntry, MemberChange, PartitionSteps, is_moving};

@@ -1,7 +1,6 @@
 //! The handle through which the tasks of a node share its driver: connections, limits, the main loop and draining.
 
 use crate::frontend_limits::FrontendLimits;
-use quorate_storage::internal::Operations;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::path::Path;
@@ -323,7 +322,7 @@ impl Host {
         // The batch at the sync thread will be in the WAL, so the flush must include it.
         while driver.engine.is_syncing() {
             std::thread::sleep(std::time::Duration::from_millis(1));
-            driver.engine.collect_completions(&mut driver.completions)?;
+            driver.engine.collect(&mut driver.completions)?;
         }
         driver.engine.flush_all()
     }
@@ -432,11 +431,7 @@ impl PeerHost for Host {
         access(&mut self.driver.borrow_mut().peers)
     }
 
-    fn heard(&self, from: NodeId, messages: &mut Vec<quorate_core::io::message::Message>) {
-        self.heard_internal(from, &mut messages.drain(..).map(Into::into).collect());
-    }
-
-    fn heard_internal(&self, from: NodeId, messages: &mut Vec<Message>) {
+    fn heard(&self, from: NodeId, messages: &mut Vec<Message>) {
         let driver = &mut *self.driver.borrow_mut();
         driver.begin_iteration(&self.wakeup);
         driver.feed_messages(from, messages);

@@ -1,13 +1,12 @@
 //! The driver's once-per-second tasks: peer heartbeats, session timeouts, automatic replacement of members, upgrades,
 //! address changes and metrics.
 
-use quorate_console::{info, warn};
 use quorate_node::io::input::Input;
 use quorate_node::operator::Instruction;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_node::types::version::Hlc;
 use quorate_node::{IdentityStatus, Service};
-use quorate_storage::internal::Operations;
+use tracing::{info, warn};
 
 use super::Driver;
 use super::rebuild_progress::replicas_to_come;

@@ -6,7 +6,6 @@ use quorate_node::io::message::{Body, Message};
 use quorate_node::io::storage_op::StoreOutcome;
 use quorate_node::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
 use quorate_node::types::row::Row;
-use quorate_storage::internal::Operations;
 
 use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
@@ -137,7 +136,7 @@ impl Driver {
             Body::ReplicaReply(_) => {}
             other => traffic::count(other, Direction::Out, to, self.node.cluster(), &self.cluster.metrics),
         }
-        self.peers.enqueue(to, message);
+        self.peers.send(to, message);
     }
 
     #[inline(always)]
@@ -150,7 +149,7 @@ impl Driver {
                     self.known_admissions.on_store(&op);
                 }
                 self.frontend.shared.restored_puts.raise_limits(&mut op);
-                if let Some(outcome) = self.engine.issue(token, op) {
+                if let Some(outcome) = self.engine.submit(token, op) {
                     self.immediate_completions.push((token, outcome));
                 }
             }

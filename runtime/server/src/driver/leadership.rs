@@ -2,8 +2,8 @@
 //!
 //! Every voter logs what it observes, not only the leader, because the log of a dead leader may be unavailable.
 
-use quorate_console::{info, warn};
 use quorate_node::types::id::{NodeId, Term};
+use tracing::{info, warn};
 
 use crate::view::Cluster;
 

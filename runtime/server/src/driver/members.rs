@@ -1,8 +1,8 @@
 //! Membership changes: propagates the node's configuration and identity notices to peer connections, client sessions
 //! and metrics.
 
-use quorate_console::warn;
 use quorate_node::io::effect::{ConfigurationNotice, IdentityNotice};
+use tracing::warn;
 
 use super::Driver;
 use crate::descriptors::Budget;

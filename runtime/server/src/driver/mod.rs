@@ -43,8 +43,8 @@ mod turn;
 mod upgrade;
 
 pub use crate::observe::progress::LoopProgress;
+pub use accept::accept_clients;
 pub(crate) use accept::accept_cluster_clients;
-pub use accept::{accept_clients, accept_internal};
 pub use host::Host;
 pub(crate) use own_address::OwnAddress;
 

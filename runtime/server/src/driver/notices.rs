@@ -1,7 +1,6 @@
 //! Translates the node's notices into log lines, metrics and the state shown to clients.
 
 use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
-use quorate_console::{debug, error, info, warn};
 use quorate_node::IdentityStatus;
 use quorate_node::io::effect::{
     ClockNotice, ConfigurationNotice, CoordinatorNotice, FenceReason, HintNotice, IdentityNotice, MembershipNotice,
@@ -10,6 +9,7 @@ use quorate_node::io::effect::{
 use quorate_node::types::id::NodeId;
 use quorate_node::types::time::{Duration, Instant, Now};
 use std::collections::{BTreeMap, BTreeSet};
+use tracing::{debug, error, info, warn};
 
 use crate::observe::health::Health;
 use crate::observe::metrics::{DropReason, MerkleResult, Metrics, NodeState, PeerChange};

@@ -1,11 +1,11 @@
 //! Address changes: a member whose configured addresses differ from those that the cluster knows proposes them until
 //! they are in effect. Only the member itself does so, and only once a majority has confirmed its identity.
 
-use quorate_console::warn;
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::Change;
 use quorate_node::cluster::{Amendment, ClusterVersion};
 use quorate_node::io::input::Input;
+use tracing::warn;
 
 use super::Driver;
 use crate::view::MemberView;

@@ -5,7 +5,6 @@ use quorate_node::io::input::Input;
 use quorate_node::types::id::CallId;
 use quorate_node::types::time::{Duration, Instant};
 use quorate_storage::Failure;
-use quorate_storage::internal::Operations;
 use tokio::sync::Notify;
 
 use super::Driver;
@@ -95,7 +94,7 @@ impl Driver {
         self.feed_all(actions.drain(..), |driver, action| match action {
             Action::Input(input) => driver.accept(input),
             Action::Read(token, op) => {
-                driver.immediate_completions.extend(driver.engine.issue(token, op).map(|outcome| (token, outcome)));
+                driver.immediate_completions.extend(driver.engine.submit(token, op).map(|outcome| (token, outcome)));
             }
         });
         self.actions = actions;
@@ -128,7 +127,7 @@ impl Driver {
     }
 
     fn finish_iteration(&mut self) -> Result<(), Failure> {
-        self.engine.collect_completions(&mut self.completions)?;
+        self.engine.collect(&mut self.completions)?;
         // The node must know of a damaged value before it gets the outcome of the scan that has found it.
         self.exchange_disk_states();
         self.node.end_batch();
@@ -192,7 +191,7 @@ impl Driver {
         let (started_at, completed_before) = (self.clock.now().monotonic, self.completions.len());
         // Ask first: a delay that ended just after the attempt would leave the writes without a timer.
         let pause = self.engine.commit_delay();
-        self.engine.commit_writes(self.stalls.are_syncs_fast(), &mut self.completions)?;
+        self.engine.commit(self.stalls.are_syncs_fast(), &mut self.completions)?;
         // An inline commit that completes nothing may have to repeat a read.
         let is_waiting = pause.is_zero() && self.completions.len() == completed_before;
         let pause = if is_waiting { self.engine.commit_delay() } else { pause };

@@ -4,12 +4,11 @@
 use quorate_node::cluster::Change;
 use std::path::PathBuf;
 
-use quorate_console::{info, warn};
 use quorate_node::cluster::{ClusterState, ClusterVersion, NEWEST_VERSION, finalization_up_to};
 use quorate_node::io::input::Input;
 use quorate_node::types::id::Epoch;
-use quorate_storage::internal::Operations;
 use quorate_storage::marker;
+use tracing::{info, warn};
 
 use super::Driver;
 

@@ -118,7 +118,7 @@ impl<T: Transport> Clients<T> {
 
     /// Returns the configuration change that a client has proposed since the last call, if any.
     pub(super) fn take_proposal(&self) -> Option<Change> {
-        self.endpoint.proposes.take().map(Into::into)
+        self.endpoint.proposes.take()
     }
 
     /// Registers a new connection.
@@ -126,7 +126,7 @@ impl<T: Transport> Clients<T> {
         self.generation += 1;
         let slot = self.table.vacant_entry();
         let id = ConnectionId::new(self.generation, slot.key());
-        let session = Session::with_security(
+        let session = Session::new(
             (Rc::clone(&self.endpoint), Rc::clone(&self.shared)),
             (Arc::clone(&self.security), remote),
             id.number(),

@@ -8,9 +8,9 @@ use quorate_node::types::keyspace::{Consistency, Regional};
 use quorate_node::types::time::Duration;
 use tonic::{Request, Response, Status};
 
-use super::current::compare_and_set_request::Condition as Expected;
-use super::current::kv_server::Kv;
-use super::current::{
+use super::proto::compare_and_set_request::Condition as Expected;
+use super::proto::kv_server::Kv;
+use super::proto::{
     AddRequest, AddResponse, BatchGetRequest, BatchGetResponse, CompareAndSetRequest, CompareAndSetResponse,
     DeleteRequest, DeleteResponse, ExpireRequest, ExpireResponse, GetRequest, GetResponse, IncrementRequest,
     IncrementResponse, Level, PutRequest, PutResponse, RangeRequest, RangeResponse, RegisterRequest, RegisterResponse,

@@ -28,15 +28,9 @@ use tonic_health::server::HealthReporter;
 
 use crate::observe::progress::ProgressWatch;
 use crate::service::Service;
-use current::kv_server::KvServer;
+use proto::kv_server::KvServer;
 
-/// The messages and the server that are generated from `kv.proto`.
-#[allow(dead_code, unreachable_pub, clippy::all)]
-mod current {
-    include!(concat!(env!("OUT_DIR"), "/current/quorate.v1.rs"));
-}
-
-/// The messages, client and server that are generated from `kv.proto`, with the fields that it had in release 0.2.0.
+/// The messages, client and server that are generated from `kv.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/quorate.v1.rs"));

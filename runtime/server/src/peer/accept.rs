@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_console::{debug, info, warn};
 use quorate_node::types::id::NodeId;
 use quorate_node::wire::Hello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
+use tracing::{debug, info, warn};
 
 use super::discovery::{addressed_to, is_invitation_request};
 use super::handshake::{Established, Greeting, Handshake, HandshakeError, Side};

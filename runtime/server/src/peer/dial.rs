@@ -9,10 +9,10 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_console::{debug, warn};
 use quorate_node::types::id::NodeId;
 use quorate_node::wire::Hello;
 use tokio::task::JoinSet;
+use tracing::{debug, warn};
 
 use super::handshake::{Established, Handshake, HandshakeError, Side};
 use super::link::{PeerHost, serve};

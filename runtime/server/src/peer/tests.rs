@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_core::io::message::{Body, IdentityMessage, Message, Sender};
+use quorate_node::io::message::{Body, IdentityMessage, Message, Sender};
 use quorate_node::types::config::{BootstrapConfig, Member};
 use quorate_node::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition, NodeId};
 use quorate_node::types::keyspace::{Keyspace, Mode};

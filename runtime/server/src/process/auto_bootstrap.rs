@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_console::{info, warn};
 use quorate_node::IdentityStatus;
 use quorate_storage::disk::DirectoryError;
+use tracing::{info, warn};
 
 use super::{join, quarantine};
 use crate::config::Settings;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use quorate_console::stderr::{READER_TIMEOUT, stderr};
-use quorate_console::{error, info, warn};
+use tracing::{error, info, warn};
 
 use super::signals::{self, ShutdownSignal, SignalRequest};
 use super::{ServeError, Serving, Stopped, load_security, logging, permissions, reload, serve_with};
@@ -64,7 +64,7 @@ pub fn run(
         let _ = host.set(Rc::clone(&serving.host));
         admin_status.follow(serving.host.watch_cluster());
         admin_status.set_storage_open();
-        admin_status.set_service(serving.host.service());
+        admin_status.open_data(&serving.host);
         is_serving.store(true, Ordering::Relaxed);
         let scheme = if security.tls_mode() == TlsMode::Off { "http" } else { "https" };
         announce(&name, &cluster, serving, admin.map(|address| format!("{scheme}://{address}")), grpc);

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_console::warn;
 use quorate_storage::atomic_file::{self, Magic};
+use tracing::warn;
 
 use super::ServeError;
 use crate::security::{DefaultUser, Security};

@@ -6,9 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_console::warn;
 use quorate_storage::atomic_file::{self, Magic};
 use tokio::sync::watch;
+use tracing::warn;
 
 use crate::cluster_identity::ClusterIdentity;
 use crate::view::ClusterView;

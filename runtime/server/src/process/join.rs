@@ -13,7 +13,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_console::{info, warn};
 use quorate_node::IdentityStatus;
 use quorate_node::operator::id_to_join_with;
 use quorate_node::types::id::NodeId;
@@ -23,6 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
+use tracing::{info, warn};
 
 use crate::config::Settings;
 use crate::driver::Host;

@@ -7,10 +7,10 @@
 use std::path::Path;
 
 use quorate_console::format::format_duration;
-use quorate_console::warn;
 use quorate_node::types::config::Config;
 use quorate_node::types::time::Duration;
 use quorate_storage::internal::MirroredFile;
+use tracing::warn;
 
 const FILE: MirroredFile = MirroredFile::LEASE_SETTINGS;
 

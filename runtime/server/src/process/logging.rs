@@ -7,8 +7,8 @@ use std::io::IsTerminal;
 use std::sync::OnceLock;
 
 use quorate_console::stderr::{READER_TIMEOUT, stderr};
-use quorate_console::{error, warn};
 use quorate_storage::is_catching_panics;
+use tracing::{error, warn};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{Handle, Layer as Reloadable};

@@ -45,7 +45,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_console::{error, info, warn};
 use quorate_node::Node;
 use quorate_node::types::id::NodeId;
 use quorate_node::wire::Names;
@@ -56,6 +55,7 @@ use quorate_storage::{Engine, Failure, StartError};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
+use tracing::{error, info, warn};
 
 use crate::config::{EngineSettings, Settings};
 use crate::descriptors::{self, Budget};
@@ -388,7 +388,7 @@ fn create_host(
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
-    host.configure_maintenance(settings.sections.gc().delay.0, settings.sections.limits.rebuild_rate.0);
+    host.configure_maintenance(settings.sections.gc.delay.0, settings.sections.limits.rebuild_rate.0);
     let (outages, timeouts) = (&settings.sections.cluster, &settings.sections.timeouts);
     host.configure_outages(outages.down_after.0, outages.chain_members_min, timeouts.slow_write.0);
     start_recording(&host, settings);

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_console::{info, warn};
 use quorate_storage::atomic_file::{self, Magic};
+use tracing::{info, warn};
 
 use super::auto_bootstrap;
 use crate::config::{EngineSettings, Settings};

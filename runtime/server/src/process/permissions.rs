@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use quorate_console::warn;
+use tracing::warn;
 
 /// The permission bits of the group and of others.
 const NOT_OWNER: u32 = 0o077;

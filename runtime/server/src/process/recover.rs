@@ -6,7 +6,6 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_console::warn;
 use quorate_node::Node;
 use quorate_node::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_node::storage::store::Opened;
@@ -18,6 +17,7 @@ use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
 use quorate_storage::{DiskOptions, Engine, MemoryStore, StartError, Wake, marker};
 use tokio::sync::Notify;
+use tracing::warn;
 
 use super::{ServeError, auto_bootstrap, quarantine};
 use crate::config::{EngineSettings, Settings};

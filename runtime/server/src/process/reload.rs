@@ -2,7 +2,7 @@
 //! `redis.slowlog_*`, `auth.users_file` and `cluster.peer_auth` to a running node. Any other change is logged and takes
 //! effect at the next restart.
 
-use quorate_console::{info, warn};
+use tracing::{info, warn};
 
 use super::{limit_clients, logging};
 use crate::config::{Sections, Settings};
@@ -13,7 +13,7 @@ use crate::security::{Security, TlsMode};
 /// need a restart. `host` is `None` while the node is still starting.
 pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, security: &Security) {
     let before = running.sections.clone();
-    let Sections { log, limits, auth, cluster, timeouts, redis, .. } = new.sections.clone();
+    let Sections { log, limits, tls, auth, cluster, timeouts, redis, .. } = new.sections.clone();
     if let Some(host) = host {
         limit_clients(host, limits.max_clients);
         host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
@@ -29,9 +29,9 @@ pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, 
     logging::reconfigure(&log);
     running.sections.log = log;
     // A file that has lost its contents is valid too, so protection ends only if a key says so.
-    let drops_tls = new.security_sources().tls_mode == TlsMode::Off && new.sections.tls().mode != "off";
+    let drops_tls = new.security_sources().tls_mode == TlsMode::Off && tls.mode != "off";
     if !drops_tls || matches!(security.tls_mode(), TlsMode::Off | TlsMode::Accept) {
-        *running.sections.tls_mut() = new.sections.tls().clone();
+        running.sections.tls = tls;
     }
     if new.secret.is_some() || cluster.peer_auth == "optional" || running.secret.is_none() {
         running.sections.cluster.peer_auth = cluster.peer_auth;

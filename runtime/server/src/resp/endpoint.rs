@@ -4,7 +4,7 @@ use super::decode::ARG_BYTES_MAX;
 use crate::secret::Secret;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
-use quorate_core::cluster::Change;
+use quorate_node::cluster::Change;
 use quorate_node::types::id::ClientId;
 use quorate_node::types::time::Duration;
 use std::cell::{Cell, RefCell};

@@ -1,13 +1,13 @@
 //! The Redis protocol (RESP2 and RESP3), implemented without I/O.
 //!
-//! A [`Session`] is the state of one connection. The host reads bytes into [`Session::read_buffer`], calls
-//! [`Session::advance`], passes the resulting [`SessionCall`]s to the node, returns each response with
-//! [`Session::complete`], and writes the contents of [`Session::output`]. Replies are sent in request order, regardless
-//! of the order of the responses. This module never reads a clock, opens a socket or blocks.
+//! A `Session` is the state of one connection, and the module `frontend` is its host. That reads bytes into
+//! `read_buffer`, calls `execute_requests`, passes the resulting calls to the node, returns each response with
+//! `on_response`, and writes the contents of `output`. Replies are sent in request order, regardless of the order of the
+//! responses. This module never reads a clock, opens a socket or blocks.
 //!
 //! ```text
-//! socket -> read_buffer -> decode -> session -> SessionCall -> node
-//! socket <- output      <- reply  <- session <- complete    <- node
+//! socket -> read_buffer -> decode -> session -> HostCall    -> node
+//! socket <- output      <- reply  <- session <- on_response <- node
 //! ```
 //!
 //! All sessions of a node share one [`Endpoint`]. It holds the clients' view of the cluster (which the host keeps up to
@@ -31,9 +31,9 @@
 //!
 //! ```text
 //! while session.wants_input() and the socket has bytes:   read into session.read_buffer()
-//! session.advance(now, &mut calls)                        also after completions, once per iteration and dirty session
+//! session.execute_requests(now, &mut calls)               also after completions, once per iteration and dirty session
 //! for call in calls: node.handle(Client { call: CallId { connection, call.sequence }, request: call.request })
-//! on Reply { call, response }:  session.complete(now, call.sequence, response, &mut calls)    (may append calls)
+//! on Reply { call, response }:  session.on_response(now, call.sequence, response, &mut calls)    (may append calls)
 //! once per iteration: write session.output() with one writev;  session.close() says whether and when to close
 //! about once per second: session.on_tick(now)
 //! the host counts connections and in-flight calls; the session counts completed requests
@@ -58,7 +58,6 @@ mod output;
 mod pipeline;
 mod projection;
 mod registry;
-mod released;
 mod render;
 mod reply;
 mod restored_puts;
@@ -86,11 +85,10 @@ pub(crate) use glob::matches;
 pub(crate) use listing::require_serving;
 pub use output::Output;
 pub(crate) use registry::Arrival;
-pub use released::{CallRequest, SessionCall};
 pub use reply::{Protocol, Writer};
 pub(crate) use script_request::ScriptReply;
 pub(crate) use scripting::{
     Batch, FinishedBatch, InlineRunner, Interpreter, ScriptEffect, ScriptRunner, Scripts, Ticket,
 };
-pub use session::Session;
+pub(crate) use session::Session;
 pub(crate) use shared::SharedState;

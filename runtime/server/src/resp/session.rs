@@ -31,8 +31,6 @@ use crate::service::memory::{SLOWEST_BYTES_PER_SECOND, SMALL_BYTES, STALL_TIME_M
 use bytes::{Buf, BytesMut};
 use quorate_node::io::effect::ClientResponse;
 use quorate_node::types::time::{Duration, Instant, Now};
-use quorate_node::v2::client::RequestKind;
-use std::collections::BTreeMap;
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,7 +45,7 @@ const FREE_BUFFER_AFTER: Duration = Duration::from_secs(5);
 
 /// The state of one RESP connection.
 #[derive(Debug)]
-pub struct Session {
+pub(crate) struct Session {
     exchange: Exchange,
     listing: Option<Box<Listing>>,
     tracker: Tracker,
@@ -66,22 +64,11 @@ pub struct Session {
     request_since: Option<Instant>,
     /// When the client stopped reading a large backlog of replies, and how many bytes had been written by then.
     stalled_since: Option<(Instant, u64)>,
-    /// The kind of each call that a host has taken through [`Self::advance`], by sequence number.
-    pub(super) released_calls: BTreeMap<u64, RequestKind>,
 }
 
 impl Session {
-    /// Creates the session of a newly accepted connection. `connection` is the host's id for it, and `peer` is its
-    /// address as text.
-    pub fn new(endpoint: Rc<Endpoint>, connection: u64, peer: String, now: Now) -> Self {
-        let security = Security::with_password(endpoint.password.clone());
-        let arrival = Arrival { peer, ..Arrival::default() };
-        Self::with_security((endpoint, Rc::default()), (security, Remote::default()), connection, arrival, now)
-    }
-
-    /// Like [`Self::new`], with the node's users in place of the endpoint's password. The host must also call
-    /// [`Self::poll_login`].
-    pub(crate) fn with_security(
+    /// Creates the session of a newly accepted connection. `connection` is the host's id for it.
+    pub(crate) fn new(
         (endpoint, shared): (Rc<Endpoint>, Rc<SharedState>),
         (security, remote): (Arc<Security>, Remote),
         connection: u64,
@@ -104,13 +91,12 @@ impl Session {
             last_request_at: now.monotonic,
             request_since: None,
             stalled_since: None,
-            released_calls: BTreeMap::new(),
         }
     }
 
     /// Returns the buffer into which the host reads, with free space reserved. A large value gets a buffer that holds
     /// only that value, so that it is never copied.
-    pub fn read_buffer(&mut self) -> &mut BytesMut {
+    pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
         let free = self.input.capacity() - self.input.len();
         // Do not grow a buffer that a large value nearly fills: that would copy the value.
         if free < self.bytes_wanted || (free < READ_SPACE_MIN && self.input.len() < READ_BUFFER_BYTES) {
@@ -151,36 +137,36 @@ impl Session {
     }
 
     /// Returns whether the host should read. False while a request is blocked, and once the connection is closing.
-    pub fn wants_input(&self) -> bool {
+    pub(crate) fn wants_input(&self) -> bool {
         !self.is_blocked && self.exchange.close == Close::No
     }
 
     /// Returns whether a complete request is blocked. [`Self::advance`] may accept it after a response arrives or
     /// output is written.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.is_blocked
     }
 
     /// Returns whether and when the host should close the connection.
-    pub fn close(&self) -> Close {
+    pub(crate) fn close(&self) -> Close {
         self.exchange.close
     }
 
     /// Tells the session that some output has been written.
-    pub fn wrote(&mut self) {
+    pub(crate) fn wrote(&mut self) {
         self.exchange.output.shrink();
         self.exchange.update_buffer_usage();
         self.tracker.on_output(&self.exchange);
     }
 
     /// Returns the output that is waiting to be written.
-    pub fn output(&mut self) -> &mut Output {
+    pub(crate) fn output(&mut self) -> &mut Output {
         &mut self.exchange.output
     }
 
     /// Returns the sequence numbers of the in-flight calls, which the host must cancel at the node if the connection is
     /// lost.
-    pub fn waiting_calls(&self) -> Vec<u64> {
+    pub(crate) fn waiting_calls(&self) -> Vec<u64> {
         let mut calls = self.exchange.waiting_calls();
         calls.extend(self.listing.iter().flat_map(|listing| listing.waiting_calls()));
         calls
@@ -402,12 +388,7 @@ impl Session {
         self.exchange.client.transaction.record_position(node);
     }
 
-    /// Completes a call to the host with its result.
-    pub fn listed(&mut self, sequence: u64, listed: ListingResult) {
-        self.finish_listing(sequence, Ok(listed));
-    }
-
-    /// Like [`Self::listed`], but can also complete the call with an error reply.
+    /// Completes a call to the host with its result, or with an error reply.
     pub(crate) fn finish_listing(&mut self, sequence: u64, listed: Result<ListingResult, String>) {
         match self.listing.as_mut().and_then(|listing| listing.claim(sequence)) {
             Some(answer) => *answer = Some(Answer::Host(listed)),
@@ -440,7 +421,7 @@ impl Session {
     }
 
     /// Checks the timeouts, which may close the connection. Must be called about once per second.
-    pub fn on_tick(&mut self, now: Instant) {
+    pub(crate) fn on_tick(&mut self, now: Instant) {
         if self.exchange.close != Close::No {
             return self.check_closing_timeout(now);
         }
@@ -510,7 +491,7 @@ impl Session {
     }
 
     /// Returns whether every accepted request has been answered and all output has been written.
-    pub fn owes_nothing(&self) -> bool {
+    pub(crate) fn owes_nothing(&self) -> bool {
         // A listing is abandoned when its connection closes.
         let is_listing = self.listing.is_some() && self.exchange.close == Close::No;
         self.exchange.is_idle() && !is_listing && self.exchange.output.is_empty()

@@ -9,12 +9,12 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use quorate_console::warn;
 use rustls::pki_types::UnixTime;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::warn;
 
 use super::password::Credentials;
 use super::sources::TlsMode;
@@ -41,12 +41,6 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Describes a connection without TLS that is already counted elsewhere.
-    pub(crate) fn plaintext(ip: Option<IpAddr>) -> Self {
-        let address = ip.map(|ip| SocketAddr::new(ip, 0));
-        Self { address, certificate: None, plaintext: Some(Gauge::default()), last_login: Mutex::default() }
-    }
-
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip())
     }

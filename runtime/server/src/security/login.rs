@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use quorate_console::warn;
+use tracing::warn;
 
 use super::connections::Remote;
 use super::password::{Credentials, StoredHash};

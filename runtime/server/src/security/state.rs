@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_console::{info, warn};
+use tracing::{info, warn};
 
 use super::hash_queue::HashQueue;
 use super::metrics::SecurityMetrics;

@@ -272,7 +272,7 @@ fn no_memory() -> ServiceError {
 /// Logs that a client was disconnected because it left its replies unread.
 pub(crate) fn report_stalled(peer: Option<impl std::fmt::Display>) {
     let peer = peer.map_or_else(|| "a local client".to_owned(), |peer| peer.to_string());
-    quorate_console::warn!(ev = "client.stalled", "closed the connection of {peer}: it does not read its replies");
+    tracing::warn!(ev = "client.stalled", "closed the connection of {peer}: it does not read its replies");
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::{Change, ClusterVersion};
-use quorate_node::operator::{self, Action, Instruction, Joiner, NodeView, Peer, Refusal};
+use quorate_node::operator::{Action, Instruction, Joiner, NodeView, Peer, Refusal};
 use quorate_node::types::id::{Incarnation, NodeId};
 
 use super::Cluster;
@@ -65,7 +65,7 @@ impl Cluster {
         let is_member = self.stats().is_ready && !self.is_fenced_or_joining();
         let mut node = self.node_view(if is_member { IdentityStatus::Member } else { self.standing() });
         node.has_leader = self.metrics.copies().leader.is_some();
-        match operator::decide(&node, instruction)? {
+        match node.decide(instruction)? {
             Action::Propose(change) => return Ok(Some(change)),
             Action::Rejoin => self.rejoin_requested.notify_one(),
             Action::RaiseDiskVersion(version) => self.request_disk_version(version),
@@ -75,7 +75,7 @@ impl Cluster {
 
     /// Returns the change for a membership instruction, whether or not this node may propose it now.
     pub(crate) fn change_for(&self, instruction: &Instruction) -> Result<Change, Refusal> {
-        match operator::decide(&self.node_view(IdentityStatus::Member), instruction)? {
+        match self.node_view(IdentityStatus::Member).decide(instruction)? {
             Action::Propose(change) => Ok(change),
             other => unreachable!("a membership instruction yields a proposal, not {other:?}"),
         }

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_console::{debug, warn};
 use quorate_node::io::storage_op::StoreOutcome;
 use quorate_node::storage::wal::Disk;
 use quorate_node::types::id::{LogPosition, StoreToken};
+use tracing::{debug, warn};
 
 use super::write_stall::FlushBacklog;
 use super::{DiskStore, Failure};

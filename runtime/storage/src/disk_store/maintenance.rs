@@ -3,8 +3,8 @@
 use quorate_node::types::id::LogPosition;
 use std::time::{Duration, Instant};
 
-use quorate_console::warn;
 use quorate_node::storage::wal::{Disk, SegmentId};
+use tracing::warn;
 
 use super::DiskStore;
 use super::flush::FlushJob;

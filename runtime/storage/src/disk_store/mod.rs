@@ -32,12 +32,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_console::warn;
 use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{Opened, Piece, Store};
 use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
 use quorate_node::types::id::{LogPosition, StoreToken};
 use quorate_node::types::row::{Row, RowRange};
+use tracing::warn;
 
 use crate::alarms::{AlarmKind, Alarms};
 use crate::expiring::ExpiringKeys;
@@ -289,7 +289,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 
     /// Submits an operation; see [`Store::submit`]. A scan completes in [`Self::collect`].
-    pub(crate) fn issue(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
+    pub fn submit(&mut self, token: StoreToken, op: StoreOp) -> Option<StoreOutcome> {
         let (range, after, bytes_max, detail) = match op {
             StoreOp::Scan { range, after, bytes_max } => (range, after, bytes_max, ScanDetail::Values),
             StoreOp::ScanMetadata { range, after, bytes_max } => (range, after, bytes_max, ScanDetail::Metadata),
@@ -353,11 +353,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub(crate) fn commit_writes(
-        &mut self,
-        inline: bool,
-        completions: &mut Vec<(StoreToken, StoreOutcome)>,
-    ) -> Result<(), Failure> {
+    pub fn commit(&mut self, inline: bool, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         if self.store.is_stalled() && self.last_batch.elapsed() >= READ_RETRY_DELAY {
             self.retry_stalled_writes(completions);
         }
@@ -424,10 +420,7 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     ///
     /// # Errors
     /// Returns a [`Failure`] if the node must stop.
-    pub(crate) fn collect_completions(
-        &mut self,
-        completions: &mut Vec<(StoreToken, StoreOutcome)>,
-    ) -> Result<(), Failure> {
+    pub fn collect(&mut self, completions: &mut Vec<(StoreToken, StoreOutcome)>) -> Result<(), Failure> {
         if let Some(synced) = self.syncer.take() {
             self.synced = Some(synced);
         }

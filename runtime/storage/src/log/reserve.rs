@@ -95,7 +95,7 @@ impl Reserve {
             && error.kind() != io::ErrorKind::NotFound
             && !is_transient(&error)
         {
-            quorate_console::debug!("cannot remove the space reserve: {error}");
+            tracing::debug!("cannot remove the space reserve: {error}");
         }
     }
 }

@@ -5,8 +5,8 @@
 
 use std::path::PathBuf;
 
-use quorate_console::warn;
 use quorate_node::storage::wal::{Disk, DiskError, Prepare, SegmentId};
+use tracing::warn;
 
 use super::disk::{DirectoryError, DirectoryGuard};
 use super::reserve::{Reserve, Space};

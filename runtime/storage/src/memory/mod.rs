@@ -53,7 +53,7 @@ struct Rows {
 
 impl MemoryStore {
     /// Executes an operation.
-    pub(crate) fn issue(&mut self, op: StoreOp) -> StoreOutcome {
+    pub fn submit(&mut self, op: StoreOp) -> StoreOutcome {
         let mut needs_order = matches!(op, StoreOp::Scan { .. } | StoreOp::ScanMetadata { .. });
         if let StoreOp::Apply { steps } = &op {
             needs_order = steps

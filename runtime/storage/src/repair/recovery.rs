@@ -25,11 +25,11 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use quorate_console::{error, warn};
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::storage_op::{DurableState, Fact, StoreError};
 use quorate_node::storage::store::{OpenError, Opened, Store, Tree};
 use quorate_node::storage::wal::{self, Disk, DiskError};
+use tracing::{error, warn};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::salvage::{adopt_all_tables, damaged_path, remove_dir_if_exists, salvage, unlink_adopted_files};

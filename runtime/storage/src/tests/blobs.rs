@@ -310,7 +310,7 @@ fn poll_until(rig: &mut TestStore, what: &str, is_done: impl Fn(&TestStore) -> b
     let deadline = Instant::now() + Duration::from_secs(120);
     while !is_done(rig) {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        rig.store.collect_completions(&mut Vec::new()).unwrap();
+        rig.store.collect(&mut Vec::new()).unwrap();
         std::thread::sleep(Duration::from_millis(5));
     }
 }

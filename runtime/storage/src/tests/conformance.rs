@@ -89,7 +89,7 @@ impl FileBackedStore {
 
 impl StoreUnderTest for FileBackedStore {
     fn submit(&mut self, number: u64, op: StoreOp) -> Option<StoreOutcome> {
-        let completions = self.store().issue(StoreToken { owner: Owner::Replica, number }, op);
+        let completions = self.store().submit(StoreToken { owner: Owner::Replica, number }, op);
         self.in_flight += usize::from(completions.is_none());
         completions
     }
@@ -97,8 +97,8 @@ impl StoreUnderTest for FileBackedStore {
     fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
         let (mut completions, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
         while completions.len() < self.in_flight {
-            self.store().commit_writes(false, &mut completions).unwrap();
-            self.store().collect_completions(&mut completions).unwrap();
+            self.store().commit(false, &mut completions).unwrap();
+            self.store().collect(&mut completions).unwrap();
             assert!(Instant::now() < deadline, "only {} of {} operations completed", completions.len(), self.in_flight);
             std::thread::sleep(Duration::from_micros(50));
         }
@@ -109,7 +109,7 @@ impl StoreUnderTest for FileBackedStore {
     /// Simulates a process crash, with or without a batch in flight. The files are left as they are.
     fn crash(&mut self, random: u64) -> bool {
         if random.is_multiple_of(2) {
-            self.store().commit_writes(false, &mut Vec::new()).unwrap();
+            self.store().commit(false, &mut Vec::new()).unwrap();
         }
         self.flushes += self.store().stats().flushes;
         drop(self.store.take());

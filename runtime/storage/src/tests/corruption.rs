@@ -143,7 +143,7 @@ fn lost_keys_fail_and_raise_alarm_while_store_continues() {
             assert_eq!(refused == KEYS, is_new || label == "no tree", "{label}, start {start}: {refused} reads failed");
             let deadline = Instant::now() + Duration::from_secs(60);
             while !rig.alarms.has(AlarmKind::Damaged) {
-                rig.store.collect_completions(&mut Vec::new()).unwrap();
+                rig.store.collect(&mut Vec::new()).unwrap();
                 assert!(Instant::now() < deadline, "{label}, start {start}: no alarm was raised");
             }
             // A write to a key whose current value is lost must fail.
@@ -157,8 +157,8 @@ fn lost_keys_fail_and_raise_alarm_while_store_continues() {
                         Instant::now() < deadline + Duration::from_secs(60),
                         "{label}: the write of key {name} never completed"
                     );
-                    rig.store.commit_writes(true, &mut completions).unwrap();
-                    rig.store.collect_completions(&mut completions).unwrap();
+                    rig.store.commit(true, &mut completions).unwrap();
+                    rig.store.collect(&mut completions).unwrap();
                 }
                 assert_eq!(matches!(completions[0].1, StoreOutcome::Failed { .. }), is_lost, "{label}: key {name}");
             }
@@ -208,7 +208,7 @@ fn scrub_detects_corruption_and_store_keeps_running() {
     flip(&largest_table(&folder.path().join("tree")), 1, 3);
     let deadline = Instant::now() + Duration::from_secs(90);
     while !rig.alarms.has(AlarmKind::Damaged) {
-        rig.store.collect_completions(&mut Vec::new()).unwrap();
+        rig.store.collect(&mut Vec::new()).unwrap();
         assert!(Instant::now() < deadline, "the scrubber finds the corruption");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -287,8 +287,8 @@ fn lost_table_affects_only_its_own_keys() {
             let deadline = Instant::now() + Duration::from_secs(60);
             while completions.is_empty() {
                 assert!(Instant::now() < deadline, "{label}: the write never completed");
-                rig.store.commit_writes(true, &mut completions).unwrap();
-                rig.store.collect_completions(&mut completions).unwrap();
+                rig.store.commit(true, &mut completions).unwrap();
+                rig.store.collect(&mut completions).unwrap();
             }
             assert_eq!(completions[0].1, StoreOutcome::Failed { error: StoreError::Corrupt }, "{label}, start {start}");
             (0..KEYS).for_each(|name| rig.put(name, 60 * KEYS + name));
@@ -393,7 +393,7 @@ fn corrupt_table_is_discarded_at_restart_only_if_replicated() {
         assert!(refused < KEYS, "{refused} reads failed");
         let deadline = Instant::now() + Duration::from_secs(60);
         while !rig.alarms.has(AlarmKind::Damaged) {
-            rig.store.collect_completions(&mut Vec::new()).unwrap();
+            rig.store.collect(&mut Vec::new()).unwrap();
             assert!(Instant::now() < deadline, "the scrubber finds the corruption");
         }
         drop(rig);

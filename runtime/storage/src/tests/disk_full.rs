@@ -41,8 +41,8 @@ fn put(rig: &mut TestStore, name: u64, ticks: u64, content: Content) -> StoreOut
     }
     let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
     while completed.is_empty() {
-        rig.store.commit_writes(true, &mut completed).unwrap();
-        rig.store.collect_completions(&mut completed).unwrap();
+        rig.store.commit(true, &mut completed).unwrap();
+        rig.store.collect(&mut completed).unwrap();
         assert!(Instant::now() < deadline, "the store must keep responding on a full disk");
     }
     completed.remove(0).1
@@ -96,7 +96,7 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
         // The space reserve is created in the background.
         let deadline = Instant::now() + Duration::from_secs(60);
         while !folder.join("tree.reserve").exists() {
-            rig.store.collect_completions(&mut Vec::new()).unwrap();
+            rig.store.collect(&mut Vec::new()).unwrap();
             assert!(Instant::now() < deadline, "{options}: the space reserve was not created");
         }
         fill(folder, by_files);
@@ -128,7 +128,7 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
         clear(folder);
         let deadline = Instant::now() + Duration::from_secs(60);
         while rig.alarms.has(AlarmKind::DiskFull) {
-            rig.store.collect_completions(&mut Vec::new()).unwrap();
+            rig.store.collect(&mut Vec::new()).unwrap();
             assert!(Instant::now() < deadline, "{options}: the store did not recover: {:?}", rig.alarms.active());
         }
         assert!(matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }), "{options}");
@@ -157,8 +157,8 @@ fn change(rig: &mut TestStore, keys: impl Iterator<Item = u64>, ticks: u64, byte
     let outcomes: Vec<Option<StoreOutcome>> = keys.map(|key| rig.submit(merge(key))).collect();
     let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
     while completed.len() < outcomes.iter().filter(|outcome| outcome.is_none()).count() {
-        rig.store.commit_writes(true, &mut completed).unwrap();
-        rig.store.collect_completions(&mut completed).unwrap();
+        rig.store.commit(true, &mut completed).unwrap();
+        rig.store.collect(&mut completed).unwrap();
         assert!(Instant::now() < deadline, "the store must keep responding on a full disk");
         std::thread::yield_now();
     }
@@ -173,7 +173,7 @@ fn succeeds_within(rig: &mut TestStore, seconds: u64, mut attempt: impl FnMut(&m
         if Instant::now() >= deadline {
             return false;
         }
-        rig.store.collect_completions(&mut Vec::new()).unwrap();
+        rig.store.collect(&mut Vec::new()).unwrap();
         std::thread::sleep(Duration::from_millis(5));
     }
     true

@@ -137,7 +137,7 @@ impl TestStore {
 
     pub(super) fn submit(&mut self, op: StoreOp) -> Option<StoreOutcome> {
         self.tokens += 1;
-        self.store.issue(StoreToken { owner: Owner::Replica, number: self.tokens }, op)
+        self.store.submit(StoreToken { owner: Owner::Replica, number: self.tokens }, op)
     }
 
     pub(super) fn put(&mut self, name: u64, ticks: u64) {
@@ -159,8 +159,8 @@ impl TestStore {
     pub(super) fn wait_for(&mut self, wanted: usize) {
         let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(10));
         while completed.len() < wanted {
-            self.store.collect_completions(&mut completed).unwrap();
-            self.store.commit_writes(false, &mut completed).unwrap();
+            self.store.collect(&mut completed).unwrap();
+            self.store.commit(false, &mut completed).unwrap();
             assert!(Instant::now() < deadline, "timed out: {} of {wanted} operations completed", completed.len());
             std::thread::sleep(Duration::from_micros(100));
         }
@@ -205,15 +205,15 @@ fn single_record_commits_inline_and_slow_commits_use_the_sync_thread() {
     let (mut harness, _) = TestStore::open(folder.path());
     let mut completed = Vec::new();
     harness.put(0, 1);
-    harness.store.commit_writes(true, &mut completed).unwrap();
+    harness.store.commit(true, &mut completed).unwrap();
     assert!(harness.store.is_syncing(), "the first commit creates a segment, so it runs on the sync thread");
     harness.wait_for(1);
     harness.put(1, 1);
     assert_eq!(harness.version_of(1), Version::ABSENT, "a write must not be visible before it is durable");
-    harness.store.commit_writes(true, &mut completed).unwrap();
+    harness.store.commit(true, &mut completed).unwrap();
     assert_eq!(completed.len(), 1);
     (2..50).for_each(|name| harness.put(name, name));
-    harness.store.commit_writes(true, &mut completed).unwrap();
+    harness.store.commit(true, &mut completed).unwrap();
     assert!(completed.len() == 1 && harness.store.is_syncing(), "a large batch goes to the sync thread");
     harness.wait_for(48);
     let stats = harness.store.stats();
@@ -230,8 +230,8 @@ fn write_that_hits_a_full_disk_is_retried() {
     harness.put(1, 2);
     let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(10));
     while !harness.alarms.has(AlarmKind::DiskFull) {
-        harness.store.commit_writes(false, &mut completed).unwrap();
-        harness.store.collect_completions(&mut completed).unwrap();
+        harness.store.commit(false, &mut completed).unwrap();
+        harness.store.collect(&mut completed).unwrap();
         assert!(Instant::now() < deadline, "the disk-full alarm should be raised");
     }
     assert!(completed.is_empty(), "the write should be neither acknowledged nor rejected");
@@ -308,8 +308,8 @@ fn a_failed_sync_acknowledges_nothing_and_stops_the_store() {
         let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
         while completed.is_empty() {
             assert!(Instant::now() < deadline, "a failed sync must complete the operations that wait for it");
-            harness.store.commit_writes(inline, &mut completed).unwrap();
-            harness.store.collect_completions(&mut completed).unwrap();
+            harness.store.commit(inline, &mut completed).unwrap();
+            harness.store.collect(&mut completed).unwrap();
         }
         let failed = StoreOutcome::Failed { error: StoreError::Io };
         assert!(completed.iter().all(|(_, outcome)| *outcome == failed), "nothing may be acknowledged: {completed:?}");

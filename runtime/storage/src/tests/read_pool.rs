@@ -46,8 +46,8 @@ fn run(rig: &mut TestStore, operations: impl IntoIterator<Item = StoreOp>) -> Ve
     let pending = submitted.iter().filter(|outcome| outcome.is_none()).count();
     let (mut completed, deadline) = (Vec::new(), Instant::now() + Duration::from_secs(60));
     while completed.len() < pending {
-        rig.store.commit_writes(true, &mut completed).unwrap();
-        rig.store.collect_completions(&mut completed).unwrap();
+        rig.store.commit(true, &mut completed).unwrap();
+        rig.store.collect(&mut completed).unwrap();
         assert!(Instant::now() < deadline, "only {} of {pending} operations completed", completed.len());
         std::thread::sleep(Duration::from_micros(100));
     }

@@ -42,7 +42,7 @@ fn wait_for_shrinking(harness: &mut TestStore, folder: &Path, bytes: u64) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while table_bytes(folder) > bytes {
         assert!(Instant::now() < deadline, "the tables have {} bytes instead of {bytes}", table_bytes(folder));
-        harness.store.collect_completions(&mut Vec::new()).unwrap();
+        harness.store.collect(&mut Vec::new()).unwrap();
         std::thread::sleep(Duration::from_millis(5));
     }
 }

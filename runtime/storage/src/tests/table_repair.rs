@@ -39,7 +39,7 @@ fn damaged_store(replicas: u8, damage: fn(&Path)) -> (TestStore, TempDir) {
 fn poll_until(rig: &mut TestStore, mut is_done: impl FnMut(&mut TestStore) -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !is_done(rig) {
-        rig.store.collect_completions(&mut Vec::new()).unwrap();
+        rig.store.collect(&mut Vec::new()).unwrap();
         assert!(Instant::now() < deadline, "{:?} {:?}", rig.alarms.active(), rig.alarms.compaction_failures());
         std::thread::sleep(Duration::from_millis(2));
     }

@@ -1,14 +1,12 @@
-//! A program written for release 0.1.0, which assembles the node and the admin endpoint itself, still serves keys.
+//! A program that assembles the node and the admin endpoint itself serves keys.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_server::admin::{self, KeyAccess, Status};
+use quorate_server::admin::{self, Status};
 use quorate_server::config::Config;
-use quorate_server::driver::accept_internal;
 use quorate_server::observe::metrics::Metrics;
 use quorate_server::process::{self, Serving, Stopped};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::SECRET;
 use super::wire::{http, try_http};
@@ -35,11 +33,9 @@ fn serve(addresses: &Addresses, has_password: bool, stop: oneshot::Receiver<()>)
     let status = Arc::new(Status::new(Arc::clone(&metrics), settings.view(), None, || 0));
     let listener = admin::bind(&settings.sections.listen.admin).unwrap();
     let started = |serving: &Serving| {
-        let (door, sockets) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(accept_internal(Rc::clone(&serving.host), sockets, "http"));
         status.follow(serving.host.watch_cluster());
         status.set_storage_open();
-        status.open_data(KeyAccess { door, has_password });
+        status.open_data(&serving.host);
         admin::spawn(listener, Arc::clone(&status)).unwrap();
     };
     assert!(matches!(process::serve(settings, metrics, started, stop).unwrap(), Stopped::Asked(_)));

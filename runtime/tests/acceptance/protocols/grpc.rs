@@ -125,7 +125,7 @@ fn invalid_calls_have_their_status_code_and_trailer() {
     let port = cluster[0].addresses.grpc;
     let get = |request: GetRequest| wire::grpc(port, async |client| client.get(request).await).unwrap_err();
     let cas = |key: &'static str, condition, delete| {
-        let request = CompareAndSetRequest { key: key.into(), value: "v".into(), condition, delete };
+        let request = CompareAndSetRequest { key: key.into(), value: "v".into(), condition, delete, ttl_ms: 0 };
         wire::grpc(port, async |client| client.compare_and_set(request).await).unwrap_err()
     };
     let two_levels = GetRequest { key: "k".into(), level: Level::One.into(), replicas: 1, ..Default::default() };
@@ -150,32 +150,20 @@ fn invalid_calls_have_their_status_code_and_trailer() {
 
 #[test]
 fn compare_and_set_takes_a_lock_with_a_ttl() {
-    /// The fields of `CompareAndSetRequest` that a lock needs. The released struct lacks the last.
-    #[derive(Clone, PartialEq, prost::Message)]
-    struct Acquire {
-        #[prost(string, tag = "1")]
-        key: String,
-        #[prost(string, tag = "2")]
-        value: String,
-        #[prost(bool, tag = "5")]
-        expected_absent: bool,
-        #[prost(uint64, tag = "7")]
-        ttl_ms: u64,
-    }
     let (cluster, mut resp) = super::strings::start(in_memory(3));
-    let acquire = async |owner: &str| {
-        let address = cluster[0].addresses.grpc.to_string();
-        let mut client =
-            tonic::client::Grpc::new(GrpcChannel::open(&Connector::default(), &address, TIMEOUT).await.unwrap());
-        let request = Acquire { key: "cas:lock".into(), value: owner.into(), expected_absent: true, ttl_ms: 900_000 };
-        let (path, codec) = ("/quorate.v1.Kv/CompareAndSet".parse().unwrap(), tonic_prost::ProstCodec::default());
-        client.ready().await.unwrap();
-        let response: CompareAndSetResponse =
-            client.unary(tonic::Request::new(request), path, codec).await.unwrap().into_inner();
-        (response.applied, response.previous_value)
+    let acquire = |owner: &'static str| {
+        let request = CompareAndSetRequest {
+            key: "cas:lock".into(),
+            value: owner.into(),
+            condition: Some(Condition::ExpectedAbsent(true)),
+            delete: false,
+            ttl_ms: 900_000,
+        };
+        let response = wire::grpc(cluster[0].addresses.grpc, async |client| client.compare_and_set(request).await);
+        let CompareAndSetResponse { applied, previous_value, .. } = response.unwrap().into_inner();
+        (applied, previous_value)
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    assert_eq!(runtime.block_on(acquire("a")), (true, None));
-    assert_eq!(runtime.block_on(acquire("b")), (false, Some("a".into())));
+    assert_eq!(acquire("a"), (true, None));
+    assert_eq!(acquire("b"), (false, Some("a".into())));
     assert!((1..=900).contains(&resp.run("TTL cas:lock").integer()));
 }

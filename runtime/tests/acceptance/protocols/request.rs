@@ -267,7 +267,7 @@ impl Request {
                         _ => Condition::ExpectedVersion(version),
                     });
                     let delete = matches!(op, Op::DeleteIfVersion);
-                    let request = proto::CompareAndSetRequest { key, value, condition, delete };
+                    let request = proto::CompareAndSetRequest { key, value, condition, delete, ttl_ms: 0 };
                     Outcome::of_change(client.compare_and_set(request).await?.get_ref().applied).into()
                 }
                 Op::Increment(delta) => {

@@ -234,7 +234,7 @@ fn every_grpc_call_needs_its_rights() {
                 "Delete" => run_grpc(kv.delete(DeleteRequest { key, ..Default::default() })).map(drop),
                 "CompareAndSet" => {
                     let condition = Some(Condition::ExpectedValue("1".into()));
-                    run_grpc(kv.compare_and_set(CompareAndSetRequest { key, value, condition, delete: false }))
+                    run_grpc(kv.compare_and_set(CompareAndSetRequest { key, value, condition, ..Default::default() }))
                         .map(drop)
                 }
                 "Increment" => run_grpc(kv.increment(IncrementRequest { key, delta: None })).map(drop),

@@ -36,8 +36,7 @@ fn main() {
         let mut finder = MutantFinder { text: &text, mutants: Vec::new() };
         // Do not mutate tests, or the code for coverage points, which affects no behavior.
         let name = file.strip_prefix(source).expect("the file is under SOURCE").to_string_lossy().into_owned();
-        if !name.contains("tests") && !["coverage_points/released.rs", "types/coverage.rs", "compat.rs"].contains(&name.as_str())
-        {
+        if !name.contains("tests") && name != "types/coverage.rs" {
             finder.visit_file(&syn::parse_file(&text).expect("the source file parses"));
         }
         let mut mutants = finder.mutants;
@@ -254,11 +253,9 @@ impl<'ast> Visit<'ast> for MutantFinder<'_> {
         self.condition(&one.cond);
         visit::visit_expr_if(self, one);
     }
-    fn visit_arm(&mut self, arm: &'ast syn::Arm) {
-        if let Some((_, guard)) = &arm.guard {
-            self.condition(guard);
-        }
-        visit::visit_arm(self, arm);
+    fn visit_pat_guard(&mut self, pattern: &'ast syn::PatGuard) {
+        self.condition(&pattern.guard);
+        visit::visit_pat_guard(self, pattern);
     }
     fn visit_expr_unary(&mut self, unary: &'ast syn::ExprUnary) {
         if matches!(unary.op, UnOp::Not(_)) {

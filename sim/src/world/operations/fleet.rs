@@ -8,7 +8,6 @@ use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
 use quorate_node::cluster::Change;
 use quorate_node::cluster::{ClusterState, ClusterVersion, finalization_up_to};
-use quorate_node::operator::decide;
 use quorate_node::operator::{
     Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
     Survey,
@@ -135,7 +134,7 @@ impl Fleet {
             return Reply::Unreachable;
         };
         let view = self.view(cx, hosts, at, node);
-        let action = match decide(&view, &order.instruction) {
+        let action = match view.decide(&order.instruction) {
             Ok(action) => action,
             Err(refusal) => return Reply::Refused(refusal.to_string()),
         };

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_server::config::{Config, JoiningNode, NewCluster};
-use quorate_server::internal::{joining_nodes, tls_section};
+use quorate_server::internal::joining_nodes;
 use quorate_server::tls::{Identity, Issued, Role};
 use serde_json::json;
 
@@ -148,7 +148,7 @@ impl Join {
     }
 
     fn issue(&self, member: &Config, name: &str, host: &str) -> Result<Issued, Failure> {
-        let beside_ca_file = Path::new(&tls_section(&member.sections).ca_file).parent().unwrap_or(Path::new("."));
+        let beside_ca_file = Path::new(&member.sections.tls.ca_file).parent().unwrap_or(Path::new("."));
         let authority = CertificateFiles::of_ca(self.ca_dir.as_deref().unwrap_or(beside_ca_file)).load_authority(
             "nothing was written. Name the CA's directory with --ca-dir DIR, or pass --no-cert to use another CA",
         )?;

@@ -4,9 +4,9 @@
 
 use super::Metrics;
 use super::labels::CommandLabel;
-use quorate_console::warn;
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
+use tracing::warn;
 
 impl Metrics {
     /// Counts one refusal, and logs the first of each command.

@@ -7,10 +7,10 @@ use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use quorate_console::{info, warn};
 use quorate_node::io::message::Message;
 use quorate_node::types::id::NodeId;
 use quorate_node::wire::{Decoder, FrameError, Limits};
+use tracing::{info, warn};
 
 use super::{Connection, Link, PeerHost, Peers, authentication};
 use crate::peer::handshake::Established;
@@ -118,7 +118,7 @@ fn decode_and_deliver<H: PeerHost>(
     }
     // Messages decoded before the error are valid, so deliver them.
     if !messages.is_empty() {
-        host.heard_internal(peer, messages);
+        host.heard(peer, messages);
     }
     decoded.map_err(CloseCause::Malformed)
 }

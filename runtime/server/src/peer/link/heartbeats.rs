@@ -3,7 +3,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_node::io::message::Message;
-use quorate_node::operator::record_message;
 use quorate_node::types::id::{Incarnation, NodeId};
 use quorate_node::types::time::{Duration, Instant, WallTime};
 use quorate_node::wire::Heartbeat;
@@ -74,7 +73,7 @@ impl Peers {
     pub(super) fn on_bytes_received(&mut self, peer: NodeId, number: u64, messages: &[Message]) -> bool {
         self.counters.received += messages.len() as u64;
         let Some(link) = self.link(peer, number) else { return false };
-        messages.iter().for_each(|message| record_message(&mut link.evidence, message));
+        messages.iter().for_each(|message| link.evidence.on_message(message));
         link.connection.as_mut().is_some_and(|connection| connection.liveness.on_bytes_received())
     }
 

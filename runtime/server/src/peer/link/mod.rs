@@ -23,7 +23,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
-use quorate_core::io::message as released;
 use quorate_node::io::message::{Body, HintMessage, Message};
 use quorate_node::operator::ServingEvidence;
 use quorate_node::types::config::BootstrapConfig;
@@ -46,12 +45,7 @@ pub trait PeerHost: 'static {
     /// Gives `access` exclusive access to the links.
     fn peers<R>(&self, access: impl FnOnce(&mut Peers) -> R) -> R;
     /// Delivers messages received from a peer, draining `messages`.
-    fn heard(&self, from: NodeId, messages: &mut Vec<released::Message>);
-    /// Internal: like [`Self::heard`], without the conversion. Only this crate's host overrides it.
-    #[doc(hidden)]
-    fn heard_internal(&self, from: NodeId, messages: &mut Vec<Message>) {
-        self.heard(from, &mut messages.drain(..).map(Into::into).collect());
-    }
+    fn heard(&self, from: NodeId, messages: &mut Vec<Message>);
     /// Reports that an established connection was closed or replaced.
     fn lost(&self, peer: NodeId);
     /// Reports that a connection was established, or that a silent peer is responding again.
@@ -224,12 +218,7 @@ impl Peers {
     }
 
     /// Queues a message for the next [`Self::flush`]. It is dropped if the peer is disconnected or its outbox is full.
-    pub fn send(&mut self, to: NodeId, message: &released::Message) {
-        self.enqueue(to, &message.clone().into());
-    }
-
-    /// Like [`Self::send`], for this crate's driver.
-    pub(crate) fn enqueue(&mut self, to: NodeId, message: &Message) {
+    pub fn send(&mut self, to: NodeId, message: &Message) {
         let Some(link) = self.links.get_mut(&to).filter(|link| link.connection.is_some()) else {
             self.counters.unreachable += 1;
             return;

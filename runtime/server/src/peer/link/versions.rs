@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_console::warn;
 use quorate_node::cluster::ClusterVersion;
 use quorate_node::types::id::NodeId;
+use tracing::warn;
 
 use super::Peers;
 use crate::peer::announcement::Announcement;

@@ -89,7 +89,7 @@ fn carry_out(exchange: &mut Exchange, instruction: &Instruction) {
     match exchange.endpoint.cluster.carry_out(instruction) {
         Ok(proposal) => {
             if proposal.is_some() {
-                exchange.endpoint.proposes.replace(proposal.map(Into::into));
+                exchange.endpoint.proposes.replace(proposal);
             }
             exchange.reply(|writer| writer.ok());
         }

@@ -59,7 +59,7 @@ pub(super) fn epoch(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &
                 return exchange.error(error);
             }
             // A proposal that is already pending advances the epoch too, so keep it.
-            exchange.endpoint.proposes.borrow_mut().get_or_insert(Change::Nothing.into());
+            exchange.endpoint.proposes.borrow_mut().get_or_insert(Change::Nothing);
         }
         _ => return exchange.error("ERR syntax error: Q.EPOCH [NEXT]"),
     }

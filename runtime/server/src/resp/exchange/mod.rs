@@ -66,7 +66,7 @@ pub(crate) struct HostCall {
 pub(crate) enum HostRequest {
     /// A request to the node. Its response must be returned through `Session::on_response`.
     Node(input::Request),
-    /// A request to the host for a page of local keys. The result is returned through `Session::listed`.
+    /// A request to the host for a page of local keys. The result is returned through `Session::finish_listing`.
     Keys(ScanRequest),
     /// A request to the host for the replicas that missed a write of this key. The result is returned the same way.
     Missed(Key),

@@ -85,6 +85,12 @@ struct TestSession {
     clock: u64,
 }
 
+fn session_of(endpoint: Rc<Endpoint>) -> Session {
+    let security = Security::with_password(endpoint.password.clone());
+    let arrival = Arrival { peer: "127.0.0.1:5".to_owned(), ..Arrival::default() };
+    Session::new((endpoint, Rc::default()), (security, Remote::default()), 7, arrival, at(0))
+}
+
 impl TestSession {
     fn new() -> Self {
         Self::with(None, SessionLimits::default())
@@ -92,7 +98,7 @@ impl TestSession {
     fn with(password: Option<&str>, limits: SessionLimits) -> Self {
         let endpoint = endpoint(password, limits);
         endpoint.cluster.set_stats(NodeStats { keys: 12, is_ready: true, ..NodeStats::default() });
-        let session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
+        let session = session_of(endpoint);
         Self { session, store: BTreeMap::new(), in_flight: Vec::new(), clock: 0 }
     }
     fn now(&mut self) -> Now {
@@ -304,12 +310,12 @@ fn q_repair_signals_the_driver_once() {
 #[test]
 fn q_epoch_next_proposes_a_no_op() {
     let mut test = TestSession::new();
-    let proposed = |test: &TestSession| test.session.exchange.endpoint.proposes.take().map(Change::from);
+    let proposed = |test: &TestSession| test.session.exchange.endpoint.proposes.take();
     assert_eq!((test.run("q.epoch"), proposed(&test)), (":1".to_owned(), None));
     assert_eq!((test.run("q.epoch next"), proposed(&test)), (":1".to_owned(), Some(Change::Nothing)));
     // A pending real proposal is not replaced by the no-op.
     let leaves = Change::Leave { node: NodeId(3), is_lost: false };
-    test.session.exchange.endpoint.proposes.replace(Some(leaves.clone().into()));
+    test.session.exchange.endpoint.proposes.replace(Some(leaves.clone()));
     test.run("q.epoch next");
     assert_eq!(proposed(&test), Some(leaves));
     assert!(test.run("q.epoch last").starts_with("-ERR syntax error"));

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, Guard, SeqNo};
 use quorate_console::format::grouped;
-use quorate_console::info;
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::storage_op::{Fact, Step, StepOutcome, StoreOp, StoreOutcome};
 use quorate_node::storage::store::{self, Store, Tree, TreeBatch};
@@ -16,6 +15,7 @@ use quorate_node::storage::wal;
 use quorate_node::types::id::{Key, LogPosition, Owner, StoreToken};
 use quorate_node::types::row::{Row, RowKind, RowValue};
 use quorate_node::types::version::Record;
+use tracing::info;
 
 use super::Layout;
 use crate::alarms::Alarms;

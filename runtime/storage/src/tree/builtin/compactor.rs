@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lsm_tree::{Table, TableId};
-use quorate_console::warn;
+use tracing::warn;
 
 use super::blobs::{BlobFiles, BlobReclaimer, BlobWriter};
 use super::garbage::{self, FREED_BYTES_MIN, Finding};

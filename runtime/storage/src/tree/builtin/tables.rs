@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, Table, TableId};
-use quorate_console::debug;
 use quorate_node::types::id::LogPosition;
+use tracing::debug;
 
 use super::gradual_deletion::GradualDeletion;
 use super::levels::{Edit, Levels};

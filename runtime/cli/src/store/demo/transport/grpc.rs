@@ -50,7 +50,8 @@ impl GrpcConnection {
                 response(Answer::Stored, written.version, written.context)
             }
             Verb::Cas => {
-                let swap = CompareAndSetRequest { key, value, condition: Some(condition(request.when)), delete: false };
+                let condition = Some(condition(request.when));
+                let swap = CompareAndSetRequest { key, value, condition, ..Default::default() };
                 let result = kv.compare_and_set(swap).await?.into_inner();
                 response(if result.applied { Answer::Stored } else { Answer::Unmet }, result.version, String::new())
             }

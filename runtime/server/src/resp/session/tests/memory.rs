@@ -9,8 +9,7 @@ fn sessions<const N: usize>(budget: usize) -> [TestSession; N] {
     let shared = Rc::new(SharedState::within(Arc::default(), Default::default(), 0));
     std::array::from_fn(|id| {
         let (state, security) = ((Rc::clone(&endpoint), Rc::clone(&shared)), Security::with_password(None));
-        let session =
-            Session::with_security(state, (security, Remote::default()), id as u64, Arrival::default(), at(0));
+        let session = Session::new(state, (security, Remote::default()), id as u64, Arrival::default(), at(0));
         TestSession { session, store: BTreeMap::new(), in_flight: Vec::new(), clock: 0 }
     })
 }

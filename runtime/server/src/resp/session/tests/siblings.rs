@@ -39,7 +39,7 @@ fn siblings_error_mode_rejects_single_value_reads() {
     let mut endpoint = endpoint(None, SessionLimits::default());
     Rc::get_mut(&mut endpoint).unwrap().refuses_siblings = true;
     let mut test = TestSession::new();
-    test.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
+    test.session = session_of(endpoint);
     let two = || Outcome::Values(Values::of(vec!["a".into(), "b".into()]).unwrap());
     for (line, expected) in [
         ("get sib/k", "-ERR the key has 2 unmerged siblings: read them"),
@@ -60,7 +60,7 @@ fn siblings_lww_mode_reads_context_of_all_siblings() {
         let mut endpoint = endpoint(None, SessionLimits::default());
         Rc::get_mut(&mut endpoint).unwrap().buries_siblings = buries_siblings;
         let mut test = TestSession::new();
-        test.session = Session::new(endpoint, 7, "127.0.0.1:5".to_owned(), at(0));
+        test.session = session_of(endpoint);
         for line in ["get sib/k", "mget sib/k", "q.get sib/k"] {
             test.feed(format!("{line}\r\n").as_bytes());
             let command = &test.in_flight[0].node_request().command;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use lsm_tree::SeqNo;
-use quorate_console::debug;
 use quorate_node::types::row::RowKind;
+use tracing::debug;
 
 use super::damage::BlobDamage;
 use super::format::{FOLDER, Index, Pointer, path_in, read_index};

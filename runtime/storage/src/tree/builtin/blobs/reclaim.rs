@@ -19,7 +19,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_console::debug;
+use tracing::debug;
 
 use super::files::{BlobFiles, LiveBlobs, pointer_into};
 use super::format::{Index, encode_index, read_index};

@@ -1,4 +1,4 @@
-//! Reads the lists of released names, `fixtures/*.txt`.
+//! Reads the lists of documented names, `fixtures/*.txt`.
 //!
 //! ```text
 //! # A comment.
@@ -37,7 +37,7 @@ const LISTS: [&str; 10] = [
 ];
 
 pub(crate) fn fixtures() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/acceptance/released_names/fixtures")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/acceptance/documented_names/fixtures")
 }
 
 /// Returns the entries of all lists.

@@ -129,7 +129,7 @@ fn check(stage: &str, nodes: &Nodes, timeout: Duration) {
                         println!("{location}: not listed: {}", unlisted.join(" "));
                         break;
                     }
-                    format!("released names are missing: {missing:?}\n{}", found.output)
+                    format!("documented names are missing: {missing:?}\n{}", found.output)
                 }
                 Err(error) => error.to_string(),
             };
