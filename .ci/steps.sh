@@ -69,7 +69,7 @@ begin() {
 }
 
 # run NAME COMMAND...: runs the command, and succeeds if it has passed. Its output is shown only if it fails. A command
-# that cannot run on this machine prints `step skipped: REASON` and exits with 0.
+# that cannot run on this machine, or only in part, prints a line `step skipped: REASON` and exits with 0.
 run() {
     local name=$1 log=$logs/${1// /-}.log TIMEFORMAT='%0R %0U %0S' code reason elapsed user system times
     shift
@@ -77,7 +77,7 @@ run() {
     code=$?
     read -r elapsed user system < <(tail -n 1 "$log.time")
     printf -v times '%5d s, %5d s CPU' "$elapsed" $((user + system))
-    reason=$(sed -n 's/^step skipped: //p' "$log")
+    reason=$(sed -n 's/^step skipped: //p' "$log" | sort -u | paste -sd '|' | sed 's/|/; /g')
     if [ $code -eq 0 ] && [ -z "$reason" ]; then
         report "ok   $times  $name"
         return 0

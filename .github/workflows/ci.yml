@@ -47,7 +47,7 @@ jobs:
     # The steps install Debian's packages, and some create network namespaces. The compiler is fixed, so that a new
     # release of Rust cannot fail a change.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
     steps:
       # The upgrade tests build earlier releases from the history.
@@ -57,6 +57,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - run: rustup component add llvm-tools
       - run: git config --global --add safe.directory "$PWD"
       - if: matrix.step == 'gate'
         run: .ci/run

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     # The image decides the oldest glibc that the binary runs on. The test of the package boots systemd in a namespace.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4

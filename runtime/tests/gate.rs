@@ -134,6 +134,18 @@ fn run_succeeds_only_if_its_own_steps_have_passed() {
 }
 
 #[test]
+fn step_that_cannot_run_says_why_and_never_counts_as_passed() {
+    let repository = Repository::new();
+    let body = r"step own printf 'step skipped: no %s\n' strace tmpfs strace";
+    for _ in 0..2 {
+        let output = repository.bash(&[RUN, ci("steps.sh").to_str().unwrap(), body]);
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert!(printed.starts_with("skip ") && printed.contains(" own: no strace; no tmpfs\n"), "{printed}");
+        assert!(printed.ends_with("0 passed, 0 failed, 1 skipped\n"), "{printed}");
+    }
+}
+
+#[test]
 fn each_step_is_in_one_list_and_its_name_selects_only_itself() {
     let (gate, long) = (listed(&[]), listed(&["long"]));
     assert!(gate.contains(&"corpus".to_owned()) && long.contains(&"fresh seeds".to_owned()), "{gate:?} {long:?}");

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::support::report_skip;
 use crate::support::binary;
 
 /// A three-node run in which a read from one replica misses a write.
@@ -27,7 +28,7 @@ pub(super) fn browser() -> Option<PathBuf> {
     let found = std::env::var_os("CHROMIUM").map(PathBuf::from);
     let found = found.or_else(|| ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(find_on_path));
     if found.is_none() {
-        eprintln!("skipped: Chromium not found; set CHROMIUM=/path to select a browser");
+        report_skip("Chromium is not installed; set CHROMIUM=/path to select a browser");
     }
     found
 }

@@ -4,8 +4,10 @@
 //! and prints the end of its log if the test has failed.
 
 pub(crate) mod binary;
+mod skip;
 mod wait;
 
+pub(crate) use skip::report_skip;
 pub(crate) use wait::{TIMEOUT, eventually, in_parallel, poll, wait_until};
 
 #[cfg(all(feature = "store", unix))]

@@ -23,7 +23,8 @@ impl SmallFileSystem {
         if mount.is_ok_and(|status| status.success()) {
             return Some(Self(folder));
         }
-        eprintln!("SKIPPED: cannot mount a tmpfs here");
+        // For `.ci/run`. The test harness would hide the output of `eprintln!`.
+        std::io::Write::write_all(&mut std::io::stderr(), b"\nstep skipped: a tmpfs cannot be mounted\n").unwrap();
         None
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::configure;
+use crate::support::report_skip;
 use crate::support::files::write_private;
 use crate::support::{Cluster, Node, Reply};
 
@@ -43,7 +44,7 @@ fn assert_refused(reply: &Reply) {
 
 #[test]
 fn wrong_clock_decides_no_expiry_and_is_not_shown() {
-    let Some(cluster) = start_with_fake_clocks(3) else { return eprintln!("skipped: no libfaketime") };
+    let Some(cluster) = start_with_fake_clocks(3) else { return report_skip("libfaketime is not installed") };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let (expiry, ok) = (now + 1_800, Reply::ok());
     let at = expiry.to_string();
@@ -92,7 +93,7 @@ fn wrong_clock_decides_no_expiry_and_is_not_shown() {
 /// One node's wall clock is temporarily off by an hour. Every acknowledged write must be readable on all nodes.
 #[test]
 fn skewed_clock_is_reported_and_loses_no_write() {
-    let Some(cluster) = start_with_fake_clocks(3) else { return eprintln!("skipped: no libfaketime") };
+    let Some(cluster) = start_with_fake_clocks(3) else { return report_skip("libfaketime is not installed") };
     let keys: Vec<String> = (0..40).map(|at| format!("k{at}")).collect();
     for ahead in [3_600, -3_600] {
         let skew_message = if ahead > 0 { "s ahead of most other members" } else { "s behind most other members" };
@@ -126,7 +127,7 @@ fn skewed_clock_is_reported_and_loses_no_write() {
 /// ahead.
 #[test]
 fn values_written_by_a_skewed_majority_can_be_overwritten() {
-    let Some(cluster) = start_with_fake_clocks(3) else { return eprintln!("skipped: no libfaketime") };
+    let Some(cluster) = start_with_fake_clocks(3) else { return report_skip("libfaketime is not installed") };
     let keys: Vec<String> = (0..20).map(|at| format!("k{at}")).collect();
     [0, 1].into_iter().for_each(|node| set_clock_offset(&cluster[node], 3_600));
     cluster[2].wait_for_reply_containing(&["INFO", "quorate"], &["s behind most other members"]);

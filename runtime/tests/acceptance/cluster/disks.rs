@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use super::configure;
+use crate::support::report_skip;
 use crate::support::files::{build_library, copy_directory, write_private};
 use crate::support::{Cluster, Node, Reply, Resp, wait_until};
 
@@ -74,7 +75,7 @@ fn set_limit(cluster: &Cluster, node: usize, limit_flag: &str) -> bool {
     let pid = cluster[node].pid().to_string();
     let set = Command::new("prlimit").args(["--pid", &pid, limit_flag]).status().is_ok_and(|status| status.success());
     if !set {
-        eprintln!("SKIPPED: cannot run prlimit {limit_flag} in this environment");
+        report_skip(&format!("`prlimit {limit_flag}` has failed"));
     }
     set
 }
@@ -89,9 +90,7 @@ fn replicas_out_of_space_serve_reads_and_recover_without_restart() {
     let mut cluster = configure(3).set("storage.memtable", "64MiB").set("storage.log_bytes_max", "256MiB");
     let small = SmallTmpfs::try_mount(&cluster[0].path("data"), "size=400m,mode=700");
     if small.is_none() {
-        eprintln!(
-            "SKIPPED: the full file system case, because tmpfs cannot be mounted; the other limits are still tested"
-        );
+        report_skip("a tmpfs cannot be mounted");
     }
     cluster = cluster.start_warm();
     let mut clients: Vec<Resp> = cluster.iter().map(Node::resp).collect();
@@ -162,7 +161,7 @@ const FAILURES: [(&str, &str); 3] = [
 #[test]
 fn replica_with_failed_disk_is_read_only_until_restart() {
     let Some(mut cluster) = start_with_failing_disks(3) else {
-        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+        return report_skip("disk error injection needs a C compiler");
     };
     for (node, (errno, reason)) in FAILURES.into_iter().enumerate() {
         let mut client = cluster[node].resp();
@@ -210,7 +209,7 @@ fn replica_with_failed_disk_is_read_only_until_restart() {
 #[test]
 fn single_node_stores_writes_although_each_sync_outlasts_its_timestamp_lease() {
     let Some(cluster) = start_with_failing_disks(1) else {
-        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+        return report_skip("disk error injection needs a C compiler");
     };
     slow_disk(&cluster[0], 700);
     let mut client = cluster[0].resp();
@@ -224,7 +223,7 @@ fn single_node_stores_writes_although_each_sync_outlasts_its_timestamp_lease() {
 #[test]
 fn node_whose_slow_disk_hangs_keeps_serving_through_the_other_replicas() {
     let Some(cluster) = start_with_failing_disks(3) else {
-        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+        return report_skip("disk error injection needs a C compiler");
     };
     let mut client = cluster[0].resp();
     slow_disk(&cluster[0], 700);
@@ -370,7 +369,7 @@ fn can_write_chains(node: &Node) -> bool {
 #[test]
 fn failed_or_hung_disk_is_a_minority_failure() {
     let Some(mut cluster) = start_with_failing_disks(3) else {
-        return eprintln!("SKIPPED: disk error injection needs a C compiler");
+        return report_skip("disk error injection needs a C compiler");
     };
     // A node reports its disk only once it has stored cluster version 3.
     (0..3).for_each(|node| cluster[node].wait_for_log("the cluster version is 3"));

@@ -4,6 +4,7 @@
 use std::process::{Command, Stdio};
 
 use super::{configure, start_with};
+use crate::support::report_skip;
 
 const HOSTILE_NAME: &str = "<img src=x onerror=alert(1)>";
 
@@ -30,8 +31,7 @@ fn status_page_shows_down_member_with_and_without_script() {
     cluster.wait_for_status("n3 is reported down", |_, output| output.contains("n3 down"));
     let url = format!("http://{}/ui/", cluster[0].addresses.admin);
     let Some(page) = browse(&url) else {
-        println!("skipped: Chromium not found");
-        return;
+        return report_skip("Chromium is not installed");
     };
     assert!(page.contains("<h1 id=\"word\">DEGRADED</h1>"), "{page}");
     assert!(page.contains("<main id=\"live\">") && page.contains("<main id=\"plain\" hidden=\"\">"), "{page}");

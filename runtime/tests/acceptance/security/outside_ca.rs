@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use super::users::{ALL_KEYS, certificate_user};
 use super::{members, start_all};
+use crate::support::report_skip;
 use crate::support::client::assert_refused;
 use crate::support::pki::{Ca, info};
 use crate::support::{Addresses, Client, Protocol, wait_until};
@@ -13,7 +14,7 @@ use crate::support::{Addresses, Client, Protocol, wait_until};
 fn has_openssl() -> bool {
     let is_installed = Command::new("openssl").arg("version").output().is_ok();
     if !is_installed {
-        eprintln!("skipped: openssl is not installed");
+        report_skip("openssl is not installed");
     }
     is_installed
 }
