@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use quorate_sim::failure::trace;
 use quorate_sim::internal::{describe_calls, describe_faults};
@@ -37,7 +38,11 @@ impl Failure {
         details.push(("repeat", seed.map_or(command.clone(), |seed| format!("QUORATE_SEED={seed:#x} {command}"))));
 
         let stem = format!("{}-{:x}", name.replace(|it: char| !it.is_ascii_alphanumeric(), "_"), run.report.seed);
-        let file = trace_folder().join(format!("{stem}.trace.jsonl"));
+        let folder = target_directory().unwrap_or_else(|error| {
+            details.push(("trace", format!("goes to the temporary directory, because {error}")));
+            std::env::temp_dir()
+        });
+        let file = folder.join(format!("quorate/tests/{stem}.trace.jsonl"));
         let origin = Origin { seed: run.report.seed, ..Origin::default() };
         let saved = trace(&stem, &quorate_sim::build_fingerprint(), &plan, &run.report, origin).save(&file);
         match &saved {
@@ -84,12 +89,12 @@ impl fmt::Debug for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Returns a folder in Cargo's target directory, which holds the test's executable, or else a temporary one.
-fn trace_folder() -> PathBuf {
-    let executable = std::env::current_exe().unwrap_or_default();
-    let dependencies = executable.parent().filter(|folder| folder.ends_with("deps"));
-    let target = dependencies.and_then(|folder| folder.ancestors().nth(2));
-    target.map_or_else(std::env::temp_dir, Path::to_owned).join("quorate/tests")
+/// Asks Cargo for its target directory. The path of the test's executable does not tell: its layout is Cargo's own.
+fn target_directory() -> Result<PathBuf, &'static str> {
+    let cargo = std::env::var_os("CARGO").ok_or("Cargo has not started this test")?;
+    let output = Command::new(cargo).args(["metadata", "--no-deps", "--format-version=1"]).output();
+    let metadata = output.ok().and_then(|output| serde_json::from_slice::<serde_json::Value>(&output.stdout).ok());
+    metadata.and_then(|metadata| Some(metadata["target_directory"].as_str()?.into())).ok_or("`cargo metadata` has failed")
 }
 
 /// Returns a path as one word for a shell.

@@ -1,5 +1,6 @@
 //! Tests of the ways in which a simulation fails, and of its report.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use quorate_sim::VerdictWord;
 use quorate_testing::{Sim, Simulation};
 use quorate_traces::PlanTrace;
 
-use crate::support::{assert_says, failure_of};
+use crate::support::{assert_says, failure_of, output_of_own_process};
 
 /// Fails under any fault that delays a request.
 async fn every_write_is_fast(sim: Sim) {
@@ -52,6 +53,24 @@ fn printed_commands_repeat_the_failure() {
         let output = Command::new("sh").args(["-c", &command]).arg(std::env::current_exe().unwrap()).output().unwrap();
         assert!(String::from_utf8_lossy(&output.stderr).contains(&report), "{command}: {output:?}");
     }
+}
+
+#[test]
+fn trace_is_saved_in_the_target_directory() {
+    let failure = failure_of(async |_| panic!("at once"));
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    assert_eq!(failure.trace().unwrap().parent().unwrap(), target.join("quorate/tests"));
+    assert!(!failure.to_string().contains("temporary"), "{failure}");
+}
+
+#[test]
+fn report_says_why_a_trace_is_in_the_temporary_directory() {
+    let Some(output) = output_of_own_process(&[("CARGO", "false")]) else {
+        let failure = failure_of(async |_| panic!("at once"));
+        assert!(failure.trace().unwrap().starts_with(std::env::temp_dir()));
+        return println!("{failure}");
+    };
+    assert!(output.contains("goes to the temporary directory, because `cargo metadata` has failed"), "{output}");
 }
 
 async fn example_of_the_readme(sim: Sim) {
