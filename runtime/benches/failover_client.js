@@ -1,6 +1,7 @@
 // A cluster-mode ioredis client for `failover`. Writes continuously to many keys. For each line of input, prints the
 // longest time in ms without an acknowledgement since the previous line. Arguments: the ports.
-const Redis = require("ioredis");
+import Redis from "ioredis";
+
 const ports = process.argv.slice(2);
 const cluster = new Redis.Cluster(ports.map((port) => ({ host: "127.0.0.1", port: Number(port) })));
 cluster.on("error", () => {});

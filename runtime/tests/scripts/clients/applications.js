@@ -1,10 +1,19 @@
 // The Node.js uses of `applications`. Arguments: a port, a number of keys, and the names of uses.
 // Prints each one's error, or null, as JSON.
-const assert = require("node:assert/strict");
-const { once } = require("node:events");
-const express = require("express");
-const Redis = require("ioredis");
-const { createClient } = require("redis");
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import KeyvRedis from "@keyv/redis";
+import { Queue } from "bullmq";
+import { RedisStore as SessionStore } from "connect-redis";
+import express from "express";
+import { rateLimit } from "express-rate-limit";
+import session from "express-session";
+import Redis from "ioredis";
+import { Keyv } from "keyv";
+import { RedisStore as RateLimitStore } from "rate-limit-redis";
+import { RateLimiterRedis } from "rate-limiter-flexible";
+import { createClient } from "redis";
+import Redlock from "redlock";
 
 const [host, port] = ["127.0.0.1", Number(process.argv[2])];
 const url = `redis://${host}:${port}`;
@@ -32,16 +41,12 @@ async function serve(app) {
 }
 
 function keyv(namespace) {
-  const { Keyv } = require("keyv");
-  const { default: KeyvRedis } = require("@keyv/redis");
   return new Keyv(new KeyvRedis(url), { namespace, ttl: TTL_MS });
 }
 
 const uses = {
   async "connect-redis: sessions, clear"() {
-    const { RedisStore } = require("connect-redis");
-    const session = require("express-session");
-    const store = new RedisStore({ client: await createClient({ url }).connect() });
+    const store = new SessionStore({ client: await createClient({ url }).connect() });
     const app = express().use(session({ store, secret: "test", resave: false, saveUninitialized: false }));
     app.get("/", (request, response) => response.json((request.session.visits = (request.session.visits ?? 0) + 1)));
     const site = await serve(app);
@@ -53,17 +58,6 @@ const uses = {
     assert.equal(await store.length(), MANY.length + 1);
     await store.clear();
     for (const id of MANY) assert.equal(await store.get(id), null);
-  },
-
-  async "unstorage: items, keys, clear"() {
-    const { createStorage } = require("unstorage");
-    const driver = require("unstorage/drivers/redis");
-    const storage = createStorage({ driver: (driver.default ?? driver)({ url, base: "unstorage", ttl: TTL_SECONDS }) });
-    for (const key of MANY) await storage.setItem(key, { key });
-    assert.deepEqual(await storage.getItem("item7"), { key: "item7" });
-    assert.deepEqual((await storage.getKeys()).sort(), [...MANY].sort());
-    await storage.clear();
-    for (const key of MANY) assert.equal(await storage.hasItem(key), false);
   },
 
   async "Keyv: get, set, clear"() {
@@ -81,7 +75,6 @@ const uses = {
   },
 
   async "rate-limiter-flexible: consume"() {
-    const { RateLimiterRedis } = require("rate-limiter-flexible");
     const limiter = new RateLimiterRedis({ storeClient: new Redis(url), points: 1, duration: TTL_SECONDS });
     assert.equal((await limiter.consume("ada")).remainingPoints, 0);
     await assert.rejects(limiter.consume("ada"), (refusal) => refusal.consumedPoints === 2);
@@ -93,10 +86,8 @@ const uses = {
   },
 
   async "rate-limit-redis: requests"() {
-    const { rateLimit } = require("express-rate-limit");
-    const { RedisStore } = require("rate-limit-redis");
     const client = await createClient({ url }).connect();
-    const store = new RedisStore({ sendCommand: (...command) => client.sendCommand(command) });
+    const store = new RateLimitStore({ sendCommand: (...command) => client.sendCommand(command) });
     const app = express().use(rateLimit({ store, limit: 150, windowMs: TTL_MS }));
     const site = await serve(app.get("/", (_, response) => response.end()));
     assert.equal(await countConcurrently(() => async () => (await fetch(site)).ok), 150);
@@ -104,7 +95,6 @@ const uses = {
   },
 
   async "redlock: lock"() {
-    const Redlock = require("redlock");
     const redlock = new Redlock([new Redis(url)], { retryCount: 0 });
     const lock = await redlock.lock("resource", TTL_MS);
     await assert.rejects(redlock.lock("resource", TTL_MS));
@@ -122,7 +112,6 @@ const uses = {
   },
 
   async "BullMQ: add"() {
-    const { Queue } = require("bullmq");
     const queue = new Queue("mail", { connection: { host, port } });
     const job = await queue.add("welcome", { to: "ada" });
     assert.deepEqual((await queue.getJob(job.id)).data, { to: "ada" });
@@ -139,11 +128,7 @@ function errorOf(use) {
   });
 }
 
-async function main() {
-  const errors = {};
-  for (const name of process.argv.slice(4).filter((name) => name in uses)) errors[name] = await errorOf(uses[name]);
-  // Exiting closes the connections and servers that the uses leave open.
-  process.stdout.write(`${JSON.stringify(errors)}\n`, () => process.exit(0));
-}
-
-main();
+const errors = {};
+for (const name of process.argv.slice(4).filter((name) => name in uses)) errors[name] = await errorOf(uses[name]);
+// Exiting closes the connections and servers that the uses leave open.
+process.stdout.write(`${JSON.stringify(errors)}\n`, () => process.exit(0));

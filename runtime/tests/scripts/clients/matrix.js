@@ -1,8 +1,11 @@
-// Tests ioredis and node-redis, in standalone and cluster mode, against each node whose port is given.
+// Tests ioredis and node-redis, in standalone and cluster mode with RESP 2 and 3, against each node whose port is given.
 
-const assert = require('assert');
-const Redis = require('ioredis');
-const { createClient, createCluster } = require('redis');
+import assert from 'node:assert';
+import { findPackageJSON } from 'node:module';
+import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import Redis from 'ioredis';
+import { createClient, createCluster } from 'redis';
 
 const ports = process.argv.slice(2).map(Number);
 
@@ -23,7 +26,7 @@ async function checkTtl(client, call) {
   const { ttl } = fields(await call('Q.GET', 'js:t', 'META'));
   assert.ok(ttl > 40000 && ttl <= 50000, ttl);
   await call('Q.PUT', 'js:t', '2', 'TTL', '50');
-  await new Promise((wake) => setTimeout(wake, 60));
+  await sleep(60);
   assert.equal(await client.get('js:t'), null);
   assert.equal(await client.ttl('js:t'), -2);
 }
@@ -66,8 +69,9 @@ async function checkConnectionLevel(call) {
   assert.equal(fields(await call('Q.GET', 'js:l', 'META')).level, 'one');
 }
 
-async function ioredisStandalone(port) {
-  const client = new Redis(port);
+async function ioredisStandalone(port, options, protocol) {
+  const client = new Redis(port, options);
+  assert.equal(fields(await client.call('HELLO')).proto, protocol);
   assert.equal(await client.set('js:a', '1'), 'OK');
   assert.equal(await client.get('js:a'), '1');
   assert.equal(await client.del('js:a'), 1);
@@ -88,8 +92,8 @@ async function ioredisStandalone(port) {
   client.disconnect();
 }
 
-async function ioredisCluster(port) {
-  const client = new Redis.Cluster([{ host: '127.0.0.1', port }]);
+async function ioredisCluster(port, redisOptions) {
+  const client = new Redis.Cluster([{ host: '127.0.0.1', port }], { redisOptions });
   for (let at = 0; at < 100; at++) await client.set(`jc:${at}`, at);
   for (let at = 0; at < 100; at++) assert.equal(await client.get(`jc:${at}`), String(at));
   assert.equal(client.nodes().length, 3);
@@ -117,15 +121,13 @@ async function nodeRedis(port, RESP) {
   await cluster.close();
 }
 
-(async () => {
-  for (const port of ports) {
-    await ioredisStandalone(port);
-    await ioredisCluster(port);
-    for (const RESP of [2, 3]) await nodeRedis(port, RESP);
+for (const port of ports) {
+  // The default of ioredis is RESP 3.
+  for (const [options, protocol] of [[{}, 3], [{ protocol: 2 }, 2]]) {
+    await ioredisStandalone(port, options, protocol);
+    await ioredisCluster(port, options);
+    await nodeRedis(port, protocol);
   }
-  const version = (name) => require(`${name}/package.json`).version;
-  console.log(`ioredis ${version('ioredis')}, node-redis ${version('redis')} ok: standalone and cluster, ${ports.length} nodes`);
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+}
+const version = (name) => JSON.parse(readFileSync(findPackageJSON(name, import.meta.url))).version;
+console.log(`ioredis ${version('ioredis')}, node-redis ${version('redis')} ok: standalone and cluster, RESP 2 and 3, ${ports.length} nodes`);

@@ -18,7 +18,7 @@ from .commands import attempt, finish, require, run, spawn
 from .files import TARGET, workspace
 from .load import Load, repeating
 from .node import Node
-from .packages import use_npm_packages, use_packages
+from .packages import node_command, use_packages
 from .resp import Client, ErrorReply
 from .servers import Demo, kvrocks_server, redis_server
 from .supervisor import supervise
