@@ -5,6 +5,7 @@
 mod architecture;
 mod cli;
 mod constants;
+mod documented_api;
 mod endpoints;
 mod gate;
 mod import_cycles;
