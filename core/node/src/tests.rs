@@ -30,7 +30,7 @@ pub(crate) const VALUE: Bytes = Bytes::from_static(b"red");
 pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item = (&'a str, Bytes)>) {
     let read =
         |name| std::fs::read_to_string(format!("{}/../tests/golden/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let file = ["8616ce8.txt", "753466d5.txt", "0.5.0.txt"].map(read).concat();
+    let file = ["8616ce8.txt", "753466d5.txt", "c465294b.txt"].map(read).concat();
     let is_in_section = |line: &&str| line.split('.').next() == Some(section);
     let golden: String = file.split_inclusive('\n').filter(is_in_section).collect();
     let encoded: String = examples.into_iter().map(|(name, bytes)| format!("{section}.{name} {bytes:x}\n")).collect();

@@ -16,10 +16,10 @@ use tempfile::TempDir;
 use crate::support::binary::capture;
 
 /// The releases that have `TRACES` and `SNAPSHOTS`.
-const RELEASES: [&str; 4] = ["303aaef", "c59d46f", "8616ce8", "753466d5"];
+const RELEASES: [&str; 5] = ["303aaef", "c59d46f", "8616ce8", "753466d5", "c465294b"];
 const TRACES: [&str; 2] = ["full.trace.jsonl", "shrunk.trace.jsonl"];
 const SNAPSHOTS: [&str; 2] = ["early.snap", "late.snap"];
-const RECORDINGS: [(&str, &str); 13] = [
+const RECORDINGS: [(&str, &str); 16] = [
     ("303aaef", "simulated.node.jsonl"),
     ("c59d46f", "simulated.node.jsonl"),
     ("c59d46f", "served.node.jsonl"),
@@ -34,6 +34,9 @@ const RECORDINGS: [(&str, &str); 13] = [
     ("f6581cf9", "simulated.node.jsonl"),
     ("f6581cf9", "served.node.jsonl"),
     ("f6581cf9", "mid-run.node.jsonl"),
+    ("c465294b", "simulated.node.jsonl"),
+    ("c465294b", "served.node.jsonl"),
+    ("c465294b", "mid-run.node.jsonl"),
 ];
 
 /// Snapshots of f6581cf9 after the first event of a seed, with the kinds of step that no earlier release has.

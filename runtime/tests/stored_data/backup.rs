@@ -1,6 +1,6 @@
 //! The backup format: its fixture restores, damage to it is refused, and no crash leaves a backup that looks complete.
 //!
-//! `tests/fixtures/write-backup` wrote the fixture.
+//! `tests/fixtures/write-backup` wrote the fixtures.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -121,9 +121,19 @@ fn rewrite(manifest: &Path, change: impl FnOnce(&mut Value)) {
 
 #[test]
 fn format_1_restores_with_siblings_and_absolute_expiry_times() {
-    expect(verify(Path::new(FIXTURE)), 0, "verified 9 keys of quorate in 16 files");
+    assert_restores(Path::new(FIXTURE));
+}
+
+/// Its manifest has the field `pages_checked`.
+#[test]
+fn backup_of_c465294b_restores() {
+    assert_restores(&Path::new(FIXTURE).with_file_name("c465294b/backup"));
+}
+
+fn assert_restores(backup: &Path) {
+    expect(verify(backup), 0, "verified 9 keys of quorate in 16 files");
     let store = Store::start();
-    let restored = run(&mut store.command(&["restore"], Path::new(FIXTURE)));
+    let restored = run(&mut store.command(&["restore"], backup));
     expect(restored, 0, "restored 8 of 9 keys into shop; expired keys: 1; expired values in all: 2");
     let large = vec![b'0'; 300_000];
     let expected: [&[&[u8]]; 8] = [

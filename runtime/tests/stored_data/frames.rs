@@ -73,6 +73,11 @@ fn hello_has_the_fields_of_753466d5() {
     assert_hello_has_the_fields_of("753466d5", 3);
 }
 
+#[test]
+fn hello_has_the_fields_of_c465294b() {
+    assert_hello_has_the_fields_of("c465294b", 3);
+}
+
 /// `version` is the latest cluster version of that release.
 fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
     let released = Hello::take_with_extension(&mut BytesMut::from(&hello_of(commit)[..])).unwrap().unwrap();
@@ -97,7 +102,9 @@ fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
 /// The golden tests in core tie each line to a message or a row.
 #[test]
 fn golden_bytes_of_each_release_are_unchanged() {
-    for (commit, checksum) in [("8616ce8", 0xa357_b3f0_9a44_cfb7), ("753466d5", 0x0d53_5a21_73fd_f427)] {
+    for (commit, checksum) in
+        [("8616ce8", 0xa357_b3f0_9a44_cfb7), ("753466d5", 0x0d53_5a21_73fd_f427), ("c465294b", 0x8b62_e6f9_0388_edae)]
+    {
         let golden = fs::read(format!("{}/../core/tests/golden/{commit}.txt", env!("CARGO_MANIFEST_DIR"))).unwrap();
         assert_eq!(xxh3_64(&golden), checksum, "the bytes of {commit} must never be regenerated");
     }
@@ -117,7 +124,7 @@ fn grpc_schema_keeps_every_released_declaration() {
         scoped.collect::<BTreeSet<_>>()
     };
     let current = declarations(concat!(env!("CARGO_MANIFEST_DIR"), "/server/proto/quorate/v1/kv.proto").into());
-    for commit in ["8616ce8", "753466d5"] {
+    for commit in ["8616ce8", "753466d5", "c465294b"] {
         let released = declarations(fixtures_dir(commit).join("kv.proto"));
         assert_eq!(Vec::from_iter(released.difference(&current)), [""; 0], "{commit}");
     }
@@ -145,6 +152,6 @@ fn connection_to_303aaef_fails_with_advice_to_stop_all_nodes() {
         assert!(listener.accept().unwrap().0.read(&mut vec![0; bytes]).unwrap() > 0);
         let advice = "if it runs release 303aaef, which has no rolling upgrade, stop all nodes";
         let is_advice = |line: &str| line.contains(advice) && line.contains(&format!("\"peer\":\"{peer}\""));
-        poll(|| if node.log().lines().any(is_advice) { Ok(()) } else { Err(node.log()) });
+        poll(|| node.log().lines().any(is_advice).ok_or_else(|| node.log()));
     }
 }

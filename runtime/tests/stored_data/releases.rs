@@ -59,7 +59,7 @@ fn verify_single(commit: &str, scenario: &str) {
     poll(|| {
         let (listed, count) = (own_keys(&node), node.call_until_ok(&[b"DBSIZE"]));
         let is_complete = listed == keys && count.integer() == keys.len() as i64;
-        if is_complete { Ok(()) } else { Err(format!("{} keys are listed, {count} counted", listed.len())) }
+        is_complete.ok_or_else(|| format!("{} keys are listed, {count} counted", listed.len()))
     });
     verify_across_restart(&fixture, vec![node], &[""]);
 }
@@ -95,6 +95,11 @@ fn single_node_of_f6581cf9_keeps_every_key() {
     verify_single("f6581cf9", "single");
 }
 
+#[test]
+fn single_node_of_c465294b_keeps_every_key() {
+    verify_single("c465294b", "single");
+}
+
 /// Includes keyspaces with `n < rf`, which 303aaef placed on other nodes than a new cluster would.
 #[test]
 #[ignore = "slow"]
@@ -122,17 +127,29 @@ fn cluster_of_753466d5_keeps_every_key_its_hints_and_its_added_keyspace() {
     verify_cluster("753466d5", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
 }
 
+#[test]
+#[ignore = "slow"]
+fn cluster_of_f6581cf9_keeps_every_key_its_hints_and_its_added_keyspace() {
+    verify_cluster("f6581cf9", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn cluster_of_c465294b_keeps_every_key_its_hints_and_its_added_keyspace() {
+    verify_cluster("c465294b", &["", "lin:", "sib:", "cas:", "sloppy:", "added:"]);
+}
+
 /// Without this, the tests above could pass on fixtures that have neither.
 #[test]
-fn directories_of_753466d5_have_blob_files_and_an_unflushed_wal() {
-    for scenario in ["single", "cluster"] {
-        let fixture = Fixture::unpack("753466d5", scenario);
+fn directories_at_cluster_version_3_have_blob_files_and_an_unflushed_wal() {
+    for (commit, scenario) in ["753466d5", "c465294b"].into_iter().flat_map(|it| [(it, "single"), (it, "cluster")]) {
+        let fixture = Fixture::unpack(commit, scenario);
         assert_eq!(fs::read_to_string(fixture.path("n1.data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
-        assert!(!entries(&fixture.path("n1.data/tree/large")).is_empty(), "{scenario}");
+        assert!(!entries(&fixture.path("n1.data/tree/large")).is_empty(), "{commit}/{scenario}");
 
         let node = fixture.start("n1");
         node.wait_for_log("\"replayed\":");
-        assert!(!node.log().contains("\"replayed\":0"), "{scenario}: {}", node.log());
+        assert!(!node.log().contains("\"replayed\":0"), "{commit}/{scenario}: {}", node.log());
     }
 }
 
@@ -185,7 +202,8 @@ fn verify_cluster(commit: &str, prefixes: &[&str]) {
 #[test]
 fn example_configuration_of_each_release_is_accepted() {
     // The example of 303aaef lists no members, so it needs `rf = 1`, as it did in that release.
-    for (commit, rf) in [("303aaef", 1), ("c59d46f", 3), ("8616ce8", 3), ("753466d5", 3), ("f6581cf9", 3)] {
+    for commit in ["303aaef", "c59d46f", "8616ce8", "753466d5", "f6581cf9", "c465294b"] {
+        let rf = if commit == "303aaef" { 1 } else { 3 };
         let fixture = Fixture::unpack(commit, "single");
         fs::copy(fixtures_dir(commit).join("example.toml"), fixture.path("example.toml")).unwrap();
         let settings = format!("--set node.id=n1 --set cluster.rf={rf}");
