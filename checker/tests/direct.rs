@@ -418,7 +418,7 @@ fn check_with_init(model: ModelKind, init: Value, lines: &str) -> (Verdict, Meth
     let (history, options) = (history(lines), Options { init, ..options(model) });
     let report = check_history(&history, &options);
     assert_eq!(verify(&history, &report.keys[0], &options), Ok(true), "{lines}");
-    let counterexample = report.keys[0].violation.as_ref().map_or_else(Vec::new, |found| found.operations.clone());
+    let counterexample = report.keys[0].violation.as_ref().map_or_default(|found| found.operations.clone());
     (report.verdict, report.keys[0].method, counterexample)
 }
 

@@ -2,6 +2,7 @@
 //! verdict or by a refusal with a line number, unless [`IRRELEVANT`] declares that the field says nothing. The manual's
 //! list of irrelevant fields is generated from that table.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::inputs::check;
@@ -276,7 +277,7 @@ fn passes(text: &str, model: &str, format: Format, field: &str) -> (bool, bool) 
     let flags = format!("--model {model} --nil absent --init-edn nil --failed-cas mismatch {order}");
     let report = check(text.as_bytes(), &options(&flags));
     if let Err(error) = &report.files[0].outcome {
-        assert!(matches!(error, RunError::Read(ReadError::Line { line: 1.., .. })), "{error}\n{text}");
+        assert_matches!(error, RunError::Read(ReadError::Line { line: 1.., .. }), "{error}\n{text}");
     }
     (report.exit_code() == 0, report.text().contains(&format!("\"{field}\"")))
 }

@@ -1,5 +1,6 @@
 //! Tests of the memory budget while reading a history, and of the report when it is exceeded.
 
+use std::assert_matches;
 use std::path::PathBuf;
 
 use quorate_checker::{
@@ -200,7 +201,7 @@ fn stream_over_budget_is_unknown_unless_already_violated() {
         let options = Options { budget: Budget { bytes, ..options.budget }, ..options };
         check_stream(text.as_bytes(), &options).map(|report| report.verdict)
     };
-    assert!(matches!(check(&many, 100_000), Err(ReadError::Memory { .. })));
+    assert_matches!(check(&many, 100_000), Err(ReadError::Memory { .. }));
     assert_eq!(check(&many, 10_000_000).ok(), Some(Verdict::Ok));
     assert_eq!(check(&(violating.to_string() + &many), 100_000).ok(), Some(Verdict::Violation));
 }

@@ -221,7 +221,7 @@ fn tampered(finding: &Finding, operations: u32) -> Vec<Finding> {
     }
     if finding.edges.is_empty() {
         add(&|other| other.values[0] = Value::Int(77));
-        add(&|other| other.operations.truncate(0));
+        add(&|other| other.operations.clear());
     }
     all
 }

@@ -308,7 +308,7 @@ fn log_verdict(calls: &[LogCall]) -> Verdict {
             .collect();
         polls.split(|poll| poll.outcome != Outcome::Ok).all(|run| {
             let offsets: Vec<i64> = run.iter().flat_map(|poll| &poll.messages).map(|one| one.0).collect();
-            offsets.windows(2).all(|two| two[0] < two[1] && !known.iter().any(|one| two[0] < one.0 && one.0 < two[1]))
+            offsets.array_windows().all(|&[a, b]| a < b && !known.iter().any(|one| a < one.0 && one.0 < b))
         })
     });
     let unseen = || ok(Kind::Send).filter(|send| !polled.contains(&send.messages[0]));

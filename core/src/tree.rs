@@ -62,7 +62,7 @@ pub trait Tree {
             let row::RowRange { group, partition, .. } = span.start().range.into();
             known.iter().any(|lost| lost.overlaps((group, partition)))
         };
-        if spans.iter().all(has_loss) { Ok(()) } else { Err(StoreError::Corrupt) }
+        spans.iter().all(has_loss).ok_or(StoreError::Corrupt)
     }
 
     /// Stops rejecting access to the given lost rows from position `at` on. A tree that is rolled back to before `at`

@@ -136,11 +136,11 @@ fn add_module(files: &mut BTreeSet<PathBuf>, file: &Path, folder: &Path) {
     files.insert(file.canonicalize().unwrap());
     let mut explicit_path = None;
     for line in fs::read_to_string(file).unwrap().lines() {
-        if let Some(path) = line.strip_prefix("#[path = \"").and_then(|rest| rest.strip_suffix("\"]")) {
+        if let Some(path) = line.strip_circumfix("#[path = \"", "\"]") {
             explicit_path = Some(file.with_file_name(path));
         }
         let declaration = line.trim_start_matches("pub(crate) ").trim_start_matches("pub(super) ");
-        let Some(name) = declaration.strip_prefix("mod ").and_then(|rest| rest.strip_suffix(';')) else { continue };
+        let Some(name) = declaration.strip_circumfix("mod ", ';') else { continue };
         match explicit_path.take() {
             Some(path) => add_module(files, &path, path.parent().unwrap()),
             None => {

@@ -72,9 +72,9 @@ fn expand_paths<'t>(text: &'t str, path: &mut Vec<String>, paths: &mut Vec<Vec<S
         rest = inside.trim_start();
         while !rest.is_empty() && !rest.starts_with('}') {
             rest = expand_paths(rest, path, paths).trim_start();
-            rest = rest.strip_prefix(',').unwrap_or(rest).trim_start();
+            rest = rest.trim_prefix(',').trim_start();
         }
-        return rest.strip_prefix('}').unwrap_or(rest);
+        return rest.trim_prefix('}');
     }
     let len = rest
         .find(|character: char| !character.is_alphanumeric() && character != '_' && character != '*')
@@ -109,7 +109,7 @@ fn root_reexports(root: &str, modules: &BTreeMap<Module, String>) -> BTreeMap<St
             let path: Vec<String> = path.into_iter().filter(|part| part != "crate").collect();
             let known = (0..path.len()).rev().map(|len| &path[..len]).find(|part| modules.contains_key(*part));
             let name = path.last().expect("a path has at least one segment").clone();
-            names.insert(name, known.map(<[String]>::to_vec).unwrap_or_default());
+            names.insert(name, known.map_or_default(<[String]>::to_vec));
         }
     }
     names

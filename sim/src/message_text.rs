@@ -75,7 +75,7 @@ fn position(pull: &Pull) -> String {
 }
 
 fn after(key: Option<&Key>) -> String {
-    key.map(|key| format!(", after {}", key.bytes().escape_ascii())).unwrap_or_default()
+    key.map_or_default(|key| format!(", after {}", key.bytes().escape_ascii()))
 }
 
 fn keys<'a>(keys: impl Iterator<Item = &'a [u8]>) -> String {

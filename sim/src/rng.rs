@@ -95,7 +95,7 @@ impl Stream {
     pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> Self {
         let mut key = [0; 32];
         let mut mixer = SplitMix(seed);
-        for (at, chunk) in key.chunks_exact_mut(8).enumerate() {
+        for (at, chunk) in key.as_chunks_mut::<8>().0.iter_mut().enumerate() {
             let word = if at == 3 { index } else { mixer.next_u64() };
             chunk.copy_from_slice(&word.to_le_bytes());
         }

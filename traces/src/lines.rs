@@ -135,7 +135,7 @@ fn format_parse_error(error: &serde_json::Error) -> String {
 
 /// Parses the non-empty lines of `text`.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineError>> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let text = text.trim_prefix('\u{feff}');
     text.lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(|(at, text)| {
         let number = at + 1;
         if text.len() > LINE_BYTES_MAX {

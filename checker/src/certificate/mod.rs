@@ -336,12 +336,12 @@ impl<'a> KeyVerifier<'a> {
     pub(crate) fn verify_conflict(&self, anomaly: Anomaly, conflict: &[OperationId]) -> Result<(), CertificateError> {
         if let Some(is_recorded) = self.exhibits_anomaly(anomaly, conflict) {
             self.check_operations_belong_to_key(conflict)?;
-            return if is_recorded { Ok(()) } else { Err(CertificateError::NotRecorded(anomaly.name())) };
+            return is_recorded.ok_or_else(|| CertificateError::NotRecorded(anomaly.name()));
         }
         if self.model == ModelKind::TotalQueue {
             self.check_operations_belong_to_key(conflict)?;
             let has_anomaly = self.violates_total_queue(anomaly, conflict);
-            return if has_anomaly { Ok(()) } else { Err(CertificateError::NotRecorded(anomaly.name())) };
+            return has_anomaly.ok_or_else(|| CertificateError::NotRecorded(anomaly.name()));
         }
         let refutes = match self.model {
             ModelKind::Counter => self.violates_counter_bounds(conflict),

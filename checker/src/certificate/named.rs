@@ -121,7 +121,7 @@ impl KeyVerifier<'_> {
                 self.log_messages(last).into_iter().filter(is_relevant).any(|hole| {
                     let of_log: Vec<i128> =
                         polled_messages.iter().filter(|one| one.log == hole.log).filter_map(|one| one.offset).collect();
-                    of_log.windows(2).any(|two| Some(two[0]) < hole.offset && hole.offset < Some(two[1]))
+                    of_log.array_windows().any(|&[a, b]| Some(a) < hole.offset && hole.offset < Some(b))
                 })
             }
             Anomaly::OutOfOrder if self.history.operation(first).kind == Kind::Poll => {
@@ -148,7 +148,7 @@ impl KeyVerifier<'_> {
                     other.kind == Kind::Send && (end < start || end == start && is_next)
                 };
                 let earlier = with_offsets(first);
-                let later = calls.get(1).copied().filter(follows).map(with_offsets).unwrap_or_default();
+                let later = calls.get(1).copied().filter(follows).map_or_default(with_offsets);
                 earlier.iter().enumerate().any(|(at, one)| {
                     earlier[at + 1..]
                         .iter()

@@ -132,7 +132,7 @@ impl<'a> HistoryVerifier<'a> {
                 let items = call.value.items().unwrap_or_default().iter();
                 let adds: Option<Vec<OperationId>> =
                     items.map(|item| unique_writer(item, initial.contains(item))).collect();
-                adds.map_or_else(Vec::new, |adds| [vec![NONE], adds].concat())
+                adds.map_or_default(|adds| [vec![NONE], adds].concat())
             }
             _ => Vec::new(),
         }

@@ -36,7 +36,7 @@ pub fn describe(history: &History, id: OperationId) -> String {
         Kind::Write if key.is_empty() => format!("wrote {value}"),
         Kind::Write => format!("wrote{key} = {value}"),
         Kind::Cas if operation.outcome == Outcome::Fail => {
-            let seen = operation.seen().map(|seen| format!(" (actual value {seen})")).unwrap_or_default();
+            let seen = operation.seen().map_or_default(|seen| format!(" (actual value {seen})"));
             format!("could not swap{key} from {} to {value}{seen}", operation.expected())
         }
         Kind::Cas => format!("swapped{key} from {} to {value}", operation.expected()),

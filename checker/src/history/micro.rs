@@ -22,7 +22,7 @@ pub(crate) fn parse_micro_op(step: &Value) -> Option<(MicroOpKind, &Value, &Valu
         Value::Token(token) => token.as_bytes(),
         other => other.as_bytes()?,
     };
-    let kind = match name.strip_prefix(b":").unwrap_or(name) {
+    let kind = match name.trim_prefix(b":") {
         b"append" => MicroOpKind::Append,
         b"w" | b"write" => MicroOpKind::Write,
         b"r" | b"read" => MicroOpKind::Read,

@@ -89,14 +89,14 @@ impl Value {
     /// Creates a set. Returns `None` if an element occurs twice.
     pub fn set(mut items: Vec<Value>) -> Option<Self> {
         items.sort_unstable();
-        let distinct = items.windows(2).all(|pair| pair[0] != pair[1]);
+        let distinct = items.array_windows().all(|[a, b]| a != b);
         distinct.then(|| Value::Set(Arc::new(items)))
     }
 
     /// Creates a map. Returns `None` if a key occurs twice.
     pub fn map(mut entries: Vec<(Value, Value)>) -> Option<Self> {
         entries.sort_unstable();
-        let distinct = entries.windows(2).all(|pair| pair[0].0 != pair[1].0);
+        let distinct = entries.array_windows().all(|[a, b]| a.0 != b.0);
         distinct.then(|| Value::Map(Arc::new(entries)))
     }
 

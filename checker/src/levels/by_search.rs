@@ -199,7 +199,7 @@ impl<'a> Search<'a> {
         const MAX_REPORTED: usize = 8;
         let stuck = self.sessions.iter().zip(&current.next).filter_map(|(session, next)| session.get(*next as usize));
         let operations: Vec<OperationId> = stuck.map(|step| step.id).take(MAX_REPORTED).collect();
-        let first = operations.first().map(|id| describe(self.history, *id)).unwrap_or_default();
+        let first = operations.first().map_or_default(|id| describe(self.history, *id));
         let description = format!(
             "no total order respects every client's program order; the longest attempt stopped before: {first}"
         );

@@ -109,7 +109,7 @@ pub(crate) fn check_convergence(relation: &Relation<'_>, options: &Options) -> O
                     .into_iter()
                     .flat_map(|first| missed_writes(relation, node).into_iter().map(move |write| (write, first))),
             );
-            edges.extend(reads.windows(2).map(|pair| (pair[0], pair[1])).filter(|(before, _)| *before != NONE));
+            edges.extend(reads.array_windows().map(|&[a, b]| (a, b)).filter(|(before, _)| *before != NONE));
         }
         if edges.len() > edges_max {
             return None;

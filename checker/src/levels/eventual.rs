@@ -173,7 +173,7 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
         report.check_key(&relation, KeyId(key), name, contents.get(name).unwrap_or(&empty), conflicts);
     }
     for (key, values) in contents.iter().filter(|(key, _)| history.keys().find(key).is_none()) {
-        let first = values.first().map(Value::to_string).unwrap_or_default();
+        let first = values.first().map_or_default(Value::to_string);
         report.add_finding(key, format!("the replicas hold {first}, but no client ever wrote this key"), Vec::new());
     }
     report

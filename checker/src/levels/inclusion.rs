@@ -29,7 +29,7 @@ pub(crate) fn check_grow_only_sets(
         let Some(parts) = relation.observed_writes.get(&node) else { continue };
         edges.extend(relation.latest_reads(node).into_iter().map(|add| (add, node)));
         let observed: FastSet<Node> = parts.iter().copied().collect();
-        let of_key = relation.writes.get(&relation.key[node as usize]).map(Vec::as_slice).unwrap_or_default();
+        let of_key = relation.writes.get(&relation.key[node as usize]).map_or_default(Vec::as_slice);
         let first_omitted =
             of_key.iter().filter_map(|(_, adds)| adds.iter().copied().find(|add| !observed.contains(add)));
         edges.extend(first_omitted.map(|add| (node, add)));

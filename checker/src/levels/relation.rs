@@ -166,8 +166,7 @@ impl<'a> Relation<'a> {
         readers.sort_unstable();
         let mut first: FastMap<Node, Node> = FastMap::default();
         for node in readers {
-            for pair in self.observed_writes[&node].windows(2) {
-                let (before, append) = (pair[0], pair[1]);
+            for &[before, append] in self.observed_writes[&node].array_windows() {
                 match self.preceding_write[append as usize].replace(before) {
                     Some(other) if other != before && self.append_conflict.is_none() => {
                         let message = format!(
@@ -212,7 +211,7 @@ impl<'a> Relation<'a> {
 
     /// Returns the writes of `key` at or before position `until(session)` in each session.
     pub(crate) fn writes_until(&self, key: KeyId, until: impl Fn(u32) -> u32) -> impl Iterator<Item = Node> {
-        let of_key = self.writes.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let of_key = self.writes.get(&key).map_or_default(Vec::as_slice);
         of_key.iter().flat_map(move |(session, nodes)| {
             let until = until(*session);
             let end = nodes.partition_point(|node| self.index[*node as usize] <= until);
@@ -282,7 +281,7 @@ impl<'a> Relation<'a> {
 
     /// Returns each session's last write of `key` at or before position `until(session)`.
     pub(crate) fn last_writes(&self, key: KeyId, until: impl Fn(u32) -> u32) -> impl Iterator<Item = Node> {
-        let of_key = self.writes.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let of_key = self.writes.get(&key).map_or_default(Vec::as_slice);
         of_key.iter().filter_map(move |(session, nodes)| {
             let until = until(*session);
             let at = nodes.partition_point(|node| self.index[*node as usize] <= until);

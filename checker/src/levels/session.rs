@@ -176,7 +176,7 @@ pub(crate) fn writes_follow_reads(relation: &Relation<'_>) -> Result<(), LevelVi
             positions.add(relation, node, reads);
         }
         for (writer, until) in positions.of(relation.session[node as usize]) {
-            let list = read.get(&(writer, relation.key[node as usize])).map(Vec::as_slice).unwrap_or_default();
+            let list = read.get(&(writer, relation.key[node as usize])).map_or_default(Vec::as_slice);
             let required_writes =
                 list[..list.partition_point(|(at, _)| *at < until)].iter().map(|(_, required)| *required);
             require_visible(

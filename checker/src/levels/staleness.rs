@@ -160,7 +160,7 @@ fn versions_behind(writes: &[(Time, Time)], mut reads: Vec<(Time, usize)>) -> Ve
             let mut at = by_end[ended].1 + 1;
             while at < tree.len() {
                 tree[at] += 1;
-                at += at & at.wrapping_neg();
+                at += at.isolate_lowest_one();
             }
             ended += 1;
         }

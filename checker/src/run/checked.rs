@@ -45,7 +45,7 @@ impl CheckedHistory {
             words: violation.words.clone(),
             operations: violation.operations.clone(),
         });
-        let levels = ladder.map(|ladder| &ladder.levels[..]).unwrap_or_default().iter();
+        let levels = ladder.map_or_default(|ladder| &ladder.levels[..]).iter();
         let violated = levels.filter(|level| level.verdict == Verdict::Violation).map(|level| Finding {
             name: level.level.name().to_string(),
             key: None,

@@ -448,6 +448,7 @@ pub fn strongest(history: &History, options: &Options) -> Ladder {
 mod tests {
     use super::*;
     use crate::{Operation, check_history};
+    use std::assert_matches;
     use std::io;
 
     #[test]
@@ -465,7 +466,7 @@ mod tests {
         report.keys[0].witness.as_mut().expect("`verify` keeps witnesses").swap(0, 1);
         let error = minimize_and_verify(&history, &mut report, &effective, &options)
             .expect_err("the witness violates real-time order");
-        assert!(matches!(&error, RunError::Certificate { key, .. } if key == "reg/k"), "{error}");
+        assert_matches!(&error, RunError::Certificate { key, .. } if key == "reg/k", "{error}");
         let file = |outcome| FileReport { name: "h".to_string(), outcome };
         let missing = || RunError::Read(ReadError::Io(io::ErrorKind::NotFound.into()));
         let report = RunReport { files: vec![file(Err(missing())), file(Err(error)), file(Err(missing()))] };

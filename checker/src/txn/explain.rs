@@ -269,7 +269,7 @@ fn describe_edge(
 pub(crate) fn direct_finding(history: &History, found: &DirectAnomaly) -> Finding {
     let names: Vec<String> = found.operations.iter().map(|id| transaction_name(history, *id)).collect();
     let at = |number: usize| names.get(number).map_or("?", String::as_str);
-    let value = |number: usize| found.values.get(number).map_or_else(String::new, abbreviate);
+    let value = |number: usize| found.values.get(number).map_or_default(abbreviate);
     let key = &found.key;
     let description = match found.shape {
         Shape::NeverWritten => format!("{} read {} in key {key}, but that value was never written", at(0), value(0)),

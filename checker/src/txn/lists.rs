@@ -346,9 +346,9 @@ impl Lists {
         appends: &[u32],
         anomalies: &mut DirectAnomalies,
     ) {
-        for pair in appends.windows(2) {
-            let [first, then] = [pair[0], pair[1]].map(|write| parsed.mops[parsed.writes[write as usize].mop as usize]);
-            let [before, after] = [pair[0], pair[1]].map(|write| self.position[write as usize]);
+        for pair in appends.array_windows() {
+            let [first, then] = pair.map(|write| parsed.mops[parsed.writes[write as usize].mop as usize]);
+            let [before, after] = pair.map(|write| self.position[write as usize]);
             if first.txn == then.txn && after != NONE && before > after {
                 let mop = self.longest[key as usize];
                 let txns = [parsed.mops[mop as usize].txn, first.txn];
@@ -381,8 +381,8 @@ impl Lists {
             .collect();
         rest.sort_unstable();
         rest.dedup();
-        for pair in order.windows(2) {
-            edges.link(parsed.writer(pair[0]), parsed.writer(pair[1]), Label::Ww, meter)?;
+        for &[first, then] in order.array_windows() {
+            edges.link(parsed.writer(first), parsed.writer(then), Label::Ww, meter)?;
         }
         if let Some(last) = order.last() {
             edges.link_all(&[parsed.writer(*last)], &rest, Label::Ww, meter)?;

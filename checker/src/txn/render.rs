@@ -184,9 +184,7 @@ impl TxnReportView<'_> {
     fn unfinished_search(&self) -> Option<&'static str> {
         let is_needed = self.query.level() == Level::STRICT_SERIALIZABLE && self.verdict() == Verdict::Unknown;
         match self.assessment.search {
-            SerialSearch::Unfinished(reason) => {
-                Some(reason).filter(|_| is_needed && self.assessment.report.outcomes[0] > 0)
-            }
+            SerialSearch::Unfinished(reason) => (is_needed && self.assessment.report.outcomes[0] > 0).then_some(reason),
             SerialSearch::Passed | SerialSearch::Refuted(_) => None,
         }
     }

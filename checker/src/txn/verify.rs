@@ -76,7 +76,7 @@ impl<'a> Verifier<'a> {
         let referenced = finding.operations.iter().chain(finding.edges.iter().flat_map(|edge| [&edge.from, &edge.to]));
         for id in referenced {
             let is_known = (*id as usize) < self.history.len() && self.mops(*id).is_some();
-            is_known.then_some(()).ok_or(FindingRefusal::Foreign(*id))?;
+            is_known.ok_or(FindingRefusal::Foreign(*id))?;
         }
         let holds = match finding.anomaly.shape {
             Shape::G0 | Shape::G1c | Shape::GSingle | Shape::GNonadjacent | Shape::G2Item => {
@@ -333,7 +333,7 @@ impl<'a> Verifier<'a> {
 
     /// Returns whether each version was observed before the next, and the last before the first.
     fn is_version_cycle(&self, ids: &[OperationId], key: &Value, versions: &[Value]) -> bool {
-        let mut pairs = ids.chunks_exact(2);
+        let mut pairs = ids.as_chunks::<2>().0.iter();
         versions.len() > 1
             && (0..versions.len()).all(|at| {
                 let (before, after) = (&versions[at], &versions[(at + 1) % versions.len()]);

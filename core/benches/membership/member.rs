@@ -1,5 +1,7 @@
 //! Quorate nodes that run only their failure detectors.
 
+use std::assert_matches;
+
 use super::host::{Member, Output, PeerState};
 use bytes::Bytes;
 use quorate_node::io::effect::{MembershipNotice, Notice};
@@ -90,7 +92,7 @@ impl Member for Detector {
     }
 
     fn bytes(message: &Message) -> usize {
-        assert!(matches!(message.body, Body::Membership(_)), "only the failure detector is active");
+        assert_matches!(message.body, Body::Membership(_), "only the failure detector is active");
         wire::encode(CLUSTER, 0, message).len()
     }
 }

@@ -1,5 +1,7 @@
 //! Chain replication tests: total order of updates, conditional writes evaluated once, and membership changes.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, delete, get, key, put, value};
 use bytes::Bytes;
 use quorate_node::IdentityStatus;
@@ -143,7 +145,7 @@ fn request_takes_effect_once_despite_head_crash() {
     cluster.run_for(Duration::from_millis(1_500));
     let outcome = &cluster.responses[&call].outcome;
     // The previous value is no longer known, so the outcome is indeterminate.
-    assert!(matches!(outcome, Outcome::Unknown), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Unknown);
     assert_eq!(value(&cluster.get(outside, KEY)), "1");
     assert_eq!(cas_result(&cluster.execute(outside, add()).unwrap()), Ok(Some(bytes("1"))));
 }

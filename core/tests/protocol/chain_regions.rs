@@ -1,5 +1,7 @@
 //! Chains across regions: timers that follow the round trip, cut links, and the order of members.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, get, key, put, value};
 use super::online_changes::amend;
 use bytes::Bytes;
@@ -64,7 +66,7 @@ pub(super) fn serving(cluster: &TestCluster, on: u32) -> Vec<u32> {
 fn crossings(cluster: &TestCluster) -> usize {
     let state = state(cluster, 1);
     let of_chain =
-        |serving: Vec<NodeId>| serving.windows(2).filter(|it| state.region(it[0]) != state.region(it[1])).count();
+        |serving: Vec<NodeId>| serving.array_windows().filter(|&&[a, b]| state.region(a) != state.region(b)).count();
     state.each_partition().map(|it| of_chain(state.replicas(it.group, it.id).chain().serving)).max().unwrap()
 }
 
@@ -204,7 +206,7 @@ fn chain_survives_any_cut_link() {
         let epoch = state(&cluster, middle).epoch();
         for on in 1..=3 {
             let outcome = complete(&mut cluster, on, increment());
-            assert!(matches!(outcome, Outcome::Changed { .. }), "{case}: {outcome:?} on n{on}");
+            assert_matches!(outcome, Outcome::Changed { .. }, "{case}: {outcome:?} on n{on}");
             let read = cluster.submit(on, get(KEY));
             cluster.run_for(Duration::from_secs(2));
             assert_eq!(value(&cluster.responses[&read]), on.to_string(), "{case}");

@@ -1,5 +1,7 @@
 //! TTLs and transactions on chain keys.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, expire, get, key, put, value, with_ttl};
 use super::online_changes::finalized;
 use bytes::Bytes;
@@ -153,7 +155,7 @@ fn clock_that_is_ahead_expires_nothing() {
         (1..=3).for_each(|on| assert_eq!(value(&cluster.get(on, KEY)), "a"));
         if id == members[0] {
             let renewed = run(&mut cluster, id, expire(KEY, Some(Duration::from_secs(1))));
-            assert!(matches!(renewed.outcome, Outcome::Unavailable(Unavailable::ClockDoubted { .. })));
+            assert_matches!(renewed.outcome, Outcome::Unavailable(Unavailable::ClockDoubted { .. }));
         }
         cluster.set_wall_clock_offsets(&[id], 0);
     }
@@ -167,13 +169,13 @@ fn transaction_is_one_update_and_honours_the_watched_version() {
     let transaction = Transaction::new(operations).watching(watched).with_results();
 
     let response = run(&mut cluster, 2, request(&transaction));
-    assert!(matches!(response.outcome, Outcome::Evaluated { is_applied: true, .. }), "{response:?}");
+    assert_matches!(response.outcome, Outcome::Evaluated { is_applied: true, .. }, "{response:?}");
     let applied: Vec<_> = response.outcome.results(&transaction).unwrap().map(|result| result.is_applied).collect();
     assert_eq!(applied, [Ok(true), Ok(true), Err(OperationError::NotAnInteger), Ok(false)]);
     assert_eq!(response.version.hlc, watched.hlc.successor());
 
     let outcome = run(&mut cluster, 2, request(&transaction)).outcome;
-    assert!(matches!(outcome, Outcome::Evaluated { is_applied: false, .. }), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Evaluated { is_applied: false, .. });
     assert!(outcome.results(&transaction).is_none());
     assert_eq!(value(&cluster.get(3, KEY)), "2.5");
 }

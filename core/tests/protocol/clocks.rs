@@ -1,6 +1,8 @@
 //! Clock fault tests: no acknowledged write stays invisible, and writes resume automatically once the clocks are
 //! corrected.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, get, put, value, with_context, with_version};
 use quorate_node::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_node::io::input::{Input, KeyRequest};
@@ -173,7 +175,7 @@ fn future_value_on_one_replica_is_read_consistently_and_can_be_overwritten() {
     // recorded.
     cluster.partition(&[1], &[3]);
     let hidden = cluster.put(2, "k", "y");
-    assert!(matches!(hidden.outcome, Outcome::Stored | Outcome::Unknown));
+    assert_matches!(hidden.outcome, Outcome::Stored | Outcome::Unknown);
     cluster.heal();
     // Every pair of replicas gives the same answer, whatever repair has propagated so far.
     let seen = value(&cluster.get(1, "k"));

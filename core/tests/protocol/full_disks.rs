@@ -1,5 +1,7 @@
 //! Full disks: reads, deletes and moves continue in every mode.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, delete, get, put, value};
 use super::online_changes::amend;
 use quorate_node::Input;
@@ -55,7 +57,7 @@ fn full_disks_refuse_values_and_serve_reads_and_deletes() {
             set_full(&mut cluster, &all, true);
             for key in KEYS {
                 let refusal = complete(&mut cluster, put(key, "new")).outcome;
-                assert!(matches!(refusal, Outcome::Unavailable(Unavailable::TooManyRefusals { .. })), "{refusal:?}");
+                assert_matches!(refusal, Outcome::Unavailable(Unavailable::TooManyRefusals { .. }));
                 assert_eq!(value(&complete(&mut cluster, get(key))), "old");
                 assert_eq!(complete(&mut cluster, delete(key)).outcome, Outcome::Stored, "{key}");
             }

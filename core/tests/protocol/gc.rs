@@ -17,6 +17,7 @@ use quorate_node::types::row::{Row, RowKind};
 use quorate_node::types::time::Duration;
 use quorate_node::types::transaction::Transaction;
 use quorate_node::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
+use std::assert_matches;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -542,7 +543,7 @@ fn backlog_is_purged_with_pauses_that_follow_the_slowest_replica() {
     cluster.resume(b);
     cluster.run_for(Duration::from_millis(100));
     let purged = |cluster: &TestCluster| [a, b].map(|id| cluster.hosts[&id].node.gc_status().purged);
-    assert!(matches!(purged(&cluster), [0, 1..300]), "{:?}", purged(&cluster));
+    assert_matches!(purged(&cluster), [0, 1..300], "{:?}", purged(&cluster));
     collect(&mut cluster);
     assert_eq!(purged(&cluster), [300; 2]);
 }

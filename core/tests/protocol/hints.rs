@@ -1,5 +1,7 @@
 //! Hinted handoff tests: writes that a replica missed are replayed to it.
 
+use std::assert_matches;
+
 use super::clocks::{store_as_repair, store_for};
 use super::harness::{TestCluster, delete, get, key, put, scripted_config, value};
 use quorate_node::cluster::Change;
@@ -322,7 +324,7 @@ fn fallbacks_accept_writes_and_hand_them_off() {
         assert_eq!((value(&read), read.hints), ("v".to_owned(), 2), "a read from the fallback replicas sees the write");
         let strict = KeyRequest { consistency: Consistency::Homes(2), ..get(k) };
         let strict = cluster.execute(others[1], strict).unwrap().outcome;
-        assert!(matches!(strict, Outcome::Unavailable(Unavailable::Silent { .. })), "{strict:?}");
+        assert_matches!(strict, Outcome::Unavailable(Unavailable::Silent { .. }));
         let other_side = cluster.get(replicas[0], k);
         assert_eq!((other_side.outcome, other_side.hints), (Outcome::Missing, 0));
         cluster.heal();
@@ -457,7 +459,7 @@ fn strict_quorum_uses_no_fallbacks() {
         // The first request is still sent, to probe whether the replicas are back.
         let _probe = cluster.submit(others[0], put(k, "v"));
         let rejected = cluster.put(others[0], k, "v").outcome;
-        assert!(matches!(rejected, Outcome::Unavailable(Unavailable::Silent { .. })), "{rejected:?}");
+        assert_matches!(rejected, Outcome::Unavailable(Unavailable::Silent { .. }));
         cluster.heal();
         cluster.settle();
     }

@@ -1,5 +1,7 @@
 //! Tests of the work that needs only the metadata of records, and so reads no other value.
 
+use std::assert_matches;
+
 use super::gc::call;
 use super::harness::{TestCluster, delete, get, key, put, with_ttl};
 use quorate_node::io::effect::Outcome;
@@ -34,7 +36,7 @@ fn read_of_metadata_and_delete_read_no_value() {
 
         for on in cluster.roles() {
             let read = call(&mut cluster, on, get_metadata());
-            assert!(matches!(read.outcome, Outcome::Values(_)), "{mode:?}: {read:?}");
+            assert_matches!(read.outcome, Outcome::Values(_), "{mode:?}: {read:?}");
             assert_eq!((read.version, read.ttl.is_some()), (whole.version, whole.ttl.is_some()), "{mode:?}");
         }
         call(&mut cluster, 1, delete(KEY));
@@ -61,7 +63,7 @@ fn read_of_metadata_stores_no_empty_value_on_a_lagging_replica() {
         assert_eq!([b, c].map(|id| cluster.stored_record(id, KEY)), [None; 2], "{mode:?}");
 
         // A quorum writes back.
-        assert!(matches!(call(&mut cluster, a, get_metadata()).outcome, Outcome::Values(_)));
+        assert_matches!(call(&mut cluster, a, get_metadata()).outcome, Outcome::Values(_));
         let copies: Vec<_> = [b, c].into_iter().filter_map(|id| cluster.stored_record(id, KEY)).collect();
         assert!(!copies.is_empty() || mode != Mode::Register);
         assert!(copies.iter().all(|copy| !copy.has_empty_value()), "{mode:?}");

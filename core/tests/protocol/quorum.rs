@@ -1,5 +1,7 @@
 //! Tests of quorum reads and writes, node identity and backpressure.
 
+use std::assert_matches;
+
 use super::harness::{
     TestCluster, delete, get, key, put, scripted_config, value, with_context, with_request_id, with_version,
 };
@@ -370,7 +372,7 @@ fn log_growth_while_isolated_does_not_hide_rollback() {
     cluster.restart(3);
     cluster.run_for(SECOND);
     let standing = cluster.hosts[&3].node.standing();
-    assert!(matches!(standing, IdentityStatus::Blank(FenceReason::Refused { .. })), "{standing:?}");
+    assert_matches!(standing, IdentityStatus::Blank(FenceReason::Refused { .. }));
 }
 
 #[test]
@@ -387,7 +389,7 @@ fn fenced_disk_stays_fenced_across_restarts() {
         cluster.restart(3);
         cluster.run_for(SECOND);
         let standing = cluster.hosts[&3].node.standing();
-        assert!(matches!(standing, IdentityStatus::Blank(FenceReason::Refused { .. })), "start {start}: {standing:?}");
+        assert_matches!(standing, IdentityStatus::Blank(FenceReason::Refused { .. }), "start {start}: {standing:?}");
         cluster.crash(3);
     }
 }
@@ -505,7 +507,7 @@ fn large_writes_leave_room_for_small_ones() {
     cluster.hosts.get_mut(&1).unwrap().is_storage_stalled = false;
     cluster.release_storage(1);
     cluster.settle();
-    assert!(matches!(cluster.responses[&large[19]].outcome, Outcome::Overloaded { .. }));
+    assert_matches!(cluster.responses[&large[19]].outcome, Outcome::Overloaded { .. });
     assert_eq!(cluster.responses[&small].outcome, Outcome::Stored);
 }
 
@@ -522,7 +524,7 @@ fn node_with_slow_disk_sheds_client_writes_but_serves_peers() {
         assert_eq!(cluster.put(1, &format!("own {number}"), &mib).outcome, Outcome::Stored);
     }
     let refused = cluster.put(1, "own 7", &mib);
-    assert!(matches!(refused.outcome, Outcome::Overloaded { .. }), "{refused:?}");
+    assert_matches!(refused.outcome, Outcome::Overloaded { .. }, "{refused:?}");
     cluster.settle();
     assert!(
         [1, 2, 3].iter().all(|&id| cluster.stored_record(id, "own 7").is_none()),
@@ -652,7 +654,7 @@ fn restored_old_disk_serves_no_reads_before_it_is_fenced() {
     let early = cluster.submit(1, at_consistency_one(get("k")));
     assert_eq!(cluster.responses[&early].outcome, Outcome::Unavailable(Unavailable::Starting));
     cluster.settle();
-    assert!(matches!(cluster.hosts[&1].node.standing(), IdentityStatus::Blank(_)));
+    assert_matches!(cluster.hosts[&1].node.standing(), IdentityStatus::Blank(_));
     let late = cluster.execute(1, at_consistency_one(get("k"))).unwrap();
     assert_eq!(late.outcome, Outcome::Unavailable(Unavailable::Blank));
 }
@@ -674,7 +676,7 @@ fn rollback_is_detected_if_only_one_peer_remembers_log_position() {
     cluster.deliver_between(3, 1);
     assert_eq!(cluster.hosts[&1].node.standing(), IdentityStatus::Returning);
     cluster.settle();
-    assert!(matches!(cluster.hosts[&1].node.standing(), IdentityStatus::Blank(_)));
+    assert_matches!(cluster.hosts[&1].node.standing(), IdentityStatus::Blank(_));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Reconfiguration tests: replicas are replaced and nodes return with new incarnations, without clients ever seeing an
 //! epoch.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, get, key, put, value};
 use quorate_node::IdentityStatus;
 use quorate_node::cluster::Metadata;
@@ -137,10 +139,7 @@ fn quorum_during_move_needs_old_and_new_replicas() {
         let call = cluster.submit(replicas[0], put(k, "x"));
         cluster.run_for(SECOND + SECOND);
         let outcome = &cluster.responses[&call].outcome;
-        assert!(
-            matches!(outcome, Outcome::Unknown | Outcome::Unavailable(Unavailable::TimedOut { .. })),
-            "{outcome:?}"
-        );
+        assert_matches!(outcome, Outcome::Unknown | Outcome::Unavailable(Unavailable::TimedOut { .. }));
         cluster.restart(others[0]);
         cluster.run_for(SECOND + SECOND);
         assert_eq!(cluster.put(replicas[0], k, "y").outcome, Outcome::Stored);
@@ -315,7 +314,7 @@ fn wiped_node_rejoins_with_out_of_sync_replicas() {
         let call = cluster.submit(replicas[0], get(k));
         cluster.run_for(SECOND + SECOND);
         let outcome = &cluster.responses[&call].outcome;
-        assert!(matches!(outcome, Outcome::Unavailable(Unavailable::TimedOut { .. })), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Unavailable(Unavailable::TimedOut { .. }));
         cluster.restart(replicas[1]);
         cluster.settle();
         // A configuration change marks the replica as in sync.
@@ -408,7 +407,7 @@ fn old_incarnation_is_fenced_after_replacement() {
     cluster.hosts.get_mut(&3).unwrap().disk = old;
     cluster.restart(3);
     cluster.settle();
-    assert!(matches!(cluster.hosts[&3].node.standing(), IdentityStatus::Blank(_)));
+    assert_matches!(cluster.hosts[&3].node.standing(), IdentityStatus::Blank(_));
 }
 
 #[test]
@@ -476,8 +475,9 @@ fn disk_copy_from_before_admission_is_verified_before_serving() {
     );
     cluster.heal();
     cluster.run_for(SECOND);
-    assert!(
-        matches!(cluster.hosts[&3].node.standing(), IdentityStatus::Blank(_)),
+    assert_matches!(
+        cluster.hosts[&3].node.standing(),
+        IdentityStatus::Blank(_),
         "the node lost acknowledged data and must be fenced"
     );
 }
@@ -502,7 +502,7 @@ fn replaced_incarnation_is_not_readmitted() {
         cluster.commit(&[1, 2, 3], epoch, &incarnations[index].1);
     }
     cluster.run_for(SECOND);
-    assert!(matches!(cluster.hosts[&3].node.standing(), IdentityStatus::Blank(_)));
+    assert_matches!(cluster.hosts[&3].node.standing(), IdentityStatus::Blank(_));
 }
 
 #[test]
@@ -531,8 +531,9 @@ fn old_disk_copy_is_verified_by_majority_of_current_members() {
     assert_eq!(cluster.hosts[&1].node.standing(), IdentityStatus::Returning);
     cluster.heal();
     cluster.run_for(SECOND + SECOND);
-    assert!(
-        matches!(cluster.hosts[&1].node.standing(), IdentityStatus::Blank(_)),
+    assert_matches!(
+        cluster.hosts[&1].node.standing(),
+        IdentityStatus::Blank(_),
         "the node lost acknowledged data and must be fenced"
     );
 }
@@ -572,5 +573,5 @@ fn late_message_from_earlier_boot_still_records_its_log_position() {
     cluster.restart(3);
     cluster.run_for(SECOND);
     let standing = cluster.hosts[&3].node.standing();
-    assert!(matches!(standing, IdentityStatus::Blank(FenceReason::Refused { .. })), "{standing:?}");
+    assert_matches!(standing, IdentityStatus::Blank(FenceReason::Refused { .. }));
 }

@@ -1,5 +1,7 @@
 //! Faults during a regional partition: restarts, old disks, lost disks and dead members.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, get, key, put, value};
 use super::regions::{A, B, at_level, isolate_region_a};
 use bytes::Bytes;
@@ -106,7 +108,7 @@ fn node_confirmed_only_by_its_region_does_not_count_toward_a_global_quorum() {
     assert_eq!(run(&mut cluster, 2, put("k", "v")).outcome, Outcome::Stored);
     restart(&mut cluster, &[1]);
     assert_eq!(service(&cluster, 1), Service::Region);
-    assert!(matches!(run(&mut cluster, 2, get("k")).outcome, Outcome::Unavailable(_)));
+    assert_matches!(run(&mut cluster, 2, get("k")).outcome, Outcome::Unavailable(_));
 }
 
 #[test]
@@ -121,7 +123,7 @@ fn old_disk_does_not_serve_while_a_member_of_its_region_is_missing() {
     isolate_region_a(&mut cluster);
     cluster.hosts.get_mut(&1).unwrap().disk = old;
     restart(&mut cluster, &[1]);
-    assert!(matches!(local(&mut cluster, 7, get("k")).outcome, Outcome::Unavailable(_)));
+    assert_matches!(local(&mut cluster, 7, get("k")).outcome, Outcome::Unavailable(_));
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn disks_are_replaced_one_after_another_while_a_remote_replica_is_down() {
     }
     cluster.crash(3);
     assert_eq!(value(&local(&mut cluster, 1, get("k"))), "v");
-    assert!(matches!(run(&mut cluster, 1, get("k")).outcome, Outcome::Unavailable(_)), "not for other levels");
+    assert_matches!(run(&mut cluster, 1, get("k")).outcome, Outcome::Unavailable(_), "not for other levels");
     [3, 6].into_iter().for_each(|id| cluster.restart(id));
     wait(&mut cluster, 20);
     assert!([1, 2].iter().all(|id| cluster.hosts[id].node.rebuilding_partitions() == 0));

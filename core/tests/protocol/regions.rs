@@ -1,5 +1,7 @@
 //! Multi-region tests: local and global consistency levels, and cross-region traffic.
 
+use std::assert_matches;
+
 use super::clocks::store_as_repair;
 use super::harness::{TestCluster, get, key, put, value};
 use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
@@ -44,7 +46,7 @@ fn isolated_region_serves_local_levels_and_replicates_after_healing() {
     // The first request is still sent, because the reachability information may be stale.
     cluster.submit(1, at_level(Regional::EachQuorum, put("k", "more")));
     let refused = cluster.execute(1, at_level(Regional::EachQuorum, put("k", "more"))).unwrap();
-    assert!(matches!(refused.outcome, Outcome::Unavailable(Unavailable::Silent { .. })), "{refused:?}");
+    assert_matches!(refused.outcome, Outcome::Unavailable(Unavailable::Silent { .. }), "{refused:?}");
     cluster.heal();
     cluster.run_for(Duration::from_secs(5));
     for on in [2, 3, 5] {

@@ -1,5 +1,7 @@
 //! Tests the replica information in replies, and reads of a node's own replica.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, get, value};
 use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
 use quorate_node::io::input::KeyRequest;
@@ -48,7 +50,7 @@ fn local_read_does_not_fall_back_to_other_replicas() {
     let call = cluster.submit(2, read_local_replica("k"));
     cluster.run_for(Duration::from_secs(2));
     let outcome = &cluster.responses[&call].outcome;
-    assert!(matches!(outcome, Outcome::Unavailable(Unavailable::TimedOut { have: 0, need: 1 })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Unavailable(Unavailable::TimedOut { have: 0, need: 1 }));
 }
 
 #[test]

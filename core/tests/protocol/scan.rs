@@ -1,5 +1,7 @@
 //! Quorum scan tests: every key once, whatever single replicas have missed.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, delete, key, put, with_ttl};
 use bytes::Bytes;
 use quorate_node::Input;
@@ -264,7 +266,7 @@ fn excluded_chain_member_lists_nothing() {
     cluster.run_for(Duration::from_secs(10));
     write(&mut cluster, &["cas/"], 1);
     let query = around(&cluster, "cas/0");
-    assert!(matches!(page(&mut cluster, 3, &query, Consistency::One), Err(Outcome::Unavailable(_))));
+    assert_matches!(page(&mut cluster, 3, &query, Consistency::One), Err(Outcome::Unavailable(_)));
     assert_eq!(names(&page(&mut cluster, 2, &query, Consistency::One).unwrap().entries), ["cas/0"]);
 }
 
@@ -280,7 +282,7 @@ fn node_that_has_missed_an_added_keyspace_does_not_end_the_scan() {
         }
     }
     assert!(is_fenced(&cluster));
-    assert!(matches!(scan(&mut cluster, &[1], &ALL_KEYS, Consistency::Keyspace), Err(Outcome::Unavailable(_))));
+    assert_matches!(scan(&mut cluster, &[1], &ALL_KEYS, Consistency::Keyspace), Err(Outcome::Unavailable(_)));
     assert_eq!(list(&mut cluster, &[1], &ALL_KEYS.with_prefix("other".into())), [""; 0]);
     cluster.run_for(Duration::from_secs(5));
     assert!(state(&cluster).is_in_effect(&addition));
@@ -297,7 +299,7 @@ fn pages_and_concurrent_scans_are_bounded() {
     assert_eq!(list(&mut cluster, &[1], &query).len(), 5);
     let request = Request::scan(around(&cluster, "other").with_limit(u32::MAX), Consistency::All, None);
     let calls: Vec<u64> = (0..65).map(|_| cluster.submit(1, request.clone())).collect();
-    assert!(matches!(wait_for(&mut cluster, calls[64]), Err(Outcome::Overloaded { .. })));
+    assert_matches!(wait_for(&mut cluster, calls[64]), Err(Outcome::Overloaded { .. }));
     assert!(wait_for(&mut cluster, calls[63]).is_ok());
 }
 

@@ -1,5 +1,7 @@
 //! SWIM failure detection tests.
 
+use std::assert_matches;
+
 use super::harness::{TestCluster, put};
 use quorate_node::io::effect::{MembershipNotice, Notice, Outcome};
 use quorate_node::io::message::{Body, MembershipMessage};
@@ -90,7 +92,7 @@ fn down_state_does_not_survive_full_cluster_restart() {
     cluster.run_for(Duration::from_secs(30));
     for observer in 1..5 {
         let last = take_membership_notices(&mut cluster, observer, 5).pop();
-        assert!(matches!(last, None | Some(MembershipNotice::Alive { .. })), "n{observer} {last:?}");
+        assert_matches!(last, None | Some(MembershipNotice::Alive { .. }), "n{observer} {last:?}");
     }
 }
 
@@ -140,7 +142,7 @@ fn requests_fail_at_once_while_their_replicas_are_down() {
     cluster.run_for(Duration::from_secs(120));
     for key in 0..20 {
         let response = cluster.execute(1, put(&format!("k{key}"), "v")).expect("no write is sent as a probe");
-        assert!(matches!(response.outcome, Outcome::Unavailable(_)), "{response:?}");
+        assert_matches!(response.outcome, Outcome::Unavailable(_), "{response:?}");
     }
     cluster.heal();
     cluster.run_for(Duration::from_secs(10));

@@ -1,5 +1,7 @@
 //! Value repair tests: a damaged value is replaced from another replica, and affects only its key until then.
 
+use std::assert_matches;
+
 use super::gc::call;
 use super::harness::{TestCluster, get, key, put, value, with_ttl};
 use quorate_node::Input;
@@ -81,7 +83,7 @@ fn key_without_an_intact_copy_fails_alone_until_it_is_overwritten() {
             damage(&mut cluster, id, KEYS[0]);
             report(&mut cluster, id, KEYS[0]);
         }
-        assert!(matches!(call(&mut cluster, a, get(KEYS[0])).outcome, Outcome::Unavailable(_)), "{mode:?}");
+        assert_matches!(call(&mut cluster, a, get(KEYS[0])).outcome, Outcome::Unavailable(_), "{mode:?}");
         assert_eq!(value(&call(&mut cluster, a, get(KEYS[1]))), KEYS[1]);
 
         call(&mut cluster, a, put(KEYS[0], "new"));

@@ -97,8 +97,7 @@ impl Wan {
         }
         self.now_micros += TICK_MICROS;
         for link in &mut self.directions {
-            while link.in_transit.front().is_some_and(|(at, ..)| *at <= self.now_micros) {
-                let (_, from, to, message) = link.in_transit.pop_front().unwrap();
+            while let Some((_, from, to, message)) = link.in_transit.pop_front_if(|(at, ..)| *at <= self.now_micros) {
                 if !matches!(&message.body, Body::Hint(HintMessage::Bring { key, .. })
                     if Some(key) == self.cluster.blocked_replay_key.as_ref())
                 {

@@ -12,6 +12,7 @@ use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_node::storage::store::MapTree;
 use quorate_node::types::non_empty::NonEmpty;
 use quorate_node::types::row::RowKind;
+use std::assert_matches;
 use std::collections::VecDeque;
 
 /// A store without persistence, whose operations complete immediately.
@@ -154,7 +155,7 @@ fn conformance_suite_detects_injected_bugs() {
             check_actions(QueuedStore::with(bug), actions);
             Ok(())
         });
-        assert!(matches!(found, Err(TestError::Fail(..))), "{bug:?} was not detected");
+        assert_matches!(found, Err(TestError::Fail(..)), "{bug:?} was not detected");
     }
 }
 

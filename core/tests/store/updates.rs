@@ -1,5 +1,7 @@
 //! Tests how committed chain updates are applied to the data rows.
 
+use std::assert_matches;
+
 use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use quorate_node::storage::store::MapTree;
 use quorate_node::types::chain_update::{STUBS, Update, row_at, update_range};
@@ -29,7 +31,7 @@ fn update(at: u64, key: &'static str, value: Option<&'static str>) -> Update {
 
 fn write(tree: &mut MapTree, update: &Update) {
     let step = Step::Put { row: row_at(range(), update.sequence()), value: update.encode() };
-    assert!(matches!(tree.execute(StoreOp::step(step)), StoreOutcome::Applied { .. }));
+    assert_matches!(tree.execute(StoreOp::step(step)), StoreOutcome::Applied { .. });
 }
 
 fn apply_updates(tree: &mut MapTree, after: u64, up_to: u64) -> StoreOutcome {

@@ -1,5 +1,7 @@
 //! Tests of batch frames.
 
+use std::assert_matches;
+
 use super::*;
 use quorate_core::io::wire::Batch;
 
@@ -57,7 +59,7 @@ fn frame_matches_documented_layout() {
     .concat();
     let payload = [&[1][..], &origin, &entry, &entry].concat();
     assert_eq!(encode_all(&[sent.clone(), sent]), Raw::of(BATCH_KIND, &[], &payload).bytes());
-    assert!(matches!(decode_payload(&entry), Err(FrameError::Malformed { field: "origin", .. })));
+    assert_matches!(decode_payload(&entry), Err(FrameError::Malformed { field: "origin", .. }));
 }
 
 #[test]

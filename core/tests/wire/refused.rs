@@ -1,5 +1,7 @@
 //! Tests that invalid input is rejected with the right error and with bounded allocation.
 
+use std::assert_matches;
+
 use super::*;
 use quorate_core::io::wire::Fault;
 
@@ -320,10 +322,7 @@ fn truncated_or_trailing_input_is_rejected() {
         let bytes = encode_to_bytes(&message);
         for end in [0, 3, 39, 40, 41, bytes.len() - 1] {
             let result = wire::decode_whole(CLUSTER, bytes.slice(..end));
-            assert!(
-                matches!(result, Err(FrameError::Truncated { missing }) if missing <= bytes.len() - end),
-                "{end}: {result:?}"
-            );
+            assert_matches!(result, Err(FrameError::Truncated { missing }) if missing <= bytes.len() - end, "{end}: {result:?}");
         }
         let longer = Bytes::from([&bytes[..], b"!"].concat());
         assert_eq!(wire::decode_whole(CLUSTER, longer), Err(FrameError::Trailing { bytes: 1 }));
@@ -370,5 +369,5 @@ fn decoder_memory_stays_within_limits() {
 
     let mut decoder = Decoder::new(CLUSTER, Limits { message_bytes_max: 10_000, ..Limits::default() });
     let mut input = BytesMut::from(&encode_to_bytes(&store_of(10_000, 0))[..]);
-    assert!(matches!(decoder.next(&mut input), Err(FrameError::TooLong { max: 10_000, .. })));
+    assert_matches!(decoder.next(&mut input), Err(FrameError::TooLong { max: 10_000, .. }));
 }

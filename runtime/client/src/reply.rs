@@ -6,7 +6,7 @@ pub(crate) const UNEXPECTED_REPLY: &str = "the reply has an unexpected form";
 
 /// Returns a field of a map, which RESP2 sends as an array of names and values.
 pub(crate) fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
-    items(map)?.chunks_exact(2).find(|pair| bytes(&pair[0]) == Some(name.as_bytes())).map(|pair| &pair[1])
+    items(map)?.as_chunks().0.iter().find(|[key, _]| bytes(key) == Some(name.as_bytes())).map(|[_, value]| value)
 }
 
 pub(crate) fn text_field(map: &Reply, name: &str) -> Option<String> {

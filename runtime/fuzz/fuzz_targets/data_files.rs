@@ -120,8 +120,8 @@ fn write_tree(folder: &Path, rows: &[&[u8]]) {
     let counter = SequenceNumberCounter::default;
     let tree = lsm_tree::Config::new(folder.join("tree"), counter(), counter()).open().unwrap();
     // The library cannot store other keys.
-    for row in rows.chunks_exact(2).filter(|row| (1..=u16::MAX.into()).contains(&row[0].len())) {
-        tree.insert(row[0], row[1], 0);
+    for &[key, value] in rows.as_chunks().0.iter().filter(|[key, _]| (1..=u16::MAX.into()).contains(&key.len())) {
+        tree.insert(key, value, 0);
     }
     tree.flush_active_memtable(0).unwrap();
 }

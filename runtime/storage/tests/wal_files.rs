@@ -3,6 +3,7 @@
 #[path = "../../../sim/tests/wal_model/mod.rs"]
 mod wal_model;
 
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 
@@ -97,7 +98,7 @@ fn second_open_reports_the_lock_holder() {
     let another = held.clone_handle();
     let refused = FileDisk::open(&path).expect_err("the directory is already locked");
     let this_process = format!("process {}", std::process::id());
-    assert!(matches!(&refused, DirectoryError::InUse { holder, .. } if *holder == this_process), "{refused}");
+    assert_matches!(&refused, DirectoryError::InUse { holder, .. } if *holder == this_process, "{refused}");
     drop(held);
     assert!(FileDisk::open(&path).is_err(), "the lock must be held while another handle exists");
     drop(another);

@@ -94,7 +94,9 @@ fn target_directory() -> Result<PathBuf, &'static str> {
     let cargo = std::env::var_os("CARGO").ok_or("Cargo has not started this test")?;
     let output = Command::new(cargo).args(["metadata", "--no-deps", "--format-version=1"]).output();
     let metadata = output.ok().and_then(|output| serde_json::from_slice::<serde_json::Value>(&output.stdout).ok());
-    metadata.and_then(|metadata| Some(metadata["target_directory"].as_str()?.into())).ok_or("`cargo metadata` has failed")
+    metadata
+        .and_then(|metadata| Some(metadata["target_directory"].as_str()?.into()))
+        .ok_or("`cargo metadata` has failed")
 }
 
 /// Returns a path as one word for a shell.

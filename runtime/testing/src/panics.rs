@@ -47,7 +47,7 @@ fn install_hook() {
         if !has_panicked() {
             let literal = info.payload().downcast_ref::<&str>().map(|text| (*text).to_owned());
             let message = literal.or_else(|| info.payload().downcast_ref::<String>().cloned()).unwrap_or_default();
-            FIRST.set(Some(Panic { location: info.location().map(ToString::to_string).unwrap_or_default(), message }));
+            FIRST.set(Some(Panic { location: info.location().map_or_default(ToString::to_string), message }));
             if IS_PRINTING.get() {
                 previous(info);
             }

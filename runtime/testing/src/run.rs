@@ -25,7 +25,7 @@ use crate::watchdog::Watchdog;
 /// The simulated time that a test may take after its faults.
 pub(crate) const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(3_600);
 /// The longest sleep that a test may end with, without a `time_limit` of its own.
-pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const SLEEP_MAX: Duration = Duration::from_hours(24);
 /// An overdue test may be asleep if it has made no call for this many microseconds.
 const ASLEEP_AFTER: u64 = 600_000_000;
 /// The turns that tasks get to wake each other after such a sleep.

@@ -1,5 +1,6 @@
 //! Tests that faults meet the calls of a test, and that a sweep fails if they do not.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ async fn write_between_sleeps(sim: Sim, before: Duration, after: Duration) {
     let client = sim.connect().await;
     sleep(before).await;
     let write = tokio::time::timeout(Duration::from_millis(500), client.put("cas:k", "v")).await;
-    assert!(matches!(write, Ok(Ok(_))));
+    assert_matches!(write, Ok(Ok(_)));
     sleep(after).await;
 }
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::support::report_skip;
 use crate::support::binary;
+use crate::support::report_skip;
 
 /// A three-node run in which a read from one replica misses a write.
 const VIOLATING_TRACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../traces/corpus/unsafe-quorum.trace.jsonl");

@@ -7,7 +7,7 @@ use quorate_server::tls::{Authority, CertificateInfo, Identity, Issued, Role};
 use super::client::Client;
 use super::node::{CLUSTER_NAME, Node};
 
-pub(crate) const YEAR: Duration = Duration::from_secs(365 * 86_400);
+pub(crate) const YEAR: Duration = Duration::from_hours(365 * 24);
 
 pub(crate) struct Ca {
     pub(crate) certificate: String,

@@ -79,8 +79,7 @@ impl EventInfo {
                 let corrupt_label = if *flipped { ", corrupted" } else { "" };
                 let repeat_label = if *repeated { ", duplicate" } else { "" };
                 let decoded = wire::decode_whole(world.hosts.bootstrap.cluster(), bytes.clone()).ok();
-                let description =
-                    decoded.as_ref().map(|message| message_text::describe(&message.body)).unwrap_or_default();
+                let description = decoded.as_ref().map_or_default(|message| message_text::describe(&message.body));
                 let address = name.to_trace_name();
                 let label = decoded
                     .as_ref()
@@ -160,7 +159,7 @@ impl EventInfo {
                 set("serve", None, "the configuration service checks whether it can proceed".to_owned())
             }
             Event::Triggered { node, ops, fault, .. } => {
-                let fault = fault.map(|(fault, micros)| format!(" and a {fault:?} of {micros} µs")).unwrap_or_default();
+                let fault = fault.map_or_default(|(fault, micros)| format!(" and a {fault:?} of {micros} µs"));
                 set("begin", node_of(*node), format!("a transition of n{} triggers {ops} operations{fault}", node + 1))
             }
             Event::TriggerEnds { node, fault, .. } => {

@@ -34,7 +34,7 @@ pub struct FailureContext {
 pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) -> String {
     let mut text = String::new();
     let Some(first) = report.first() else { return text };
-    let key = first.key.as_ref().map(|key| format!("  key {key}")).unwrap_or_default();
+    let key = first.key.as_ref().map_or_default(|key| format!("  key {key}"));
     let property = first.property.name();
     let FailureContext { commit, trace_file, seed_command, shrunk_from_events } = context;
     let seed = report.seed;
@@ -67,7 +67,7 @@ pub fn format_failure(plan: &Plan, report: &Report, context: &FailureContext) ->
             .len();
     }
     let faults = describe_faults(plan);
-    let from = shrunk_from_events.map(|events| format!("; shrunk from {events} events")).unwrap_or_default();
+    let from = shrunk_from_events.map_or_default(|events| format!("; shrunk from {events} events"));
     line(format_args!(
         "  repro    {}, {}, {}, {}, {} events{from}",
         counted(plan.shape.cluster.nodes as usize, "node"),
@@ -126,7 +126,7 @@ fn describe_op(record: &OpRecord, key: &str) -> String {
     };
     // A key that was never written has the zero version, which tells the reader nothing.
     let version = record.version.filter(|version| !version.is_absent());
-    let version = version.map(|version| format!(", version {version}")).unwrap_or_default();
+    let version = version.map_or_default(|version| format!(", version {version}"));
     format!("op {op} c{client} {kind} {key}{value}  {start}s–{end}  {outcome}, coordinator {via}{version}")
 }
 

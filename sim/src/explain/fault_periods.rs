@@ -108,7 +108,7 @@ fn describe(fault: &Fault, until: Seconds) -> String {
 fn member_changes(plan: &Plan) -> Option<FaultPeriod> {
     let (at, joiner) = (*plan.shape.cluster.joins.last()?, NodeId(plan.shape.cluster.machines()));
     let leaver = plan.shape.service.as_ref().map(|service| NodeId(service.leaves)).filter(|node| node.0 > 0);
-    let removal = leaver.map(|node| format!("; then {node} is removed")).unwrap_or_default();
+    let removal = leaver.map_or_default(|node| format!("; then {node} is removed"));
     Some(FaultPeriod {
         at,
         until: at,

@@ -40,8 +40,7 @@ fn add_burst(options: &GenerateOptions, generated: &GeneratedShape, plan: &mut P
     let burst_at = template.at + 8 * generated.step;
     let clients = plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0)..;
     let size = rng.between(3, 12) as usize;
-    for (pair, client) in plan.ops[first..].chunks_exact_mut(2).take(size).zip(clients) {
-        let [read, write] = pair else { unreachable!("the chunks have two elements") };
+    for ([read, write], client) in plan.ops[first..].as_chunks_mut().0.iter_mut().take(size).zip(clients) {
         write_kinds.rotate_left(1);
         let (what, ttl) = write_kinds[0];
         let via = if is_one_node { template.via } else { write.via };

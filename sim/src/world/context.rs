@@ -23,6 +23,7 @@ use quorate_node::types::id::{CallId, Epoch, Incarnation, Key, NodeId};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
+use std::assert_matches;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -228,8 +229,9 @@ impl Context {
     pub(crate) fn recheck_history(&self, history: &[OpRecord]) {
         let history = &self.oracles.purges.without_outdated_tombstones(history);
         let result = check_linearizable(history, &self.keys, |key| self.oracles.must_be_linearizable(&self.keys, key));
-        assert!(
-            matches!(result, Ok(None) | Err(())),
+        assert_matches!(
+            result,
+            Ok(None) | Err(()),
             "the online checks found nothing, but the final check returned {result:?}"
         );
     }

@@ -228,6 +228,7 @@ fn from_zip(bytes: &[u8], limits: &mut ReadLimits) -> Result<(String, Vec<u8>), 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io::Write;
 
     use super::*;
@@ -322,6 +323,6 @@ mod tests {
         let archive = with_field(zip_of(&FILES, CompressionMethod::DEFLATE), SIZE, &(1u32 << 30).to_le_bytes());
         let mut options = Options::default();
         options.budget.bytes = 1 << 20;
-        assert!(matches!(from_zip(&archive, &mut ReadLimits::new(&options)), Err(ReadError::Memory { .. })));
+        assert_matches!(from_zip(&archive, &mut ReadLimits::new(&options)), Err(ReadError::Memory { .. }));
     }
 }

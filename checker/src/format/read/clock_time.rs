@@ -87,7 +87,7 @@ impl RawTime {
     }
 
     fn parse_number(text: &str, allows_decimal_comma: bool) -> Option<Self> {
-        let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+        let unsigned = text.trim_prefix(['-', '+']);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let exponent = i64::from(exponent.parse::<i8>().ok()?);
         let (whole, fraction) = match mantissa.split_once(|mark| mark == '.' || allows_decimal_comma && mark == ',') {

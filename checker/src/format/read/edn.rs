@@ -115,7 +115,7 @@ fn tagged_value(tag: &str, inner: Value) -> Value {
 
 /// Parses an integer in any of Clojure's notations: `7`, `+7`, `7N`, `0x7`, `07`, `8r7`.
 fn number(token: &str) -> Option<i128> {
-    let digits = token.strip_suffix('N').unwrap_or(token);
+    let digits = token.trim_suffix('N');
     let (negative, digits) = match digits.as_bytes().first()? {
         b'-' => (true, &digits[1..]),
         b'+' => (false, &digits[1..]),

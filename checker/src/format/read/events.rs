@@ -130,7 +130,7 @@ fn sort_events(events: &mut [Event<'_>], order: Order, notes: &mut Vec<String>) 
     }
     let mut indices: Vec<Option<i64>> = events.iter().map(|event| event.index).collect();
     indices.sort_unstable();
-    if indices.windows(2).any(|pair| pair[0] == pair[1]) {
+    if indices.array_windows().any(|[a, b]| a == b) {
         notes.push("some :index values are duplicated, so the events are taken in file order".to_string());
     } else {
         events.sort_by_key(|event| event.index);

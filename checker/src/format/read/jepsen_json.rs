@@ -96,7 +96,7 @@ fn event<'a>(scanner: &mut Scanner<'_>, line: u64, ignored: &mut IgnoredFields) 
         return Ok(None);
     }
     let word = |value: Option<Value>, name: &str| match value.as_ref().and_then(Value::as_bytes) {
-        Some(word) => Ok(String::from_utf8_lossy(word.strip_prefix(b":").unwrap_or(word)).into_owned()),
+        Some(word) => Ok(String::from_utf8_lossy(word.trim_prefix(b":")).into_owned()),
         None => Err(format!("\"{name}\" is missing")),
     };
     let (phase, function) = (word(phase, "type")?, word(function, "f"));

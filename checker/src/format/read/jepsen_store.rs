@@ -160,7 +160,8 @@ impl<'a> StoreReader<'a, '_> {
         }
         let (root, entries) = index.data.split_at(4);
         self.limits.charge(entries.len() * 8, 0)?;
-        let entries = entries.chunks_exact(ENTRY_BYTES).map(|entry| (read_be(&entry[..4]), read_be(&entry[4..])));
+        let entries =
+            entries.as_chunks::<ENTRY_BYTES>().0.iter().map(|entry| (read_be(&entry[..4]), read_be(&entry[4..])));
         self.offsets = entries.collect();
         if let Some(history) = self.find_history_block(read_be(root))? {
             self.read_history_block(history)?;
@@ -217,7 +218,7 @@ impl<'a> StoreReader<'a, '_> {
             },
             BlockKind::Chunks if block.data.len() % CHUNK_ENTRY_BYTES == 8 => {
                 let (count, chunks) = block.data.split_at(8);
-                for chunk in chunks.chunks_exact(CHUNK_ENTRY_BYTES) {
+                for chunk in chunks.as_chunks::<CHUNK_ENTRY_BYTES>().0 {
                     if read_be(&chunk[..8]) != self.event_count - before {
                         return Err(block.error("the chunks of the history are not contiguous"));
                     }

@@ -255,7 +255,7 @@ impl<'a> Scanner<'a> {
             self.advance(1);
             self.skip_space();
         }
-        if self.rest.is_empty() { Ok(()) } else { Err(self.expected_error("the end of the line")) }
+        self.rest.is_empty().ok_or_else(|| self.expected_error("the end of the line"))
     }
 
     #[inline(always)]

@@ -22,7 +22,7 @@ const SYNONYMS: [(Lookalike, &[&str]); 4] = [
 
 impl Lookalike {
     pub(super) fn of(name: &[u8]) -> Option<Self> {
-        let name = name.strip_prefix(b":").unwrap_or(name).trim_ascii();
+        let name = name.trim_prefix(b":").trim_ascii();
         let synonym = SYNONYMS.iter().find(|(_, all)| all.iter().any(|one| name.eq_ignore_ascii_case(one.as_bytes())));
         synonym.map(|(field, _)| *field).or_else(|| {
             let known = [(Lookalike::Value, "value"), (Lookalike::Result, "result"), (Lookalike::Error, "error")];

@@ -40,7 +40,7 @@ pub(super) fn normalize_micro_operations(value: Value) -> Value {
     let normalized = all.iter().map(|micro| match micro {
         Value::List(parts) => match parts.as_slice() {
             [Value::Token(name), rest @ ..] => {
-                let name = Value::text(name.strip_prefix(':').unwrap_or(name));
+                let name = Value::text(name.trim_prefix(':'));
                 Value::list([&[name], rest].concat())
             }
             _ => micro.clone(),

@@ -29,7 +29,7 @@ fn trim_leading_noise(text: &[u8]) -> &[u8] {
         let before = rest.len();
         rest = rest.trim_ascii_start();
         for space in [BYTE_ORDER_MARK, b"\xc2\xa0", b"\xe2\x80\x8b"] {
-            rest = rest.strip_prefix(space).unwrap_or(rest);
+            rest = rest.trim_prefix(space);
         }
         if let Some((sequence, _)) = split_escape_sequence(rest) {
             rest = &rest[sequence..];

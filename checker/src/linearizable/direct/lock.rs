@@ -83,7 +83,7 @@ fn sections(key: &KeyContext<'_>, fenced: bool) -> Result<Vec<Section>, EarlyExi
     for client in clients {
         let calls = by_client.get_mut(&client.0).expect("every listed client has operations");
         calls.sort_by_key(|id| (key.start(*id), *id));
-        if calls.windows(2).any(|pair| key.start(pair[1]) <= key.end(pair[0])) {
+        if calls.array_windows().any(|&[a, b]| key.start(b) <= key.end(a)) {
             return Err(EarlyExit::Inconclusive("a client has overlapping operations"));
         }
         let mut held: Option<Section> = None;

@@ -320,7 +320,7 @@ impl OnlineKey {
             // A sweep may forget all but one candidate.
             self.sweep();
         }
-        let candidates = self.by_value.get(value).map(Vec::as_slice).unwrap_or_default();
+        let candidates = self.by_value.get(value).map_or_default(Vec::as_slice);
         let known = |number: &GroupNumber| self.groups[number].version.as_ref();
         match candidates {
             [] => return Err(Contradiction { anomaly: Anomaly::NeverWritten, others: Vec::new() }),

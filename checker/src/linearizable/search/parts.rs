@@ -116,7 +116,7 @@ fn assign_optional_writes(calls: &[Call], register: &Register, parts: &mut Vec<P
     for call in optional {
         let Op::Write(value) = register.op(call.op) else { return None };
         let invoked_in = starts.partition_point(|start| *start <= call.start) - 1;
-        let observers = observed.get(&value).map(Vec::as_slice).unwrap_or_default();
+        let observers = observed.get(&value).map_or_default(Vec::as_slice);
         let observers = &observers[observers.partition_point(|part| *part < invoked_in)..];
         if let (Some(first), Some(last)) = (observers.first(), observers.last()) {
             // The observed write may also be the last write of that part. The value is known again only after a part

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use super::common::{Random, Shape, generate_history, generate_shape, is_linearizable, objects};
@@ -248,7 +249,7 @@ fn optional_call_count_can_exceed_u16() {
     for (start, total) in [(80_000, 66_000), (90_000, 70_001)] {
         history.push(Operation::new(client, key, Kind::Read, Value::Int(total), start, start + 1));
     }
-    assert!(matches!(search_only(&history, ModelKind::Counter, 1_000_000), Answer::Violation(_)));
+    assert_matches!(search_only(&history, ModelKind::Counter, 1_000_000), Answer::Violation(_));
 }
 
 #[test]
@@ -467,10 +468,10 @@ fn counterexample_excludes_calls_invoked_after_first_illegal_return() {
 fn depth_first_runs_after_memory_exhaustion_but_not_after_deadline() {
     let (calls, model) = register(&sub_history(&contended_history(60), &(0..60).collect::<Vec<u32>>()));
     let budget = Budget { states: 10_000, bytes: 500_000, time: None };
-    assert!(matches!(run_engine_with_budget::<1>(&calls, &model, false, budget).answer, Answer::Unknown(_)));
+    assert_matches!(run_engine_with_budget::<1>(&calls, &model, false, budget).answer, Answer::Unknown(_));
     for parallel in [false, true] {
         let search_with_time = |time| run(&calls, model.clone(), parallel, &Clock::start(Budget { time, ..budget }));
-        assert!(matches!(search_with_time(None).answer, Answer::Ok(_)));
+        assert_matches!(search_with_time(None).answer, Answer::Ok(_));
         let late = search_with_time(Some(Duration::ZERO));
         assert!(matches!(late.answer, Answer::Unknown(blocked) if blocked.budget == "time") && late.states == 16);
     }

@@ -225,5 +225,5 @@ pub fn finalization_up_to(
 }
 
 fn require(holds: bool, rule: &str) -> Result<(), AmendmentError> {
-    if holds { Ok(()) } else { Err(AmendmentError::Invalid(rule.into())) }
+    holds.ok_or_else(|| AmendmentError::Invalid(rule.into()))
 }

@@ -4,6 +4,7 @@ use super::tests::{admit, apply, bootstrapped, keyspace};
 use super::*;
 use alloc::vec;
 use bytes::Bytes;
+use core::assert_matches;
 
 const FINALIZE: Amendment = Amendment::Finalize { version: ClusterVersion(2) };
 
@@ -119,7 +120,7 @@ fn replicas_follow_weights_and_counts_as_previewed() {
         assert!(state.is_balanced(), "{amendment:?}");
     }
     for amendment in [weight(1, 0), replicas(5)] {
-        assert!(matches!(state.preview(&amendment), Err(AmendmentError::TooFewMembers { .. })), "{amendment:?}");
+        assert_matches!(state.preview(&amendment), Err(AmendmentError::TooFewMembers { .. }), "{amendment:?}");
     }
 }
 

@@ -387,7 +387,7 @@ impl ClusterState {
             placement: Placement::of(members, partitions, *n, regions),
         };
         let groups = group_keys.iter().map(group).collect();
-        let has_regions = members.windows(2).any(|pair| pair[0].region != pair[1].region);
+        let has_regions = members.array_windows().any(|[a, b]| a.region != b.region);
         let voters = Voters::bootstrapped(members);
         let base = Shared::new(StaticMetadata { bootstrap, groups, keyspace_groups, has_regions, voters });
         Self::try_from(StoredState { base, rows }).expect("only a valid layout is persisted")

@@ -5,6 +5,7 @@ use crate::types::keyspace::{Mode, Need};
 use alloc::format;
 use alloc::vec;
 use bytes::Bytes;
+use core::assert_matches;
 use proptest::prelude::*;
 
 const G: GroupId = GroupId(0);
@@ -134,7 +135,7 @@ fn new_incarnation_starts_with_out_of_sync_replicas() {
     apply(&mut state, &admit(2, 78)).unwrap();
     assert!(!state.replicas(G, P).replica_on(NodeId(2)).unwrap().counted);
     let late = step(Step::Count { node: NodeId(2), generation: Epoch(2) });
-    assert!(matches!(apply(&mut state, &late), Err(ChangeError::NoSuchCopy { .. })));
+    assert_matches!(apply(&mut state, &late), Err(ChangeError::NoSuchCopy { .. }));
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn replica_can_be_marked_out_only_while_another_is_in_sync() {
         let copy = ReplicaSlot { node: NodeId(2), life: Epoch(generation), counted: false };
         assert_eq!(state.replicas(G, P).replica_on(NodeId(2)), Some(copy));
     }
-    assert!(matches!(apply(&mut state, &out(4)), Err(ChangeError::NoSuchCopy { .. })));
+    assert_matches!(apply(&mut state, &out(4)), Err(ChangeError::NoSuchCopy { .. }));
     apply(&mut state, &out(1)).unwrap();
     assert_eq!(apply(&mut state, &out(3)), Err(ChangeError::LastCopy { partition: P }));
 }

@@ -211,7 +211,7 @@ impl ClusterState {
     /// Validates a new voter set against the current one and returns its row.
     pub(super) fn voter_rows(&self, epoch: Epoch, all: &[Voter]) -> Result<Vec<ClusterRow>, ChangeError> {
         let current = self.voters();
-        let is_in_order = all.windows(2).all(|pair| pair[0].node < pair[1].node);
+        let is_in_order = all.array_windows().all(|[a, b]| a.node < b.node);
         let removed = current.iter().filter(|voter| !all.contains(voter)).count();
         let added: Vec<&Voter> = all.iter().filter(|voter| !current.contains(voter)).collect();
         let are_members = added.iter().all(|voter| self.as_voter(voter.node) == Some(**voter));

@@ -64,9 +64,7 @@ impl RequestTimers {
             self.by_slot[slot as usize].is_none_or(|(set_for, request)| (set_for, request.counter) != (at, counter))
         };
 
-        while self.queue.front().is_some_and(is_outdated) {
-            self.queue.pop_front();
-        }
+        while self.queue.pop_front_if(|entry| is_outdated(entry)).is_some() {}
         while self.heap.peek().is_some_and(|Reverse(entry)| is_outdated(entry)) {
             self.heap.pop();
         }

@@ -11,6 +11,7 @@ use crate::types::time::{Duration, Instant};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::assert_matches;
 
 fn member(id: u32) -> Member {
     Member::new(NodeId(id), "z", format!("r{id}"))
@@ -287,7 +288,7 @@ fn node_without_a_report_is_not_presumed_to_serve_while_a_member_cannot_reach_it
     for command in [Command::Add("n4".into()), Command::Replace("n4".into())] {
         let mut run = Run::new(command);
         for _ in 0..3 {
-            assert!(matches!(run.progress(&merged(Link::Down)).obstacle, Some(Obstacle::Unreachable { .. })));
+            assert_matches!(run.progress(&merged(Link::Down)).obstacle, Some(Obstacle::Unreachable { .. }));
         }
         run.progress(&merged(Link::Up));
         assert_eq!(run.poll(&merged(Link::Up)), Outcome::Done);
@@ -301,7 +302,7 @@ fn view_of_a_minority_completes_no_command_that_the_majority_can_undo() {
     let admissions = [Command::Add("n1".into()), Command::Replace("n1".into())].map(Run::new);
 
     for mut run in admissions.into_iter().chain([Run::amending(&weight)]) {
-        assert!(matches!(run.progress(&survey(&state, &[2, 3])).obstacle, Some(Obstacle::NoMajority { .. })));
+        assert_matches!(run.progress(&survey(&state, &[2, 3])).obstacle, Some(Obstacle::NoMajority { .. }));
         assert_eq!(run.poll(&survey(&state, &[])), Outcome::Done);
     }
 }
@@ -350,7 +351,7 @@ fn host_admission_takes_late_nodes_and_none_of_another_host() {
 
     let mut run = Run::new(Command::AddHost("h5".into()));
     run.progress(&complete);
-    assert!(matches!(run.poll(&complete), Outcome::Refused(Refusal::NoSuchHost { .. })));
+    assert_matches!(run.poll(&complete), Outcome::Refused(Refusal::NoSuchHost { .. }));
 }
 
 #[test]
@@ -370,8 +371,8 @@ fn host_removal_starts_only_if_all_of_it_is_possible() {
         Outcome::Refused(refusal) => refusal,
         other => panic!("not refused: {other:?}"),
     };
-    assert!(matches!(refusal(Command::RemoveHost("h2".into()), 4, &[]), Refusal::TooFewMembers(_)));
-    assert!(matches!(refusal(Command::RemoveHost("h".into()), 8, &[]), Refusal::NoSuchHost { .. }));
+    assert_matches!(refusal(Command::RemoveHost("h2".into()), 4, &[]), Refusal::TooFewMembers(_));
+    assert_matches!(refusal(Command::RemoveHost("h".into()), 8, &[]), Refusal::NoSuchHost { .. });
     assert_eq!(refusal(Command::RemoveHost("h2".into()), 6, &[]), Refusal::TooFewHosts { replicas: 3 });
     assert_eq!(refusal(Command::RemoveLostHost("h4".into()), 8, &[7]), Refusal::StillRunning("n8".into()));
 }

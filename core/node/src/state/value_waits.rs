@@ -77,7 +77,7 @@ impl ValueWaits {
     pub(crate) fn release(&mut self, is_repaired: bool) -> VecDeque<DamagedKey> {
         match self.origin {
             Origin::Probe(source) if is_repaired || self.missing != Some(source) => {
-                self.backlogs.remove(&source).map(|backlog| backlog.keys).unwrap_or_default()
+                self.backlogs.remove(&source).map_or_default(|backlog| backlog.keys)
             }
             Origin::Probe(_) | Origin::Queue | Origin::Request => VecDeque::new(),
         }

@@ -326,7 +326,7 @@ mod tests {
     fn rows_sort_by_sequence_with_checkpoint_first() {
         let range = update_range(crate::types::id::GroupId(1), crate::types::id::PartitionId(2));
         let sequences = [0, 1, 255, 256, 1 << 40];
-        assert!(sequences.windows(2).all(|pair| row_at(range, pair[0]) < row_at(range, pair[1])));
+        assert!(sequences.array_windows().all(|&[a, b]| row_at(range, a) < row_at(range, b)));
         assert_eq!(Update::decode(&ChainCheckpoint::default().encode()), None);
     }
 }

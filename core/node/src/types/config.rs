@@ -312,7 +312,7 @@ impl BootstrapConfig {
         if members.is_empty() || members.len() > Self::MEMBERS_LIMIT {
             return Err(ConfigError::OutOfRange { field: "members", range: "1 to 4,096" });
         }
-        if members.windows(2).any(|pair| pair[0].id == pair[1].id) {
+        if members.array_windows().any(|[a, b]| a.id == b.id) {
             return Err(ConfigError::Repeated { field: "member id" });
         }
         if !partitions.is_power_of_two() || !(4..=16_384).contains(&partitions) {
@@ -326,7 +326,7 @@ impl BootstrapConfig {
         if keyspaces.is_empty() || keyspaces.len() > Self::KEYSPACES_LIMIT {
             return Err(ConfigError::OutOfRange { field: "keyspaces", range: "1 to 1,024" });
         }
-        if keyspaces.windows(2).any(|pair| pair[0].prefix == pair[1].prefix) {
+        if keyspaces.array_windows().any(|[a, b]| a.prefix == b.prefix) {
             return Err(ConfigError::Repeated { field: "keyspace prefix" });
         }
         let groups: BTreeSet<_> = keyspaces.iter().map(|keyspace| (keyspace.n, &keyspace.regions)).collect();

@@ -26,7 +26,7 @@ impl Decimal {
         let text = core::str::from_utf8(text).ok().filter(|text| text.len() <= DIGITS_MAX + PLACES + 2)?;
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let exponent = i64::from(exponent.parse::<i32>().ok()?);
-        let unsigned = mantissa.strip_prefix(['+', '-']).unwrap_or(mantissa);
+        let unsigned = mantissa.trim_prefix(['+', '-']);
         let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
         let digit = |byte: u8| byte.is_ascii_digit().then(|| byte - b'0');
         let mut digits: Vec<u8> = whole.bytes().chain(fraction.bytes()).rev().map(digit).collect::<Option<_>>()?;

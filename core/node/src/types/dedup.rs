@@ -281,10 +281,7 @@ impl Clients {
 
     /// Loads a stored row. Returns false if it is not a valid client row.
     pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let numbers: Vec<u64> = key
-            .chunks_exact(8)
-            .map(|chunk| u64::from_be_bytes(chunk.try_into().expect("each chunk has 8 bytes")))
-            .collect();
+        let numbers: Vec<u64> = key.as_chunks().0.iter().map(|&chunk| u64::from_be_bytes(chunk)).collect();
         let ([0, incarnation, boot, number], Some(results)) = (&numbers[..], Results::decode(value)) else {
             return false;
         };
@@ -314,6 +311,7 @@ mod tests {
     use crate::types::chain_update::{row_at, update_range};
     use crate::types::id::{Epoch, GroupId, Key, PartitionId, RequestId};
     use crate::types::version::{Actor, Content};
+    use core::assert_matches;
 
     fn client(number: u64) -> ClientId {
         ClientId { incarnation: Incarnation(7), boot: Boot(1), number }
@@ -365,9 +363,7 @@ mod tests {
         };
         let none = Forgotten::new();
         assert_eq!(recall(&clients, &none, 5, 1), Remembered::Forgotten);
-        assert!(
-            matches!(recall(&clients, &none, 5, 2), Remembered::Done(verdict) if verdict.version.hlc.as_ticks() == 2)
-        );
+        assert_matches!(recall(&clients, &none, 5, 2), Remembered::Done(verdict) if verdict.version.hlc.as_ticks() == 2);
         assert_eq!((recall(&clients, &none, 5, 18), recall(&clients, &none, 4, 1)), (Remembered::New, Remembered::New));
         let last = (0..CLIENTS_MAX as u64)
             .map(|at| add(&mut clients, 100 + at, NamedRequest { client: client(100 + at), sequence: 1 }));

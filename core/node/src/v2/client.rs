@@ -14,7 +14,7 @@ use crate::types::id::{Key, NodeId, OperationId};
 use crate::types::keyspace::{Consistency, NoSuchLevel};
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Duration;
-use crate::types::transaction::{ChainWrite, Observation};
+use crate::types::transaction::ChainWrite;
 use crate::types::version::{CausalContext, ClockAhead, Values, Version};
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -22,6 +22,7 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
+use core::assert_matches;
 
 #[test]
 fn transactions_have_golden_bytes() {
@@ -101,7 +102,7 @@ fn scan_requests_and_pages_have_golden_bytes() {
     let values = vec![ScanValue { value: VALUE, expires_at: expiry().ends }];
     let entries = vec![ScanEntry { key: key(), version: version(), values }];
     let page = Outcome::Page(ScanPage { entries, next: Some(cursor) });
-    assert!(matches!(Request::from(request.clone()), Request::Scan(_)));
+    assert_matches!(Request::from(request.clone()), Request::Scan(_));
     let released = |outcome: Outcome| {
         let response = ClientResponse::of(outcome, Version::ABSENT);
         let released = client::ClientResponse::from(response.clone());

@@ -362,7 +362,7 @@ fn build_frames(
 
     let mut parts = Vec::with_capacity(other_heads.len() / HEADER_BYTES);
     let mut from = first_part;
-    for head in other_heads.chunks_exact_mut(HEADER_BYTES) {
+    for head in other_heads.as_chunks_mut::<HEADER_BYTES>().0 {
         header.offset += PAYLOAD_BYTES_MAX as u32;
         let part = from..from + header.payload_bytes();
         from = part.end;

@@ -84,7 +84,7 @@ impl HistoryPage<'_> {
         let in_findings: BTreeSet<OperationId> =
             findings.iter().take(FINDINGS_MAX).flat_map(drawn_operations).collect();
         let operations = |ids: &[OperationId]| ids.iter().map(|id| history.operation(*id)).collect::<Vec<_>>();
-        let first = findings.first().map(|finding| operations(&finding.operations)).unwrap_or_default();
+        let first = findings.first().map_or_default(|finding| operations(&finding.operations));
         let end_times =
             first.iter().map(|operation| if operation.end() == NEVER { operation.invoke } else { operation.end() });
         let start_times = history.operations().iter().map(|operation| operation.invoke);

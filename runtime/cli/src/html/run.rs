@@ -143,7 +143,7 @@ impl RunPage<'_> {
         });
         let verdict = serde_json::to_value(report.verdict).expect("a verdict serializes to JSON");
         let property =
-            report.first().map(|violation| format!("{} is violated: ", violation.property.name())).unwrap_or_default();
+            report.first().map_or_default(|violation| format!("{} is violated: ", violation.property.name()));
         Page {
             title: &format!("{} {:#x}: {}", report.scenario, report.seed, verdict.as_str().unwrap_or_default()),
             verdict: verdict.as_str().unwrap_or_default(),
@@ -218,7 +218,7 @@ fn intern_halves(description: &str, message: Option<&MessageName>, strings: &mut
 }
 
 fn name(message: Option<&MessageName>) -> String {
-    message.map(ToString::to_string).unwrap_or_default()
+    message.map_or_default(ToString::to_string)
 }
 
 fn number(node: Option<NodeId>) -> u32 {
@@ -320,7 +320,7 @@ fn op_columns(report: &Report, ops: &[&OpRecord], clients: &[u32], strings: &mut
     };
     let note = |op: &OpRecord| {
         let version = op.version.filter(|version| !version.is_absent());
-        let version = version.map(|version| format!(", version {version}")).unwrap_or_default();
+        let version = version.map_or_default(|version| format!(", version {version}"));
         format!("(coordinator {}, {}{version})", op.via, counted(usize::from(op.acks), "replica"))
     };
     let ending = |op: &OpRecord| match op.ending {

@@ -180,7 +180,7 @@ fn client_events(plan: &Plan, from: u64) -> VecDeque<EventInfo> {
 fn text(report: &StepReport) -> String {
     let mut text = format!("{}\n", report.moment);
     for action in &report.deeds {
-        let node_prefix = action.node.map(|node| format!("{node} ")).unwrap_or_default();
+        let node_prefix = action.node.map_or_default(|node| format!("{node} "));
         text += &format!("{:>20}{node_prefix}{}\n", "", escape(&action.words));
     }
     text

@@ -106,7 +106,7 @@ impl Replay {
         let divergence = trace.as_ref().and_then(|trace| find_divergence(trace, &report, stopped_early));
         let text = match console.format {
             Format::Text => {
-                let trace_file = self.subject.file().map(|file| file.display().to_string()).unwrap_or_default();
+                let trace_file = self.subject.file().map_or_default(|file| file.display().to_string());
                 let failure_context =
                     FailureContext { commit: version::commit_state(), trace_file, ..FailureContext::default() };
                 let stop = match &halt {
@@ -270,7 +270,7 @@ fn text(
         }
         VerdictWord::Unknown => "unknown",
     };
-    let directives = trace.map_or(String::new(), |trace| match trace.plan.message_directives().count() {
+    let directives = trace.map_or_default(|trace| match trace.plan.message_directives().count() {
         0 => String::new(),
         count => format!(", {} of {count} directives matched", report.directives_matched),
     });

@@ -340,7 +340,7 @@ impl Show {
             let is_selected = self.node.is_none_or(|node| op.via == node)
                 && self.key.as_ref().is_none_or(|selected| *selected == key);
             if is_selected {
-                let value = op.value.as_ref().map(|value| format!(" = {value}")).unwrap_or_default();
+                let value = op.value.as_ref().map_or_default(|value| format!(" = {value}"));
                 rows.push((
                     op.at,
                     format!("op {:<4} c{} {:?} {}{value} via {}", op.op, op.client, op.what, op.key, op.via),

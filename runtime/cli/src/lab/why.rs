@@ -60,7 +60,7 @@ impl Why {
         let text = match console.format {
             Format::Text => {
                 let report = run(&plan);
-                let message = report.first().map(|violation| violation.words.as_str()).unwrap_or_default();
+                let message = report.first().map_or_default(|violation| violation.words.as_str());
                 text(&why, &escape(message), (plan.ops.len(), plan.faults.len()))
             }
             Format::Json | Format::Jsonl => format!("{}\n", object(&why)),

@@ -176,7 +176,7 @@ fn state(replica: &ReplicaReport, newest: Option<&LocalCopy>) -> String {
         1 => format!("1 value, {} bytes", copy.bytes),
         values => format!("{values} values, {} bytes", copy.bytes),
     };
-    let written = copy.age.map_or(String::new(), |age| format!(", written {} ago", format_elapsed(age)));
+    let written = copy.age.map_or_default(|age| format!(", written {} ago", format_elapsed(age)));
     let lag = newest.and_then(|newest| copy.age?.checked_sub(newest.age?));
     match lag {
         _ if !is_behind(replica, newest) => format!("{contents}{written}, current"),
@@ -214,7 +214,7 @@ fn text(key: &str, keyspace: &str, [slot, partition, epoch]: [i64; 3], replicas:
     let width = replicas.iter().map(|replica| replica.name.len()).max().unwrap_or(0);
     for replica in replicas {
         let ReplicaReport { name, region, address, .. } = replica;
-        let version = local_version(replica).map_or(String::new(), |version| format!("  {version}"));
+        let version = local_version(replica).map_or_default(|version| format!("  {version}"));
         let hints = match &replica.hint_holders[..] {
             [] => String::new(),
             holders => format!("  hints held by: {}", holders.join(", ")),

@@ -235,7 +235,7 @@ impl WriteArgs {
         let request = KeyRequest { key: key.as_bytes(), value, level, context, presented, ..KeyRequest::default() };
         let response = target.nodes.send(verb, &request)?;
         let text = match console.format {
-            Format::Text => response.context.as_ref().map_or(String::new(), |context| format!("{context}\n")),
+            Format::Text => response.context.as_ref().map_or_default(|context| format!("{context}\n")),
             Format::Json | Format::Jsonl => object(&response),
         };
         console.print(&ResultFile::default(), &text)?;
@@ -286,8 +286,7 @@ fn exit(console: &Console, response: &KeyResponse) -> Exit {
         Answer::Missing | Answer::Unmet => Exit::Violation,
         Answer::Unknown(message) => {
             let retry = response.version.as_ref();
-            let retry =
-                retry.map_or(String::new(), |version| format!("; to retry the same write, add --present {version}"));
+            let retry = retry.map_or_default(|version| format!("; to retry the same write, add --present {version}"));
             console.print_diagnostic("indeterminate", printable(&format!("{message}{retry}")));
             Exit::Temporary
         }

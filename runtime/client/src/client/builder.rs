@@ -14,7 +14,7 @@ use crate::timers::Timers;
 use crate::types::Level;
 
 /// The longest timeout. It keeps deadlines within the range of the clock.
-const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
+const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 
 /// The settings of a client, from [`Client::builder`].
 #[derive(Clone)]

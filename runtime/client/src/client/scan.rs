@@ -33,7 +33,7 @@ pub struct ScanEntry {
 impl Scan {
     pub(super) fn new(client: &Client, prefix: &[u8]) -> Self {
         let escaped = |byte: &u8| b"*?[]\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]);
-        let pattern = prefix.iter().flat_map(escaped).chain([b'*']).collect();
+        let pattern = prefix.iter().flat_map(escaped).chain(*b"*").collect();
         Self { client: client.clone(), pattern, cursor: Some(b"0".to_vec()) }
     }
 

@@ -12,10 +12,11 @@ const NOT_ISSUED: &str = "-ERR chain keyspaces need a client id that Q.REGISTER 
 async fn put(mock: &mut Mock, client: &quorate_client::Client, errors: &[&str]) -> (Result<(), Error>, Vec<String>) {
     let mut ids = Vec::new();
     let node = async {
-        for at in 0.. {
+        let mut errors = errors.iter();
+        loop {
             let attempt = mock.next().await;
             ids.extend(attempt.option("ID"));
-            match errors.get(at) {
+            match errors.next() {
                 Some(error) => attempt.answer(error),
                 None => attempt.answer_with_value("v"),
             }

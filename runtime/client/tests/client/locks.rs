@@ -1,5 +1,7 @@
 //! A lock that its caller does not get, or does not finish releasing, is released in the background.
 
+use std::assert_matches;
+
 use quorate_client::Error;
 use tokio::{join, select};
 
@@ -33,7 +35,7 @@ async fn failed_acquisition_releases_the_lock() {
         mock.next_of("Q.GET").await.answer("-ERR unreadable\r\n");
         expect_release(&mut mock, &owner).await;
     });
-    assert!(matches!(result, Err(Error::Indeterminate { .. })));
+    assert_matches!(result, Err(Error::Indeterminate { .. }));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Nodes that are silent, fail, or belong to another cluster.
 
+use std::assert_matches;
+
 use quorate_client::{Cause, Error};
 use tokio::join;
 
@@ -86,7 +88,7 @@ async fn replaced_cluster_has_a_cause_of_its_own() {
     };
     let read = tokio::select! { read = client.get("k") => read, () = restart => unreachable!() };
     for error in [read.err(), client.put("cas:k", "v").await.err()] {
-        assert!(matches!(error, Some(Error::NotApplied { cause: Cause::ClusterReplaced, .. })), "{error:?}");
+        assert_matches!(error, Some(Error::NotApplied { cause: Cause::ClusterReplaced, .. }));
     }
 }
 
@@ -108,10 +110,7 @@ async fn write_to_a_hung_node_ends_once_the_cluster_declares_it_down() {
             }
         }
     });
-    assert!(
-        matches!(&error, Error::Indeterminate { message, .. } if message.contains("declared the node down")),
-        "{error}"
-    );
+    assert_matches!(&error, Error::Indeterminate { message, .. } if message.contains("declared the node down"), "{error}");
 }
 
 #[tokio::test]

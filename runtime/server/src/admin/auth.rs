@@ -78,7 +78,7 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<Credentials> {
 /// Returns whether a `Host` header is an IP address or `localhost`, with or without a port.
 fn is_ip_or_localhost(host: &str) -> bool {
     let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    let name = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
+    let name = name.strip_circumfix('[', ']').unwrap_or(name);
     name == "localhost" || name.parse::<IpAddr>().is_ok()
 }
 

@@ -77,7 +77,7 @@ fn is_tag_list(text: &str) -> bool {
     const SEPARATORS: [char; 3] = [',', ' ', '\t'];
     let mut rest = text.trim_start_matches(SEPARATORS);
     loop {
-        let opened = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"');
+        let opened = rest.trim_prefix("W/").strip_prefix('"');
         let Some((tag, after)) = opened.and_then(|opened| opened.split_once('"')) else { return false };
         rest = after.trim_start_matches(SEPARATORS);
         if !tag.bytes().all(|byte| byte.is_ascii_graphic()) {

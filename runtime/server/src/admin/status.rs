@@ -174,7 +174,7 @@ fn members(status: &Status, cluster: &ClusterView, health: &Health) -> Vec<Membe
             // There is no information about other members until the node is running.
             let other = health.members.iter().find(|other| other.name == member.name);
             let since = other.and_then(|other| other.since);
-            let stats = other.map(|other| other.way).unwrap_or_default();
+            let stats = other.map_or_default(|other| other.way);
             let round_trip_us = stats.round_trip.map(|time| time.as_micros());
             let link = LinkStatus { round_trip_us, queued_bytes: stats.queued_bytes };
             (stats.state, since.map(|since| now.saturating_duration_since(since)), Some(link), None)

@@ -143,7 +143,7 @@ pub async fn send_request<S: AsyncRead + AsyncWrite + Unpin>(
             arguments.extend([name.as_bytes(), value.as_bytes()]);
         }
     }
-    let sequence = request.id.map(|(_, sequence)| sequence.to_string()).unwrap_or_default();
+    let sequence = request.id.map_or_default(|(_, sequence)| sequence.to_string());
     if let Some((client, _)) = request.id {
         arguments.extend([b"ID", client.as_bytes(), sequence.as_bytes()]);
     }
@@ -222,6 +222,7 @@ pub fn text_or_base64(bytes: &[u8]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn bulk(text: &str) -> Reply {
         Reply::BulkString(text.as_bytes().to_vec())
@@ -272,7 +273,7 @@ mod tests {
         assert_eq!((with_siblings.answer, with_siblings.siblings), (Answer::Value(b"v".to_vec()), vec![b"w".to_vec()]));
         assert_eq!(interpret(Verb::Get, fields(vec![])).answer, Answer::Missing);
         assert_eq!(interpret(Verb::Put, fields(vec![])).answer, Answer::Stored);
-        assert!(matches!(interpret(Verb::Put, Reply::Integer(1)).answer, Answer::Failed(_)));
+        assert_matches!(interpret(Verb::Put, Reply::Integer(1)).answer, Answer::Failed(_));
         let cas_answer = |flag| interpret(Verb::Cas, Reply::Integer(flag)).answer;
         assert_eq!((cas_answer(1), cas_answer(0)), (Answer::Stored, Answer::Unmet));
     }

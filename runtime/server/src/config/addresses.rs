@@ -163,7 +163,7 @@ pub(super) fn check_advertised(me: &MemberEntry, sections: &Sections) -> Vec<Str
 /// Splits `host:port` or `[v6]:port` into host and port.
 pub(super) fn split_address(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let bare = host.strip_circumfix('[', ']');
     // An unbracketed colon in the host means an IPv6 address, where the port would be ambiguous.
     if bare.is_none() && (host.contains(':') || host.is_empty()) {
         return None;

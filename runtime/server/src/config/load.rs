@@ -256,7 +256,7 @@ impl Config {
                 let known_names =
                     Sections::KEYS.iter().map(|(section, key, _)| format!("{section}_{key}")).collect::<Vec<_>>();
                 let near = nearest(&path, known_names.iter().map(String::as_str)).map(str::to_ascii_uppercase);
-                let near = near.map(|near| format!("; did you mean QUORATE_{near}?")).unwrap_or_default();
+                let near = near.map_or_default(|near| format!("; did you mean QUORATE_{near}?"));
                 self.warnings.push(format!("${name} does not match any configuration key and is ignored{near}"));
             }
             return;

@@ -159,14 +159,14 @@ impl NewCluster {
     /// Returns the lines that make the members of a host one failure domain. A member is its own rack by default.
     fn rack_entry(&self, host: &str) -> String {
         let entry = |_| format!("# The members of this host fail together.\nrack = {host:?}\n");
-        self.members_sharing(host).map(entry).unwrap_or_default()
+        self.members_sharing(host).map_or_default(entry)
     }
 
     fn share_entry(&self, host: &str) -> String {
         let entry = |count| {
             format!("# The members of this host divide its memory and read threads.\nmembers_on_host = {count}\n")
         };
-        self.members_sharing(host).map(entry).unwrap_or_default()
+        self.members_sharing(host).map_or_default(entry)
     }
 
     /// Returns the name and host of each member.
@@ -356,7 +356,7 @@ mod tests {
         let settings: Vec<_> = (0..3)
             .map(|at| Config::load(Some(("q.toml", &cluster.file(at))), [], &[]).unwrap().check().unwrap())
             .collect();
-        assert!(settings.windows(2).all(|pair| pair[0].founding == pair[1].founding));
+        assert!(settings.array_windows().all(|[a, b]| a.founding == b.founding));
         assert_eq!(settings[2].name, "third");
         assert_eq!(settings[2].sections.listen.client, "[::1]:6379");
         assert_eq!(

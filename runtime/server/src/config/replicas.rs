@@ -23,7 +23,7 @@ impl Sections {
 
     fn replica(&self, id: u32, name: &str) -> MemberEntry {
         let address = |listening: &str| {
-            let port = split_address(listening).map(|(_, port)| port).unwrap_or_default();
+            let port = split_address(listening).map_or_default(|(_, port)| port);
             format!("{name}.{}:{port}", self.cluster.dns_name)
         };
         MemberEntry {
@@ -76,7 +76,7 @@ impl Config {
             return Vec::from_iter((!names.is_empty()).then(|| problem.to_owned()));
         }
         let mut problems = Vec::new();
-        let is_name = dns_name.strip_suffix('.').unwrap_or(dns_name).split('.').all(is_label);
+        let is_name = dns_name.trim_suffix('.').split('.').all(is_label);
         if !is_name || dns_name.parse::<IpAddr>().is_ok() {
             problems.push(format!("cluster.dns_name is {dns_name:?}; expected a DNS name without a port"));
         }
@@ -147,6 +147,7 @@ fn is_replica_name(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use quorate_node::types::id::NodeId;
+    use std::assert_matches;
 
     use super::*;
     use crate::config::JoiningNode;
@@ -217,7 +218,7 @@ mod tests {
             ("storage.engine=memory", "needs a disk"),
         ] {
             let problems = load("db-0", &[flag]).check().unwrap_err().0;
-            assert!(matches!(&problems[..], [only] if only.contains(expected)), "{flag}: {problems:?}");
+            assert_matches!(&problems[..], [only] if only.contains(expected), "{flag}: {problems:?}");
         }
         assert!(load("", &[]).check().unwrap_err().to_string().contains("$HOSTNAME is not set"));
     }

@@ -93,8 +93,8 @@ pub(super) fn read_secret(key: &str, path: &str) -> Result<Option<Secret>, Strin
         return Ok(None);
     }
     let text = read_private_file(key, path)?;
-    let secret = text.strip_suffix(b"\n").unwrap_or(&text);
-    let secret = secret.strip_suffix(b"\r").unwrap_or(secret);
+    let secret = text.trim_suffix(b"\n");
+    let secret = secret.trim_suffix(b"\r");
     if secret.is_empty() {
         return Err(format!("{key} {path} is empty; write the secret into it"));
     }

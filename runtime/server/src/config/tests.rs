@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS};
 use super::*;
 use quorate_node::types::id::NodeId;
@@ -73,7 +75,7 @@ fn file_produces_bootstrap_config() {
     assert_eq!((rest.mode, rest.n, rest.r, rest.w), (Mode::Lww, 3, 1, 2));
     assert_eq!(checked.node.request_timeout, Duration::from_secs(2));
     assert_eq!(checked.node.value_bytes_max, 64 << 10);
-    assert!(matches!(checked.engine, EngineSettings::Memory));
+    assert_matches!(checked.engine, EngineSettings::Memory);
     let third = &checked.members[2];
     assert_eq!(third.peer, "[fe80::3]:7400");
     assert_eq!((third.name.as_str(), third.host.as_str(), third.port), ("third", "fe80::3", 6379));
@@ -401,7 +403,7 @@ fn keyspace_prefix_that_looks_like_a_pattern_produces_a_warning() {
     let checked = checked(
         "[[keyspace]]\nprefix = \"\"\nmode = \"lww\"\n[[keyspace]]\nprefix = \"account:*\"\nmode = \"register\"",
     );
-    assert!(matches!(&checked.unwrap().warnings[..], [warning] if warning.contains("is not a pattern")));
+    assert_matches!(&checked.unwrap().warnings[..], [warning] if warning.contains("is not a pattern"));
 }
 
 #[test]

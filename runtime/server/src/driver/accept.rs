@@ -45,7 +45,7 @@ async fn accept_tcp(host: Rc<Host>, listener: TcpListener, is_on_cluster_listene
             Ok((socket, address)) => match host.service.admit() {
                 Ok(slot) => {
                     // This fails only if the client has already disconnected.
-                    let local = socket.local_addr().map(|local| local.to_string()).unwrap_or_default();
+                    let local = socket.local_addr().map_or_default(|local| local.to_string());
                     let arrival = Arrival { peer: address.to_string(), local, is_on_cluster_listener };
                     spawn_local(accept(Rc::clone(&host), socket, arrival, slot));
                 }

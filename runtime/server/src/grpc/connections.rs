@@ -236,7 +236,7 @@ mod tests {
         let parse =
             |text: &str| timeout(&HeaderMap::from_iter([("grpc-timeout".parse().unwrap(), text.parse().unwrap())]));
         assert_eq!(parse("250m"), Some(Duration::from_millis(250)));
-        assert_eq!(parse("99999999H"), Some(Duration::from_secs(99_999_999 * 3_600)));
+        assert_eq!(parse("99999999H"), Some(Duration::from_hours(99_999_999)));
         for invalid in ["", "S", "5", "5s", "-1S", "123456789S"] {
             assert_eq!(parse(invalid), None, "{invalid}");
         }

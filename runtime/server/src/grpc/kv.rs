@@ -81,7 +81,7 @@ impl Kv for KvAdapter {
         }
         let edit = if delete { Edit::Delete } else { Edit::Put(value) };
         let result = client.write_if(key, condition, edit, ttl(ttl_ms)).await?;
-        let version = result.written.as_ref().map(|written| written.version.to_string()).unwrap_or_default();
+        let version = result.written.as_ref().map_or_default(|written| written.version.to_string());
         Ok(Response::new(CompareAndSetResponse {
             applied: result.written.is_some(),
             version,
@@ -123,7 +123,7 @@ impl Kv for KvAdapter {
             client.scan(options, |key| pattern.is_empty() || matches(&pattern, key)).await?;
         Ok(Response::new(ScanResponse {
             entries: entries.into_iter().map(|entry| scan_entry(entry, values)).collect(),
-            next_cursor: next.map(|next| next.to_string()).unwrap_or_default(),
+            next_cursor: next.map_or_default(|next| next.to_string()),
         }))
     }
 
@@ -135,7 +135,7 @@ impl Kv for KvAdapter {
         let (entries, next) = client.range(&options).await?;
         Ok(Response::new(RangeResponse {
             entries: entries.into_iter().map(|entry| scan_entry(entry, values)).collect(),
-            next_after: next.map(Key::into_bytes).unwrap_or_default(),
+            next_after: next.map_or_default(Key::into_bytes),
         }))
     }
 }

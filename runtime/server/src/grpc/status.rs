@@ -42,7 +42,7 @@ impl From<ServiceError> for Status {
         }
         let details = ErrorDetails::with_error_info(outcome.replace('-', "_").to_uppercase(), "quorate", fields);
         let text = error.to_string();
-        Self::with_error_details_and_metadata(code, text.strip_prefix("ERR ").unwrap_or(&text), details, trailers)
+        Self::with_error_details_and_metadata(code, text.trim_prefix("ERR "), details, trailers)
     }
 }
 

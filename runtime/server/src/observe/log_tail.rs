@@ -49,8 +49,7 @@ impl LogTail {
     /// Appends a line, evicting an older one if the buffer is full.
     pub fn push(&self, mut line: LogLine) {
         if line.text.len() > LINE_BYTES_MAX {
-            let end = (0..=LINE_BYTES_MAX).rev().find(|&at| line.text.is_char_boundary(at));
-            line.text.truncate(end.unwrap_or(0));
+            line.text.truncate(line.text.floor_char_boundary(LINE_BYTES_MAX));
             line.text.push('…');
         }
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);

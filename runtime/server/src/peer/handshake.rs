@@ -252,7 +252,7 @@ impl Handshake {
         };
         self.connection.is_renewal |= offer.is_renewal;
         let other_side = if self.side == Side::Dialer { Side::Acceptor } else { Side::Dialer };
-        let own_proof = self.proof(self.side, greeting).map(|proof| proof.as_bytes().to_vec()).unwrap_or_default();
+        let own_proof = self.proof(self.side, greeting).map_or_default(|proof| proof.as_bytes().to_vec());
         if self.side == Side::Dialer {
             self.send_step(own_proof.clone(), None).await?;
         }

@@ -23,7 +23,7 @@ pub enum PeerState {
     Up,
     /// Connected but not responding.
     Silent,
-    /// Responding, but not an active member because it lost its data. See `Cluster::admit_change`.
+    /// Responding, but not an active member because it lost its data.
     Blank,
     /// Not connected.
     #[default]
@@ -73,9 +73,8 @@ pub(super) struct ConnectionLiveness {
 impl ConnectionLiveness {
     /// Returns the heartbeat to send now.
     pub(super) fn heartbeat(&self, now: Instant, wall_clock: WallTime) -> Heartbeat {
-        let (echoed, held_for) = self
-            .last_heartbeat
-            .map_or_else(Default::default, |(peer_sent_at, received_at)| (peer_sent_at, now.since(received_at)));
+        let (echoed, held_for) =
+            self.last_heartbeat.map_or_default(|(peer_sent_at, received_at)| (peer_sent_at, now.since(received_at)));
         Heartbeat { sent: now, heard: echoed, kept: held_for, wall: wall_clock }
     }
 

@@ -207,8 +207,7 @@ impl Outbox {
             self.spare = emptied;
         }
         let batch_bytes = self.active.len();
-        let frame_fits = self.bulk.front().is_some_and(|frame| batch_bytes + frame.len() <= AHEAD_BYTES_MAX);
-        self.active_frame = if frame_fits { self.bulk.pop_front() } else { None };
+        self.active_frame = self.bulk.pop_front_if(|frame| batch_bytes + frame.len() <= AHEAD_BYTES_MAX);
         let frame_bytes = self.active_frame.as_ref().map_or(0, Frame::len);
         self.queued_bytes -= frame_bytes;
         self.frame_is_next = self.active_frame.is_none() && !self.bulk.is_empty();

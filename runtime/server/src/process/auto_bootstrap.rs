@@ -149,6 +149,7 @@ fn marker(data_dir: &Path) -> PathBuf {
 mod tests {
     use super::*;
     use crate::config::Config;
+    use std::assert_matches;
 
     fn settings(initial_members: &str) -> Settings {
         let flags = ["node.id=a", "cluster.dns_name=db", &format!("cluster.initial_members={initial_members}")];
@@ -172,14 +173,14 @@ mod tests {
         assert_eq!(decision("b:empty c:empty d:empty"), Decision::Bootstrap);
         for responses in ["b:empty c:silent", "b:empty c:empty d:silent", "b:empty b:empty", "b:empty c:misconfigured"]
         {
-            assert!(matches!(decision(responses), Decision::Wait(reasons) if reasons.len() == 1), "{responses}");
+            assert_matches!(decision(responses), Decision::Wait(reasons) if reasons.len() == 1, "{responses}");
         }
     }
 
     #[test]
     fn one_member_proves_that_the_cluster_exists() {
         for responses in ["b:empty c:member", "b:silent c:member", "b:empty c:empty d:member"] {
-            assert!(matches!(decision(responses), Decision::Rejoin(..)), "{responses}");
+            assert_matches!(decision(responses), Decision::Rejoin(..), "{responses}");
         }
     }
 }

@@ -88,8 +88,8 @@ pub fn run(
 fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<String>, grpc: Option<SocketAddr>) {
     let Serving { client, peer, took, replayed, keyspaces, .. } = serving;
     let took = took.as_millis();
-    let admin = admin.map(|address| format!(", admin {address}")).unwrap_or_default();
-    let grpc = grpc.map(|address| format!(", grpc {address}")).unwrap_or_default();
+    let admin = admin.map_or_default(|address| format!(", admin {address}"));
+    let grpc = grpc.map_or_default(|address| format!(", grpc {address}"));
     // The only line on stdout, for people and for the parent process. It is written on its own thread so that a slow or
     // absent reader cannot block the node.
     let line = format!(

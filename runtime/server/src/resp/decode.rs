@@ -10,6 +10,7 @@
 //! none of its further bytes are parsed as commands.
 
 use bytes::{Buf, Bytes};
+use std::assert_matches;
 use std::fmt;
 use std::ops::Range;
 
@@ -292,7 +293,7 @@ impl Decoder {
 
     /// Consumes the complete or skipped request, so that the next byte starts a new one.
     pub fn take(&mut self) {
-        assert!(matches!(self.stage, Stage::Complete | Stage::Skipped));
+        assert_matches!(self.stage, Stage::Complete | Stage::Skipped);
         self.skipped = 0;
         self.args.clear();
         self.args.shrink_to(ARGS_KEPT);

@@ -212,8 +212,9 @@ impl Join {
     fn fold(&mut self) {
         let has_values =
             matches!(self.kind, JoinKind::Values | JoinKind::Expire(TtlChange { returns_value: true, .. }));
-        while self.window.front().is_some_and(|part| !matches!(part, Part::InFlight(_) | Part::SecondStep(..))) {
-            let part = self.window.pop_front().expect("the front was just checked");
+        while let Some(part) =
+            self.window.pop_front_if(|part| !matches!(part, Part::InFlight(_) | Part::SecondStep(..)))
+        {
             self.folded += 1;
             self.found += usize::from(matches!(part, Part::Done | Part::Value(_)));
             match (part, &self.failure) {

@@ -94,8 +94,7 @@ impl Tracker {
 
     /// Finishes the commands whose slots precede `slot`.
     pub(super) fn finish_before(&mut self, now: Now, slot: u64) {
-        while self.in_flight.front().is_some_and(|started| started.slot < slot) {
-            let started = self.in_flight.pop_front().expect("the front was just checked");
+        while let Some(started) = self.in_flight.pop_front_if(|started| started.slot < slot) {
             self.finish(now, &started, || self.keys.range(..started.recorded_bytes()).copied().collect());
             self.keys.drain(..started.recorded_bytes());
         }
@@ -135,7 +134,7 @@ impl Tracker {
 
     pub(super) fn publish_identity(&self, Exchange { client, auth, .. }: &Exchange) {
         self.connection.identity.replace(Identity {
-            user: auth.user().map(|user| user.name.clone()).unwrap_or_default(),
+            user: auth.user().map_or_default(|user| user.name.clone()),
             name: client.name.clone(),
             lib_name: client.lib_name.clone(),
             lib_version: client.lib_version.clone(),

@@ -91,7 +91,7 @@ fn default_gains_no_rights_by_losing_its_entry() {
         // The second reload starts from users without `default`.
         for comment in ["", "# again\n"] {
             let (sources, _file) = sources(&format!("{}{comment}", remains.unwrap_or_default()));
-            let users_file = remains.map_or(String::new(), |_| sources.users_file.clone());
+            let users_file = remains.map_or_default(|_| sources.users_file.clone());
             security.reconfigure(Sources { users_file, ..sources });
             assert!(security.refresh(Some(&login), &Remote::default()).is_none(), "{remains:?}");
             assert_eq!(log_in(&security, "default", "shared").err(), Some(LoginError::Wrong), "{remains:?}");

@@ -191,7 +191,7 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
                 Some(Need::Regional(level)) => level.name().to_owned(),
                 need => need.map_or(0, Need::at_least).to_string(),
             };
-            let clock = response.superseded.map_or(String::new(), |ahead| {
+            let clock = response.superseded.map_or_default(|ahead| {
                 let seconds = ahead.by_micros as f64 / 1e6;
                 format!(
                     "; a value with a timestamp {seconds:.3} s ahead of this node's clock may supersede it: write \

@@ -17,7 +17,7 @@ use super::pem;
 const BACKDATING: Duration = Duration::from_secs(3_600);
 /// The start of the common name of a CA from [`Authority::create`].
 const CA_NAME: &str = "Quorate CA";
-const VALIDITY_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+const VALIDITY_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// A new certificate and its private key, both in PEM format. `Debug` omits the key.
 #[derive(Clone)]
@@ -135,7 +135,7 @@ fn host_name(host: &str) -> Result<SanType, TlsError> {
     if let Ok(address) = host.parse() {
         return Ok(SanType::IpAddress(address));
     }
-    match rustls::pki_types::DnsName::try_from(host.strip_prefix("*.").unwrap_or(host)) {
+    match rustls::pki_types::DnsName::try_from(host.trim_prefix("*.")) {
         Ok(_) => Ok(SanType::DnsName(host.try_into().map_err(failed)?)),
         Err(_) => Err(TlsError(format!("{host:?} is not a host name or an IP address; give it without a port"))),
     }

@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 
 use super::*;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 fn identity() -> Identity {
     Identity::new("shop", Role::Node, "n1")

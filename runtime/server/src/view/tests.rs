@@ -125,7 +125,10 @@ fn rejoin_request_is_dropped_when_its_connection_closes() {
     assert_eq!(cluster.metrics.health().unreachable(), "n3 (blank)");
     cluster.clear_join_request(NodeId(3));
     report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
-    assert!(cluster.is_reachable(NodeId(3)) && cluster.admit_change("n3").is_none());
+    assert!(
+        cluster.is_reachable(NodeId(3))
+            && cluster.change_for(&quorate_node::operator::Instruction::Admit("n3".to_owned())).is_err()
+    );
 }
 
 #[test]

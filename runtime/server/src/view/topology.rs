@@ -146,7 +146,7 @@ impl ClusterView {
 
     pub(super) fn set_members(&mut self, me: NodeId, mut members: Vec<MemberView>) {
         members.sort_by_key(|member| member.id);
-        assert!(members.windows(2).all(|pair| pair[0].id < pair[1].id), "member IDs must be unique");
+        assert!(members.array_windows().all(|[a, b]| a.id < b.id), "member IDs must be unique");
         self.me = members.iter().position(|member| member.id == me).expect("this node is a member");
         self.hex_ids = members.iter().map(|member| hex_id(&self.name, &member.name)).collect();
         self.members = members;

@@ -222,7 +222,7 @@ impl<T: Tree> Tree for Overlay<T> {
     }
 
     fn lost(&self) -> Vec<LostRows> {
-        self.base.as_ref().map(Tree::lost).unwrap_or_default()
+        self.base.as_ref().map_or_default(Tree::lost)
     }
 
     fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 impl StoreUnderTest for MemoryStore {
     fn submit(&mut self, _: u64, op: StoreOp) -> Option<StoreOutcome> {
-        Some(MemoryStore::issue(self, op))
+        Some(MemoryStore::submit(self, op))
     }
     fn complete_pending(&mut self) -> Vec<(u64, StoreOutcome)> {
         Vec::new()

@@ -15,6 +15,7 @@ use quorate_node::types::id::{Boot, ClusterId, GroupId, Incarnation, NodeId, Par
 use quorate_node::types::keyspace::{Keyspace, Mode};
 use quorate_node::types::row::{Row, RowKind, RowRange};
 use quorate_node::types::version::{Content, Hlc, Record, Version};
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -108,8 +109,9 @@ pub(super) fn read_all(folder: &Path, rounds: u64, label: &str) -> (TestStore, u
         }
     }
     let boot = rig.submit(StoreOp::Read { row: Fact::Boot(Boot(0)).row() });
-    assert!(
-        matches!(boot, Some(StoreOutcome::Found { value: Some(_) })),
+    assert_matches!(
+        boot,
+        Some(StoreOutcome::Found { value: Some(_) }),
         "{label}: the node's own metadata survives: {boot:?}"
     );
     (rig, refused)
@@ -354,7 +356,7 @@ fn lost_range_fails_until_written_off_then_accepts_writes() {
     for start in 1..=2 {
         let (mut rig, _) = TestStore::open(folder.path());
         let found = read(&mut rig, other_partition_row(2));
-        assert!(matches!(found, Some(StoreOutcome::Found { value: Some(_) })), "start {start}: {found:?}");
+        assert_matches!(found, Some(StoreOutcome::Found { value: Some(_) }), "start {start}: {found:?}");
         assert_eq!(rig.alarms.has(AlarmKind::Damaged), start == 1);
         apply(&mut rig, [write_off(vec![], true)]);
         assert!(!rig.alarms.has(AlarmKind::Damaged), "the alarm clears once all losses are written off");

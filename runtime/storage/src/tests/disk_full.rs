@@ -7,6 +7,7 @@ use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
 use quorate_node::types::id::{GroupId, PartitionId};
 use quorate_node::types::row::RowRange;
 use quorate_node::types::version::{Content, Hlc, Record, Version};
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -93,7 +94,7 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
         if has_blobs {
             rig.store.allow_blob_files();
         }
-        assert!(matches!(put(&mut rig, 0, 1, value(1)), StoreOutcome::Applied { .. }));
+        assert_matches!(put(&mut rig, 0, 1, value(1)), StoreOutcome::Applied { .. });
         // The space reserve is created in the background.
         let deadline = Instant::now() + Duration::from_secs(60);
         while !folder.join("tree.reserve").exists() {
@@ -124,7 +125,7 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
         }
         ticks += 1;
         let deleted = put(&mut rig, 1, ticks, Content::Tombstone);
-        assert!(matches!(deleted, StoreOutcome::Applied { .. }), "{options}: {deleted:?}");
+        assert_matches!(deleted, StoreOutcome::Applied { .. }, "{options}: {deleted:?}");
         // Free the space. The store must recover without a restart.
         clear(folder);
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -132,14 +133,14 @@ fn full_disk_rejects_writes_keeps_data_and_recovers_automatically() {
             rig.store.collect(&mut Vec::new()).unwrap();
             assert!(Instant::now() < deadline, "{options}: the store did not recover: {:?}", rig.alarms.active());
         }
-        assert!(matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }), "{options}");
+        assert_matches!(put(&mut rig, 0, ticks + 1, value(2)), StoreOutcome::Applied { .. }, "{options}");
         drop(rig);
         let (mut rig, _) = TestStore::open(folder);
         assert_eq!(rig.version_of(1).hlc.as_ticks(), ticks, "{options}");
         for name in 2..50 {
             assert_eq!(rig.version_of(name).hlc.as_ticks(), newest(name).unwrap_or(0), "{options}: key {name}");
         }
-        assert!(matches!(rig.submit(StoreOp::Read { row: row(1) }), Some(StoreOutcome::Found { value: Some(_) })));
+        assert_matches!(rig.submit(StoreOp::Read { row: row(1) }), Some(StoreOutcome::Found { value: Some(_) }));
     }
 }
 

@@ -30,6 +30,7 @@ use quorate_node::types::id::StoreToken;
 use quorate_node::types::id::{GroupId, Owner, PartitionId};
 use quorate_node::types::row::{Row, RowRange};
 use quorate_node::types::version::{Content, Hlc, Record, Version};
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -319,11 +320,12 @@ fn a_failed_sync_acknowledges_nothing_and_stops_the_store() {
         harness.faults.fail_syncs.store(false, Ordering::SeqCst);
         let record = Record::versioned(Version::ABSENT, Content::Tombstone);
         let rejected = harness.submit(merge(3, record));
-        assert!(matches!(rejected, Some(StoreOutcome::Failed { .. })));
+        assert_matches!(rejected, Some(StoreOutcome::Failed { .. }));
         let version = Version { hlc: Hlc::from_ticks(1).unwrap(), ..Version::ABSENT };
         let duplicate = harness.submit(merge(1, Record::versioned(version, Content::Value(vec![1; 500].into()))));
-        assert!(
-            matches!(duplicate, Some(StoreOutcome::Applied { .. })),
+        assert_matches!(
+            duplicate,
+            Some(StoreOutcome::Applied { .. }),
             "merging a version that is already durable should succeed: {duplicate:?}"
         );
         drop(harness);

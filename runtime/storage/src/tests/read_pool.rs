@@ -1,5 +1,6 @@
 //! Tests of a store with a read pool: the caller's thread reads nothing from the disk, and results stay current.
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -134,7 +135,7 @@ fn sorted_merges_see_the_stored_rows_and_read_no_others() {
         let (mut rig, _folder) = cold_store();
         let merges = names.iter().map(|name| Step::Merge { row: row(*name), record: record(5) });
         let outcomes = run(&mut rig, [StoreOp::Apply { steps: NonEmpty::of(merges.collect()).unwrap() }]);
-        assert!(matches!(outcomes[..], [StoreOutcome::Applied { .. }]));
+        assert_matches!(outcomes[..], [StoreOutcome::Applied { .. }]);
         // The keys of 4, 40 and 41 sort among these.
         assert!(rig.store.disk_reads().in_pool == reads && rig.store.disk_reads().blocking == 0);
         for name in names {

@@ -1,5 +1,6 @@
 //! Damage to the small files of a data directory: every flipped bit, every truncation, and an added byte.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -47,7 +48,7 @@ fn with_each_damage(path: &Path, mut check: impl FnMut(&str)) {
 fn assert_only_damage(data_dir: &Path, path: &Path, label: &str) {
     let found = describe_damage(data_dir);
     let expected = format!("{} is damaged; no data was lost", path.display());
-    assert!(matches!(&found[..], [only] if only.starts_with(&expected)), "{label}: {found:?}");
+    assert_matches!(&found[..], [only] if only.starts_with(&expected), "{label}: {found:?}");
 }
 
 fn marked_directory(version: ClusterVersion) -> tempfile::TempDir {

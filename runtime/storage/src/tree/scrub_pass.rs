@@ -14,7 +14,7 @@ use tracing::debug;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::{self, Magic};
 
-pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_hours(7 * 24);
 pub(crate) const BYTES_PER_SECOND: usize = 8 << 20;
 /// The size of a tree from which its progress is saved.
 const SAVED_FROM_BYTES: u64 = if cfg!(test) { 16 << 20 } else { 64 << 20 };

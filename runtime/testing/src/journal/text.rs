@@ -29,7 +29,7 @@ pub(crate) fn message(text: &str) -> String {
 
 /// Returns a command without the options that the Rust client adds, and its first key.
 pub(super) fn command(words: &[&[u8]]) -> (String, Option<String>) {
-    let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+    let name = words.first().map_or_default(|name| name.to_ascii_uppercase());
     let key_at = if name.starts_with(b"EVAL") { 3 } else { 1 };
     let options_at = match &name[..] {
         b"Q.GET" | b"Q.DEL" => 2,
@@ -76,7 +76,11 @@ pub(super) fn siblings(values: impl Iterator<Item = String>) -> String {
 }
 
 fn field<'a>(map: &'a [Reply], name: &[u8]) -> Option<&'a Reply> {
-    map.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::BulkString(own) if own == name)).map(|pair| &pair[1])
+    map.as_chunks()
+        .0
+        .iter()
+        .find(|[key, _]| matches!(key, Reply::BulkString(own) if own == name))
+        .map(|[_, value]| value)
 }
 
 /// Cuts a text, and escapes its control characters.

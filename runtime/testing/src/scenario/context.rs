@@ -74,7 +74,7 @@ impl Context {
         if !checked.contains(&guarantee) {
             checked.push(guarantee);
         }
-        if holds { Ok(()) } else { Err((guarantee, describe())) }
+        holds.ok_or_else(|| (guarantee, describe()))
     }
 
     /// Counts a use of an exemption. Returns false if the plan has turned it off.

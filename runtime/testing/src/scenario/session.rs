@@ -80,7 +80,7 @@ impl Session {
     /// Continues on a new connection, and returns whether that has succeeded.
     async fn resume(&mut self, connection: &mut Connection<'_>) -> CheckResult<bool> {
         self.concurrent.extend(self.unsaved.drain(..));
-        self.last_writes = self.saved.as_ref().map(|(_, covered)| covered.clone()).unwrap_or_default();
+        self.last_writes = self.saved.as_ref().map_or_default(|(_, covered)| covered.clone());
 
         let start = self.saved.as_ref().map_or(command!("Q.SESSION"), |(token, _)| command!("Q.SESSION TOKEN {token}"));
         let answers = connection.pipeline(vec![start, command!("Q.CONSISTENCY one")]).await?;

@@ -1,11 +1,12 @@
 //! Nodes whose wall clocks are wrong. The tests are skipped without libfaketime (Debian package `faketime`).
 
+use std::assert_matches;
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::configure;
-use crate::support::report_skip;
 use crate::support::files::write_private;
+use crate::support::report_skip;
 use crate::support::{Cluster, Node, Reply};
 
 /// Far below the error of the wrong clock, and far above any delay of the test.
@@ -39,7 +40,7 @@ fn assert_near(reply: &Reply, seconds: u64) {
 
 #[track_caller]
 fn assert_refused(reply: &Reply) {
-    assert!(matches!(reply, Reply::Error(text) if text.starts_with("TRYAGAIN this node's clock")), "{reply:?}");
+    assert_matches!(reply, Reply::Error(text) if text.starts_with("TRYAGAIN this node's clock"));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use super::configure;
-use crate::support::report_skip;
 use crate::support::files::{build_library, copy_directory, write_private};
+use crate::support::report_skip;
 use crate::support::{Cluster, Node, Reply, Resp, wait_until};
 
 /// A file size limit just below the size of a WAL segment.

@@ -52,7 +52,7 @@ fn read(list: &str) -> Vec<Entry> {
     let mut stage = "";
     for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
         let location = format!("{list}:{number}");
-        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+        if let Some(name) = line.strip_circumfix('[', ']') {
             stage = name;
         } else if let (true, Some(entry)) = (line.starts_with(' '), entries.last_mut()) {
             entry.expected.extend(names(line));

@@ -1,6 +1,7 @@
 //! A cluster keeps its identity through any change of members, and is never mistaken for another one with the same
 //! configuration.
 
+use std::assert_matches;
 use std::fs;
 
 use super::backup_restore::{put, start_scanning};
@@ -86,7 +87,7 @@ fn commands_do_not_follow_an_advertised_address_into_another_cluster() {
     green[blue].wait_for_reply(&["SET", "k", "v"], &Reply::ok());
     green[blue].wait_until_finalized();
     let (code, output) = green[blue].cluster_command("rebalance pause --within 1s");
-    assert!(matches!(code, 69 | 75), "{code} {output}");
+    assert_matches!(code, 69 | 75, "{code} {output}");
     assert!(green[0].get("/v1/status").contains("\"rebalancing_paused\":false"));
     let (_, output) = green[blue].client_command("key explain k");
     assert!(output.contains("belongs to another cluster"), "{output}");

@@ -1,5 +1,6 @@
 //! `quorate-client` against real nodes. `demo --chaos` checks its histories under faults.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -244,7 +245,7 @@ fn script_returns_its_value_and_its_own_error_is_never_taken_for_a_refusal() {
         for text in ["TRYAGAIN this node is stopping; nothing was done, use another node", "NOAUTH (indeterminate)"] {
             for ending in ["return {err = ARGV[1]}", "return {1, {err = ARGV[1]}}", "error({err = ARGV[1]})"] {
                 let result = client.eval(&after_write(ending), "cas:k", &[text.as_bytes()]).await;
-                assert!(matches!(&result, Err(Error::Script { message, .. }) if message == text), "{result:?}");
+                assert_matches!(&result, Err(Error::Script { message, .. }) if message == text);
             }
         }
         for ending in ["(", "redis.call('flushdb')", "bit.band(1, 1)"] {
@@ -277,11 +278,11 @@ fn write_without_a_reply_is_indeterminate_and_a_read_is_not() {
     let work = async |client: Client| {
         client.get("k").await?;
         single[0].pause();
-        assert!(matches!(client.put("k", "v").await, Err(Error::Indeterminate { .. })));
+        assert_matches!(client.put("k", "v").await, Err(Error::Indeterminate { .. }));
         client.get("k").await
     };
     let read = with_client(single[0].addresses.client, Duration::from_secs(3), work);
-    assert!(matches!(read, Err(Error::NotApplied { cause: Cause::Unavailable, .. })), "{read:?}");
+    assert_matches!(read, Err(Error::NotApplied { cause: Cause::Unavailable, .. }));
 }
 
 #[test]

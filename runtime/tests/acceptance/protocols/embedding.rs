@@ -1,5 +1,6 @@
 //! A program that assembles the node and the admin endpoint itself serves keys.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use quorate_server::admin::{self, Status};
@@ -38,7 +39,7 @@ fn serve(addresses: &Addresses, has_password: bool, stop: oneshot::Receiver<()>)
         status.open_data(&serving.host);
         admin::spawn(listener, Arc::clone(&status)).unwrap();
     };
-    assert!(matches!(process::serve(settings, metrics, started, stop).unwrap(), Stopped::Asked(_)));
+    assert_matches!(process::serve(settings, metrics, started, stop).unwrap(), Stopped::Asked(_));
 }
 
 #[test]

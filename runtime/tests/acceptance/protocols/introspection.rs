@@ -1,5 +1,7 @@
 //! `INFO`, `CLIENT`, `CONFIG GET` and `SLOWLOG` report true values.
 
+use std::assert_matches;
+
 use super::{in_memory, on_disk};
 use crate::support::{Reply, Resp, eventually, stream, wait_until};
 
@@ -67,8 +69,8 @@ fn refused_request_leaves_the_connection_open() {
         ("AUTH anything".to_owned(), "ERR AUTH <password> called without any password"),
         ("AUTH other anything".to_owned(), "WRONGPASS"),
     ] {
-        assert!(matches!(client.run(&line), Reply::Error(text) if text.starts_with(expected)), "{expected}");
+        assert_matches!(client.run(&line), Reply::Error(text) if text.starts_with(expected), "{expected}");
         assert_eq!(client.run("PING").text(), "PONG");
     }
-    assert!(matches!(client.call(&["SET", "", "v"]), Reply::Error(text) if text.contains("1 to 4096 bytes")));
+    assert_matches!(client.call(&["SET", "", "v"]), Reply::Error(text) if text.contains("1 to 4096 bytes"));
 }

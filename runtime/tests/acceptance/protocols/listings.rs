@@ -1,5 +1,7 @@
 //! `SCAN`, `Q.SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB`: what plain clients and cluster clients see.
 
+use std::assert_matches;
+
 use super::in_memory;
 use crate::support::{Cluster, Node, Reply, Resp, eventually, in_parallel, wait_until};
 
@@ -140,7 +142,7 @@ fn patterns_and_numbers_are_read_as_in_redis() {
         ("Q.SCAN 7", "ERR invalid cursor"),
         ("Q.SCAN 0 PARTITION 16", "ERR invalid cursor or partition"),
     ] {
-        assert!(matches!(client.run(line), Reply::Error(text) if text.starts_with(expected)), "{line}");
+        assert_matches!(client.run(line), Reply::Error(text) if text.starts_with(expected), "{line}");
     }
 }
 
@@ -151,6 +153,6 @@ fn listing_without_a_quorum_fails() {
     // Each of them waits for the timeout.
     in_parallel(["SCAN 0", "Q.SCAN 0", "KEYS *", "DBSIZE", "FLUSHDB"], |line| {
         let reply = cluster[0].resp().run(line);
-        assert!(matches!(&reply, Reply::Error(text) if text.starts_with("QUORUM")), "{line}: {reply:?}");
+        assert_matches!(&reply, Reply::Error(text) if text.starts_with("QUORUM"), "{line}: {reply:?}");
     });
 }

@@ -1,5 +1,6 @@
 //! The rights of scripts, and the logins of the client library.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorate_client::{Builder, Cause, Error, Tls};
@@ -47,6 +48,6 @@ fn client_library_logs_in_over_tls_with_a_password_or_a_certificate() {
     write(plain.clone().tls(tls(&ca, Some((job.certificate.as_bytes(), job.key.as_bytes()))))).unwrap();
     for refused in [secure.clone(), secure.login("app", "wrong"), plain.clone().tls(tls(&Ca::new(), None)), plain] {
         let result = write(refused);
-        assert!(matches!(result, Err(Error::NotApplied { cause: Cause::Denied, .. })), "{result:?}");
+        assert_matches!(result, Err(Error::NotApplied { cause: Cause::Denied, .. }));
     }
 }

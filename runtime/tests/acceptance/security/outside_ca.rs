@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 
 use super::users::{ALL_KEYS, certificate_user};
 use super::{members, start_all};
-use crate::support::report_skip;
 use crate::support::client::assert_refused;
 use crate::support::pki::{Ca, info};
+use crate::support::report_skip;
 use crate::support::{Addresses, Client, Protocol, wait_until};
 
 fn has_openssl() -> bool {

@@ -124,7 +124,7 @@ impl Node {
 
     #[track_caller]
     pub(crate) fn wait_for_log(&self, text: &str) {
-        self.poll(|| if self.log().contains(text) { Ok(()) } else { Err(format!("the log lacks {text:?}")) });
+        self.poll(|| self.log().contains(text).ok_or_else(|| format!("the log lacks {text:?}")));
     }
 
     /// Like [`poll`], but fails at once if the process has exited.

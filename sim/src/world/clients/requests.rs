@@ -64,7 +64,7 @@ impl Clients {
         let command = match planned_op.what {
             OpKind::Get => Command::Get { context, newest_only: self.is_newest_only(cx, op) },
             OpKind::Put => {
-                let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
+                let value = planned_op.value.as_ref().map_or_default(|value| value.0.clone());
                 let ttl = match planned_op.lasts {
                     None => Lifetime::Forever,
                     Some(Ttl::For(micros)) => Lifetime::For(Duration::from_micros(micros)),
@@ -75,7 +75,7 @@ impl Clients {
             OpKind::Delete => Command::Delete { context, presented },
             OpKind::Swap => {
                 let when = progress.expected.clone().map_or(Condition::Absent, Condition::Value);
-                let value = planned_op.value.as_ref().map(|value| value.0.clone()).unwrap_or_default();
+                let value = planned_op.value.as_ref().map_or_default(|value| value.0.clone());
                 // Request the previous value only without a request ID, because a retry could not return it.
                 let swap = Attempt { when, then: Edit::Put(value), tells: !planned_op.id };
                 transaction.map_or(Command::Attempt(swap), Command::from)

@@ -4,6 +4,8 @@
 //! overwrite are readable again. The fault loses durable data unnoticed, after which no oracle could judge the cluster.
 //! It is therefore injected into a copy.
 
+use std::assert_matches;
+
 use super::disk::{SECTOR_BYTES, SimDisk};
 use super::host::{Host, log_options};
 use crate::oracle::Observation;
@@ -49,7 +51,7 @@ pub(super) fn check_stale_batches(cx: &mut Context, node: usize, host: &Host) {
         while let Some(batch) = log.seal() {
             newest = batch.id().0;
             let result = batch.write(&mut disk).and_then(|()| batch.sync(&mut disk));
-            assert!(matches!(log.committed(batch.id(), result), Committed::Synced(_)), "the copy has no faults");
+            assert_matches!(log.committed(batch.id(), result), Committed::Synced(_), "the copy has no faults");
         }
     }
     hidden.retain(|(segment, sector, _)| Some((*segment, *sector)) > disk.written_last());

@@ -379,7 +379,7 @@ mod tests {
             let mut network = network(fifo);
             let arrivals: Vec<u64> =
                 (0..50).filter_map(|at| network.send(at, 0, 1, 5, (100, Priority::Small)).1.first).collect();
-            assert_eq!(arrivals.windows(2).all(|pair| pair[0] < pair[1]), fifo);
+            assert_eq!(arrivals.array_windows().all(|[a, b]| a < b), fifo);
         }
     }
 

@@ -157,7 +157,7 @@ impl Operations {
         // The traffic of moves is no message storm.
         hosts.healed = (cx.now, hosts.sent);
         (0..hosts.len()).for_each(|node| self.fleet.install(cx, hosts, node, self.fleet.newest_build));
-        let advised = self.fleet.survey(hosts, 0).as_ref().map(advice).unwrap_or_default();
+        let advised = self.fleet.survey(hosts, 0).as_ref().map_or_default(advice);
         let polls = if advised == self.advice.0 { self.advice.1 + 1 } else { 0 };
         self.advice = (advised.clone(), polls);
         if polls >= STEADY_POLLS {

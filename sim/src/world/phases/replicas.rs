@@ -123,7 +123,7 @@ pub(super) fn is_partly_purged(cx: &Context, hosts: &Hosts, service: &ConfigServ
     let row = cx.keys[key].row();
     let summary = |replica: usize| hosts.all[replica].tree().record(&row).map(Record::summary);
     let summaries: Vec<_> = service.in_sync_replicas(&cx.keys[key].key).into_iter().map(summary).collect();
-    summaries.windows(2).any(|pair| pair[0] != pair[1])
+    summaries.array_windows().any(|[a, b]| a != b)
 }
 
 /// Returns whether a key can take one more write that has not seen its siblings.

@@ -275,7 +275,7 @@ pub(crate) fn check_unfinished(open: &Operation, unknown_field: Option<&str>) ->
     if !has_result {
         return Ok(());
     }
-    let unknown = unknown_field.map_or(String::new(), |name| format!(", and the field \"{name}\" is unknown"));
+    let unknown = unknown_field.map_or_default(|name| format!(", and the field \"{name}\" is unknown"));
     let reason = format!("the {} has a result but no \"ret\" (return time){unknown}", open.kind.name());
     Err(ReadError::at(u64::from(open.line), reason))
 }

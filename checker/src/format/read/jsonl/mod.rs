@@ -155,7 +155,7 @@ fn scan(mut text: &[u8], chunk: &mut Chunk) {
 /// system.
 #[cold]
 fn is_ignorable_line(line: &[u8]) -> bool {
-    let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii();
+    let line = line.trim_prefix(b"\xef\xbb\xbf").trim_ascii();
     line.starts_with(b"#") || line.starts_with(b"//") || line.iter().all(|byte| matches!(byte, 0 | 0x1a))
 }
 

@@ -297,8 +297,7 @@ impl Chain {
         {
             return;
         }
-        let partition_ref =
-            message.of().map_or_else(Default::default, |chain| PartitionRef::new(chain.group, chain.partition));
+        let partition_ref = message.of().map_or_default(|chain| PartitionRef::new(chain.group, chain.partition));
         if let Some(target) = self.relay_target(cx, partition_ref, from, &message) {
             return cx.send(target, Body::Chain(message));
         }

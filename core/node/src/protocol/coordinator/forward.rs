@@ -230,7 +230,7 @@ impl Coordinator {
                         let consistency = need.consistency(is_sloppy);
                         let timeout = Some(within);
                         let client_request = KeyRequest { id: None, key, timeout, consistency, command };
-                        let allowed = if is_serving { Ok(()) } else { Err(Unavailable::Starting) };
+                        let allowed = is_serving.ok_or(Unavailable::Starting);
                         self.on_client(cx, Caller::Node { node: from, origin }, client_request, allowed);
                     }
                     ForwardStatus::InProgress => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),

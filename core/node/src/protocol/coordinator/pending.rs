@@ -113,7 +113,6 @@ pub(super) struct Write {
 
 /// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "a boxed query would cost every read an allocation")]
 pub(super) enum Phase {
     /// Waiting for a trusted wall clock, the end of the restart hold, or an earlier write's version. Nothing has been stored.
     AwaitTimestamp { floor: Version },

@@ -112,7 +112,7 @@ pub(super) fn send_leaf_hashes(cx: &mut Context<'_>, to: NodeId, compared: Parti
     let is_known = cx.shared.cluster.has_partition(group, partition)
         && cx.shared.cluster.partition_epoch(group, partition) == epoch;
     let tree = if is_known { cx.shared.merkle.tree(PartitionRef::new(group, partition)) } else { None };
-    let (leaves, hashes) = tree.map(HashTree::non_empty_leaves).unwrap_or_default();
+    let (leaves, hashes) = tree.map_or_default(HashTree::non_empty_leaves);
     cx.send(to, Body::Hint(HintMessage::Weighed { of: compared, leaves, hashes }));
 }
 

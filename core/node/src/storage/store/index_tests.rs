@@ -9,6 +9,7 @@ use crate::types::row::Row;
 use crate::types::version::{Expiry, Hlc, Record, Version};
 use alloc::boxed::Box;
 use alloc::vec;
+use core::assert_matches;
 use core::cell::Cell;
 use proptest::prelude::*;
 
@@ -70,7 +71,7 @@ fn expire(by: u64) -> Step {
 
 fn run(tree: &mut impl Tree, steps: impl IntoIterator<Item = Step>) {
     let outcome = execute(tree, StoreOp::Apply { steps: NonEmpty::of(steps.into_iter().collect()).unwrap() });
-    assert!(matches!(outcome, StoreOutcome::Applied { .. }), "{outcome:?}");
+    assert_matches!(outcome, StoreOutcome::Applied { .. });
 }
 
 fn backfill_all(tree: &mut impl Tree, seed: Option<u64>) {

@@ -32,7 +32,7 @@ pub(super) struct ReplayLosses {
 
 /// Returns the rows of a range that follow a key.
 pub(super) fn rows_after(range: RowRange, after: Option<&Bytes>) -> RangeInclusive<Row> {
-    let first = after.map_or(Bytes::new(), |after| [after, &[0][..]].concat().into());
+    let first = after.map_or_default(|after| [after, &[0][..]].concat().into());
     range.row(first)..=range.row(Bytes::from_static(&LAST_KEY))
 }
 

@@ -560,7 +560,7 @@ fn assign_dot<T: Tree + ?Sized>(
         Some(Record::Stamped(_)) => return Err(StoreError::Corrupt),
         None => None,
     };
-    let before = stored.as_ref().map_or_else(IndexedState::default, |stored| IndexedState {
+    let before = stored.as_ref().map_or_default(|stored| IndexedState {
         has_value: !stored.values().is_empty(),
         expires_at: stored.earliest_expiry(),
         summary: Some(stored.summary()),

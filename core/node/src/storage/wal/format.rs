@@ -179,7 +179,9 @@ pub(super) fn decode(
         return None;
     }
     let index: Vec<Entry> = bytes[HEADER_BYTES as usize..]
-        .chunks_exact(INDEX_BYTES as usize)
+        .as_chunks::<{ INDEX_BYTES as usize }>()
+        .0
+        .iter()
         .map(|entry| Entry { bytes: u32_at(entry, 0), label: u32_at(entry, 4), checksum: u32_at(entry, 8) })
         .collect();
     let header = Header {

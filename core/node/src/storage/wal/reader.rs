@@ -185,7 +185,7 @@ impl<'disk, D: Disk + ?Sized> Reader<'disk, D> {
     fn skip_zero_sectors(&self, segment: usize, offset: u64) -> u64 {
         let within = offset.checked_sub(self.window.from).filter(|_| self.window.segment == segment);
         let rest = within.and_then(|within| self.window.bytes.get(within as usize..)).unwrap_or_default();
-        let blanks = rest.chunks_exact(SECTOR_BYTES as usize).take_while(|sector| sector[0] == 0).count();
+        let blanks = rest.as_chunks::<{ SECTOR_BYTES as usize }>().0.iter().take_while(|sector| sector[0] == 0).count();
         offset + blanks as u64 * u64::from(SECTOR_BYTES)
     }
 

@@ -258,7 +258,7 @@ impl Siblings {
             let value = (length <= bytes.len()).then(|| bytes.split_to(length))?;
             values.push(Sibling { version, value, ends });
         }
-        let in_order = values.windows(2).all(|pair| pair[0].version < pair[1].version);
+        let in_order = values.array_windows().all(|[a, b]| a.version < b.version);
         let are_covered = values.iter().all(|sibling| seen.contains(sibling.version.dot) && sibling.version <= newest);
         let record = Self { newest, values, seen };
         (bytes.is_empty() && in_order && are_covered && record.has_expiry() == has_expiry).then_some(record)

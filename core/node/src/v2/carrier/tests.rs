@@ -20,6 +20,7 @@ use crate::v2::{cluster as old, storage};
 use crate::wire;
 use alloc::boxed::Box;
 use alloc::vec;
+use core::assert_matches;
 
 const ROUND: Round = Round { request: REQUEST, phase: 1, epoch: Epoch(9) };
 
@@ -149,7 +150,7 @@ fn carrier_in_a_frame_or_a_row_is_not_opened() {
     let carrier = message(Body::Chain(super::seal_body(&body).into()));
     assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &carrier).into_bytes()), Ok(carrier));
     let stored = codec::encode(&old::Change::from(count_in_region()));
-    assert!(matches!(postcard::from_bytes(&stored), Ok(Change::Partitions(_))));
+    assert_matches!(postcard::from_bytes(&stored), Ok(Change::Partitions(_)));
 }
 
 #[test]

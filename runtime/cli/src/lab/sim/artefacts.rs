@@ -130,7 +130,7 @@ fn with_escaped_text(report: &SweepReport, escape_text: fn(&str) -> String) -> S
 pub(super) fn annotation(file: Option<&str>, title: &str, message: &str) -> String {
     let value = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let property = |text: &str| value(text).replace(':', "%3A").replace(',', "%2C");
-    let file = file.map(|file| format!("file={},", property(file))).unwrap_or_default();
+    let file = file.map_or_default(|file| format!("file={},", property(file)));
     format!("::error {file}title={}::{}", property(title), value(message))
 }
 

@@ -121,7 +121,7 @@ impl<'a> Failures<'a> {
         let file = self.write_trace(plan, shrunk_report, Some(report.events));
         let failure_context = FailureContext {
             commit: version::commit_state(),
-            trace_file: file.as_ref().map(|file| file.display().to_string()).unwrap_or_default(),
+            trace_file: file.as_ref().map_or_default(|file| file.display().to_string()),
             seed_command: format!("quorate sim{} --seed {:#x}", self.run.selection.flags(), report.seed),
             shrunk_from_events: Some(report.events),
         };
@@ -204,7 +204,7 @@ impl<'a> Failures<'a> {
     fn list_line(&self, report: &Report, file: Option<&Path>) -> String {
         let seed = report.seed;
         let sim_command = format!("quorate sim{} --seed {seed:#x}", self.run.selection.flags());
-        let replay_command = file.map(|file| format!("  quorate replay {}", file.display())).unwrap_or_default();
+        let replay_command = file.map_or_default(|file| format!("  quorate replay {}", file.display()));
         format!("{seed:#x}  {}  {sim_command}{replay_command}", report.signature().unwrap_or_default())
     }
 
@@ -221,7 +221,7 @@ impl<'a> Failures<'a> {
         if self.run.report_formats().contains(&ReportFormat::Github) {
             let mut lines = text.lines();
             let (title, message) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default().trim());
-            let replay = file.map(|file| format!(" — replay: quorate replay {file}")).unwrap_or_default();
+            let replay = file.map_or_default(|file| format!(" — replay: quorate replay {file}"));
             // GitHub reads workflow commands from both streams, and stdout may carry machine-readable output.
             print_stderr(format_args!("{}\n", annotation(file, title, &format!("{message}{replay}"))));
         }

@@ -65,7 +65,7 @@ impl Shrink {
             seed: original.as_ref().map_or(plan.shape.seed, |original| original.origin.seed),
             commit: version::commit().to_string(),
             shrunk_from_events: original.as_ref().and_then(|original| original.origin.shrunk_from_events),
-            ..original.map(|original| original.origin).unwrap_or_default()
+            ..original.map_or_default(|original| original.origin)
         };
         trace(&name, version::core(), &shrunk.plan, &shrunk.report, origin).save(&file).or_exit(Exit::Io)?;
         let records = (shrunk.plan.ops.len(), shrunk.plan.faults.len());

@@ -45,7 +45,7 @@ pub(super) fn print_header(run: &SweepArgs, console: &Console) {
         return;
     }
     let range = run.range();
-    let nodes = run.selection.options().nodes.map(|nodes| format!("  {nodes} nodes")).unwrap_or_default();
+    let nodes = run.selection.options().nodes.map_or_default(|nodes| format!("  {nodes} nodes"));
     let (shard_index, shard_count) = run.shard();
     let shard = if shard_count > 1 { format!("  shard {shard_index}/{shard_count}") } else { String::new() };
     print_line(format_args!(
@@ -201,11 +201,9 @@ fn lying_disk_caveat(summary: &Summary) -> String {
         .coverage_points()
         .get(quorate_sim::UNDETECTED_DISK_LOSS)
         .map(|seeds| counted(*seeds as usize, "seed"));
-    seeds
-        .map(|seeds| {
-            format!(" (in {seeds}, durability was not checked for the keys of a disk that silently lost data)")
-        })
-        .unwrap_or_default()
+    seeds.map_or_default(|seeds| {
+        format!(" (in {seeds}, durability was not checked for the keys of a disk that silently lost data)")
+    })
 }
 
 fn faults(summary: &Summary) -> String {

@@ -185,7 +185,7 @@ pub(crate) fn find_divergence_across_processes(
     let mut text = format!("{position}\n  first   {}\n  second  {}\n", heads[0], heads[1]);
     let (left, right) = (states(&left.finish()?), states(&right.finish()?));
     for (node, state) in &left {
-        let counterpart = right.get(node).map(String::as_str).unwrap_or_default();
+        let counterpart = right.get(node).map_or_default(String::as_str);
         let fields = differences(state, counterpart, FIELDS_MAX);
         if !fields.is_empty() {
             writeln!(text, "  {node} differs").expect("writing to a String cannot fail");

@@ -130,7 +130,7 @@ impl Writer<'_> {
             self.record(lane, *number, name, invoked_us, reason.is_none());
             first_error = first_error.or(reason);
         }
-        self.connection = Some(connection).filter(|_| !is_broken);
+        self.connection = (!is_broken).then_some(connection);
         Ok(first_error.map_or(Ok(()), Err))
     }
 

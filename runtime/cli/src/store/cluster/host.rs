@@ -22,7 +22,7 @@ pub(super) struct HostChange<'a> {
 
 /// Parses the value of `--host`.
 pub(super) fn parse_host(text: &str) -> Result<String, &'static str> {
-    let host = text.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(text);
+    let host = text.strip_circumfix('[', ']').unwrap_or(text);
     let is_name = !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it));
     if is_name || host.parse::<std::net::Ipv6Addr>().is_ok() {
         return Ok(host.to_owned());

@@ -154,7 +154,7 @@ impl AdminArgs {
         }
         let config = self.config.as_deref().map(|file| node_config::load(Some(file), &[]));
         let config = config.transpose().map_err(invalid_config)?;
-        let found = config.as_ref().map(Credentials::of).unwrap_or_default();
+        let found = config.as_ref().map_or_default(Credentials::of);
         let read = |file: &PathBuf| std::fs::read_to_string(file).with_context(|| file.display().to_string());
         let token = self.token_file.as_ref().or(found.token.as_ref()).map(read).transpose().or_exit(Exit::Io)?;
         let token = token.map(|token| token.trim_end().to_owned());

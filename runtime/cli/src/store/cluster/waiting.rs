@@ -51,9 +51,5 @@ impl<'a> Waiting<'a> {
 
 /// Renders the result of a command as text: the verdict, then any further line.
 pub(super) fn render(console: &Console, headline: &str, detail: Option<&str>) -> String {
-    format!(
-        "{}\n{}",
-        console.color_verdict(&printable(headline)),
-        detail.map(|line| format!("{line}\n")).unwrap_or_default()
-    )
+    format!("{}\n{}", console.color_verdict(&printable(headline)), detail.map_or_default(|line| format!("{line}\n")))
 }

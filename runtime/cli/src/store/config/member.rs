@@ -37,7 +37,7 @@ impl FromStr for Member {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, host) = text.split_once('=').map_or((None, text), |(name, host)| (Some(name.to_owned()), host));
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let bare = host.strip_circumfix('[', ']').unwrap_or(host);
         if host.is_empty() || name.as_ref().is_some_and(String::is_empty) {
             return Err("expected a name and an address, such as n1=10.0.0.1".to_owned());
         }

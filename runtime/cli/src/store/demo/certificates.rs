@@ -18,7 +18,7 @@ pub(super) const FOLDER: &str = "tls";
 /// How far a node's clock may be set back. Certificates are valid from one hour before they are issued, and a node with
 /// an earlier time would refuse its peers.
 pub(super) const CLOCK_BEHIND_SECONDS_MAX: i32 = 3_000;
-const VALIDITY: Duration = Duration::from_secs(365 * 86_400);
+const VALIDITY: Duration = Duration::from_hours(365 * 24);
 
 /// The TLS files of a demo cluster.
 #[derive(Debug)]

@@ -92,7 +92,7 @@ impl Cluster {
     pub(super) async fn prepare(layout: &Layout, folder: &Path) -> anyhow::Result<Self> {
         let names: Vec<String> = (1..=layout.nodes).map(|number| format!("n{number}")).collect();
         let certificates = layout.tls.then(|| Certificates::create(folder, CLUSTER_NAME, &names)).transpose()?;
-        let connector = certificates.as_ref().map(|certificates| certificates.connector.clone()).unwrap_or_default();
+        let connector = certificates.as_ref().map_or_default(|certificates| certificates.connector.clone());
         let access = Access { connector, ..Access::default() };
         let (ports, reservations) = free_ports(layout.nodes)?;
         let peers: Vec<u16> = ports.iter().map(|ports| ports.peer).collect();

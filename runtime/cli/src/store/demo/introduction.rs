@@ -20,7 +20,7 @@ pub(super) fn print_introduction(console: &Console, cluster: &Cluster, layout: &
         layout.keyspaces.describe()
     ));
     let ca_file = cluster.certificates.as_ref().map(Certificates::ca_file);
-    let with_ca = |flags: &str| ca_file.as_ref().map(|file| format!(" {flags} {}", file.display())).unwrap_or_default();
+    let with_ca = |flags: &str| ca_file.as_ref().map_or_default(|file| format!(" {flags} {}", file.display()));
     let scheme = if layout.tls { "https" } else { "http" };
     let name_width = layout.regions.iter().map(|region| region.name.len()).max().unwrap_or_default();
     for (at, node) in cluster.nodes.iter().enumerate() {

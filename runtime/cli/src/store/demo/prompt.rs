@@ -71,7 +71,7 @@ impl FromStr for PromptCommand {
             "isolate" if rest.is_empty() => Err("usage: isolate REGION".to_owned()),
             "isolate" => Ok(PromptCommand::Isolate(rest.to_owned())),
             "load" if rest == "off" => Ok(PromptCommand::Load(0)),
-            "load" => units::count(rest.strip_suffix("/s").unwrap_or(rest)).map(PromptCommand::Load),
+            "load" => units::count(rest.trim_suffix("/s")).map(PromptCommand::Load),
             "heal" => without_arguments(PromptCommand::Heal),
             "check" => without_arguments(PromptCommand::Check),
             "status" => without_arguments(PromptCommand::Status),

@@ -89,10 +89,7 @@ impl RunStats {
                 chaos.describe(),
                 self.seed,
                 done.unknown,
-                chaos
-                    .slowest_restart()
-                    .map(|took| format!("; slowest restart {}", format_duration(took)))
-                    .unwrap_or_default(),
+                chaos.slowest_restart().map_or_default(|took| format!("; slowest restart {}", format_duration(took))),
                 format_duration(done.longest_gap),
                 if faults.is_empty() { "no fault" } else { &faults },
             );
@@ -154,7 +151,7 @@ impl RunStats {
             "longest_gap_faults": done.longest_gap_faults.names(),
             "chaos": chaos,
         });
-        let mut table = self.chaos.as_ref().map(|chaos| chaos.costs.table()).unwrap_or_default();
+        let mut table = self.chaos.as_ref().map_or_default(|chaos| chaos.costs.table());
         table.extend(levels.as_ref().map(LevelResults::table));
         Ok((Outcome { result, headline, table, object }, exit))
     }

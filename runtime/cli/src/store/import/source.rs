@@ -211,7 +211,7 @@ impl Survey {
 
 impl Master {
     fn identity(&self) -> String {
-        let epoch = self.epoch.map(|epoch| format!(" epoch {epoch}")).unwrap_or_default();
+        let epoch = self.epoch.map_or_default(|epoch| format!(" epoch {epoch}"));
         format!("{} {}{epoch}", self.server.process().unwrap_or_default(), ranges(&self.slots))
     }
 }

@@ -106,7 +106,7 @@ impl Keys for Blocking<'_> {
                 // If a replica is down, the key counts as missing. That only repeats work.
                 Replicas::All => self.target.read_all_replicas(key).await,
             };
-            Ok(entry.map_err(|error| client_failure(&error))?.map(|entry| entry.values).unwrap_or_default())
+            Ok(entry.map_err(|error| client_failure(&error))?.map_or_default(|entry| entry.values))
         })
     }
 

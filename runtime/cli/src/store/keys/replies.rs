@@ -62,7 +62,12 @@ pub(super) fn page(reply: Reply, command: &str) -> Result<(String, Vec<Vec<u8>>)
 /// Returns a field of a RESP2 map, which is an array of alternating names and values.
 fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
     let Reply::Array(items) = map else { return None };
-    items.chunks_exact(2).find(|pair| reply_text(&pair[0]).is_some_and(|found| found == name)).map(|pair| &pair[1])
+    items
+        .as_chunks()
+        .0
+        .iter()
+        .find(|[key, _]| reply_text(key).is_some_and(|found| found == name))
+        .map(|[_, value]| value)
 }
 
 pub(super) fn incomplete(reason: &str) -> Failure {

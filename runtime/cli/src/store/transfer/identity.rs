@@ -51,6 +51,7 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn identity(name: &str, incarnations: &[&str]) -> Identity {
         let summary = ClusterSummary { name: name.into(), id: "1".into(), fingerprint: "2".into(), partitions: 16 };
@@ -76,7 +77,7 @@ mod tests {
     #[test]
     fn unproven_work_is_repeated() {
         let cluster = identity("shop", &["a"]);
-        assert!(matches!(cluster.resumption(None, None), Resumption::StartOver(_)));
+        assert_matches!(cluster.resumption(None, None), Resumption::StartOver(_));
         assert_eq!(cluster.resumption(Some(&cluster), Some("doubt")), Resumption::StartOver("doubt"));
     }
 }

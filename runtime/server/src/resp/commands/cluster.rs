@@ -105,7 +105,7 @@ fn write_shards(writer: &mut Writer<'_>, cluster: &Cluster) {
             writer.integer(i64::from(last));
         }
         let is_name = member.host.parse::<IpAddr>().is_err();
-        let ip = cluster.ip_of(&member.host).map(|ip| ip.to_string()).unwrap_or_default();
+        let ip = cluster.ip_of(&member.host).map_or_default(|ip| ip.to_string());
         writer.bulk(b"nodes");
         writer.array(1);
         writer.map(7 + usize::from(is_name));

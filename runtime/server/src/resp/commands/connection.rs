@@ -114,7 +114,7 @@ pub(super) fn acl(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Re
 }
 
 fn user_name(exchange: &Exchange) -> String {
-    exchange.auth.user().map(|user| user.name.clone()).unwrap_or_default()
+    exchange.auth.user().map_or_default(|user| user.name.clone())
 }
 
 /// Handles `QUIT`.

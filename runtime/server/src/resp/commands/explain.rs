@@ -28,7 +28,7 @@ pub(super) fn explain(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
             writer.array(nodes.len());
             for &node in nodes {
                 let member = view.member(node);
-                let address = member.map_or_else(String::new, |member| format!("{}:{}", member.host, member.port));
+                let address = member.map_or_default(|member| format!("{}:{}", member.host, member.port));
                 let state = if cluster.is_reachable(node) { "up" } else { "away" };
                 let role = placement.role(node).map(|role| ("role", role));
                 writer.map(4 + usize::from(role.is_some()));

@@ -18,7 +18,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
     let (view, health, leader) = (cluster.view(), cluster.metrics.health(), cluster.metrics.copies().leader);
     let (verdict, summary) = cluster.metrics.summary(view.own_name(), &health);
     let PartitionHealth { ok, quorum, lost, failures_tolerated, weakest } = health.partitions;
-    let incarnation = exchange.endpoint.last_client.get().map(|id| id.incarnation.to_string()).unwrap_or_default();
+    let incarnation = exchange.endpoint.last_client.get().map_or_default(|id| id.incarnation.to_string());
     let has = |right| u64::from(exchange.auth.user().is_some_and(|user| user.has(right)));
     let limits = [
         ("partition_count", view.bootstrap().partitions().into()),

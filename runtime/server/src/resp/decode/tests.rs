@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use proptest::prelude::*;
 
@@ -85,7 +87,7 @@ fn oversized_request_is_skipped_for_any_chunking() {
     let unterminated = format!("*1\r\n$1200000\r\n{value}SET a 1\r\n");
     assert_eq!(decode(unterminated.as_bytes(), 4_096, AUTHENTICATED).1, Err(Malformed::BulkEnd));
     let twice = format!("*2\r\n$1200000\r\n{value}\r\n$1200000\r\n");
-    assert!(matches!(decode(twice.as_bytes(), 4_096, AUTHENTICATED).1, Err(Malformed::FrameTooLong { .. })));
+    assert_matches!(decode(twice.as_bytes(), 4_096, AUTHENTICATED).1, Err(Malformed::FrameTooLong { .. }));
 }
 
 #[test]

@@ -555,8 +555,7 @@ impl Exchange {
 
     /// Writes the finished replies at the front of the pipeline.
     fn write_finished(&mut self) {
-        while self.slots.front().is_some_and(Slot::is_finished) {
-            let slot = self.slots.pop_front().expect("the front slot was just checked");
+        while let Some(slot) = self.slots.pop_front_if(|slot| slot.is_finished()) {
             self.first_slot += 1;
             self.marks.remove_oldest(slot.marks);
             self.held_bytes -= slot.held_bytes();

@@ -163,7 +163,7 @@ impl Parser<'_> {
     }
 
     fn expect(&mut self, byte: u8, name: &'static str) -> Result<(), Failure> {
-        if self.accept(byte) { Ok(()) } else { Err(Failure::Expected(name)) }
+        self.accept(byte).ok_or_else(|| Failure::Expected(name))
     }
 
     /// Skips white space, and then `byte` if it comes next. Returns whether it does.

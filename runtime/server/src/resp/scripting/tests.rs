@@ -1,5 +1,6 @@
 //! Tests of the interpreter's limits and of the cycles. `tests/scripts/clients/differential` compares replies with Redis.
 
+use std::assert_matches;
 use std::sync::{Arc, LazyLock};
 
 use proptest::prelude::*;
@@ -221,10 +222,7 @@ fn ttl_that_follows_from_the_old_one_does_not_count_from_the_commit() {
         let source = format!("local left = redis.call('pttl', KEYS[1]) redis.call('pexpire', KEYS[1], {millis})");
         interpreter.execute(Arc::new(call(&source, &[])), &mut view, ClockStatus::Trusted);
         let commit = view.into_commit().unwrap();
-        assert!(
-            matches!(commit.operations(), [Operation::Write { ttl, .. }] if *ttl == expected),
-            "{millis}: {commit:?}"
-        );
+        assert_matches!(commit.operations(), [Operation::Write { ttl, .. }] if *ttl == expected, "{millis}: {commit:?}");
     }
 }
 

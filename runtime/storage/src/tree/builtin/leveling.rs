@@ -77,7 +77,7 @@ fn into_level(levels: &Levels, newer: Vec<Vec<Table>>, level: usize) -> Merge {
     let ranges = || newer.iter().flatten().map(|table| &table.metadata.key_range);
     let first = ranges().map(|range| range.min()).min().expect("a merge has a table");
     let last = ranges().map(|range| range.max()).max().expect("a merge has a table");
-    let older = levels.run_of(level).map_or(Vec::new(), |run| run.tables[run.overlapping(first, last)].to_vec());
+    let older = levels.run_of(level).map_or_default(|run| run.tables[run.overlapping(first, last)].to_vec());
     Merge { newer, older, level, is_oldest: levels.runs.iter().all(|run| run.level <= level) }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of the tree: flush points, snapshots, the record cache and format checks.
 
+use std::assert_matches;
+
 use super::*;
 use quorate_node::io::storage_op::Fact;
 use quorate_node::types::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
@@ -168,7 +170,7 @@ fn tree_of_another_format_is_rejected_with_its_version() {
             tree.flush(&tree.get_flush_lock(), 8).unwrap();
         }
         let error = LsmTree::open(folder.path(), &OPTIONS, &Alarms::default()).err().unwrap();
-        assert!(matches!(error, TreeOpenError::Format { theirs: found } if found == theirs), "{error}");
+        assert_matches!(error, TreeOpenError::Format { theirs: found } if found == theirs, "{error}");
         let expected = format!("it has format {theirs}, but this release reads format {FORMAT}");
         assert!(error.to_string().starts_with(&expected), "{error}");
     }

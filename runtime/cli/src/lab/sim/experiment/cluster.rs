@@ -39,7 +39,7 @@ pub(super) fn model(settings: &Settings, file: Option<&Path>) -> Result<ClusterM
 
 /// Starts a problem with the line of the setting that it names.
 fn with_origin(settings: &Settings, file: Option<&Path>, problem: &str) -> String {
-    let problem = problem.strip_prefix("--set ").unwrap_or(problem);
+    let problem = problem.trim_prefix("--set ");
     let is_named = |path: &[String]| match path {
         [table, prefix, ..] if table == "keyspace" => problem.starts_with(&format!("[[keyspace]] {prefix:?}")),
         _ => problem.contains(&path.join(".")) && !problem.starts_with("[[keyspace]]"),

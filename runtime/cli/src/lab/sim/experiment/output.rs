@@ -89,11 +89,10 @@ impl Results {
     pub(super) fn csv(&self) -> String {
         const LABELS: [&str; 7] = ["case", "keyspace", "region", "phase", "since_write", "node", "time"];
         let mut csv = format!("table,{},metric,unit,mean,margin,reference\n", LABELS.join(","));
-        let number = |value: Option<f64>| value.map(|value| rounded(value).to_string()).unwrap_or_default();
+        let number = |value: Option<f64>| value.map_or_default(|value| rounded(value).to_string());
         for row in Table::ALL.into_iter().flat_map(|table| self.rows(table)) {
             let position = |name| row.table.columns().iter().position(|column| *column == name);
-            let labels =
-                LABELS.map(|name| position(name).map(|at| csv_field(&row.labels[at])).unwrap_or_default()).join(",");
+            let labels = LABELS.map(|name| position(name).map_or_default(|at| csv_field(&row.labels[at]))).join(",");
             for (name, it) in &row.metrics {
                 let numbers = [Some(it.mean), it.margin, it.reference].map(number).join(",");
                 csv += &format!("{},{labels},{name},{},{numbers}\n", row.table.name(), unit(name));
@@ -130,7 +129,7 @@ impl Estimate {
         let margin = self.margin.map(|margin| format!(" ±{margin:.decimals$}"));
         text +=
             &margin.filter(|margin| margin.contains(|digit: char| ('1'..='9').contains(&digit))).unwrap_or_default();
-        text + &self.reference.map(|reference| format!(" [{reference}]")).unwrap_or_default()
+        text + &self.reference.map_or_default(|reference| format!(" [{reference}]"))
     }
 }
 

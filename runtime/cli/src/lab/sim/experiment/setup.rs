@@ -126,8 +126,8 @@ impl Setup {
             }
         };
         let mut phases: Vec<Phase> = Vec::new();
-        for pair in times.windows(2) {
-            let (name, from, to) = (name(pair[0]), pair[0], pair[1]);
+        for &[from, to] in times.array_windows() {
+            let name = name(from);
             // An event has two phases if a shorter one happens inside it.
             let is_repeated = phases.iter().any(|phase| phase.name == name);
             let name = if is_repeated { format!("{name} from {}", values::show_micros(from)) } else { name };
@@ -234,7 +234,7 @@ fn check_size(settings: &Settings, workload: &Workload) -> Result<(), String> {
     };
     let cause =
         settings.under(&["workload"]).filter(|entry| ["rate", "time", "size"].contains(&entry.path[1].as_str())).last();
-    let origin = cause.map(|entry| format!("{}: ", entry.origin)).unwrap_or_default();
+    let origin = cause.map_or_default(|entry| format!("{}: ", entry.origin));
     Err(format!("{origin}{problem}; lower workload.rate, workload.time or workload.size"))
 }
 

@@ -99,7 +99,7 @@ impl Pointer {
         out.put_u32_le(self.record_bytes);
         out.put_u64_le(self.checksum);
         // An invalid record gets no metadata, so that its reads fail as they do without a blob.
-        out.put(Record::decode(record).map(|record| record.with_empty_values().encode()).unwrap_or_default());
+        out.put(Record::decode(record).map_or_default(|record| record.with_empty_values().encode()));
         out.into()
     }
 
