@@ -72,7 +72,8 @@ async fn program_hosts_a_node() {
     let mut node = new_node();
     let mut effects = Effects::default();
     node.handle(Now::default(), Input::Tick, &mut effects);
-    assert!(effects.drain().any(|effect| matches!(effect, Effect::Store { .. })) || node.next_deadline().is_some());
+    assert!(effects.drain().any(|effect| matches!(effect, Effect::Store { .. })));
+    assert!(node.next_deadline().is_some());
 
     let cluster = Rc::new(Cluster::new(settings.view(), Arc::new(Metrics::new("test", "none", "0"))));
     let peers = Peers::new(settings.me, settings.founding.clone(), 1 << 20);

@@ -90,8 +90,8 @@ fn released_trace_runs_the_test_again_under_its_faults() {
         return Simulation::new().run(example_of_the_readme);
     }
 
-    for file in ["application.trace.jsonl", "application-connection.trace.jsonl"] {
-        let trace = format!("{}/../tests/recordings/f6581cf9/{file}", env!("CARGO_MANIFEST_DIR"));
+    for file in ["f6581cf9/application", "f6581cf9/application-connection", "c465294b/application"] {
+        let trace = format!("{}/../tests/recordings/{file}.trace.jsonl", env!("CARGO_MANIFEST_DIR"));
         let mut test = Command::new(std::env::current_exe().unwrap());
         let output = test.args([NAME, "--exact"]).arg("--nocapture").env("QUORATE_REPLAY", trace).output().unwrap();
         // A later build may send its requests at other times, so that they miss the faults.

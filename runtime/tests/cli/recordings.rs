@@ -39,16 +39,23 @@ const RECORDINGS: [(&str, &str); 16] = [
     ("c465294b", "mid-run.node.jsonl"),
 ];
 
-/// Snapshots of f6581cf9 after the first event of a seed, with the kinds of step that no earlier release has.
-const NEW_STEPS: [(&str, &[&str]); 3] = [
-    ("default-145.snap", &["chain-members-min", "closing-sockets", "down-after", "outage"]),
-    ("default-40.snap", &["disks-hang-from", "strict", "value-damage"]),
-    ("realistic-15.snap", &["send-queue"]),
+/// Snapshots after the first event of a run, with the kinds of step that no earlier release has.
+const NEW_STEPS: [(&str, &str, &[&str]); 6] = [
+    ("f6581cf9", "default-145.snap", &["chain-members-min", "closing-sockets", "down-after", "outage"]),
+    ("f6581cf9", "default-40.snap", &["disks-hang-from", "strict", "value-damage"]),
+    ("f6581cf9", "realistic-15.snap", &["send-queue"]),
+    ("c465294b", "default-140.snap", &["chain-clients-max", "limit"]),
+    ("c465294b", "resp-20.snap", &["node-oracles", "value-limit"]),
+    ("c465294b", "application-task.snap", &["application", "task-fault"]),
 ];
 
-/// Traces that `quorate-testing` of f6581cf9 has saved for the README's example, and a fault of each.
-const APPLICATION_TRACES: [(&str, &str); 2] =
-    [("application.trace.jsonl", "slow-disk"), ("application-connection.trace.jsonl", "reset during replies")];
+/// Traces that `quorate-testing` has saved, and a fault or a call of each. All but the last are of the README's example.
+const APPLICATION_TRACES: [(&str, &str, &str); 4] = [
+    ("f6581cf9", "application.trace.jsonl", "slow-disk"),
+    ("f6581cf9", "application-connection.trace.jsonl", "reset during replies"),
+    ("c465294b", "application.trace.jsonl", "reset during replies"),
+    ("c465294b", "application-task.trace.jsonl", "ann: Q.ADD cas:sales 1"),
+];
 
 /// Recordings that a change has made diverge: the release, the file, and the first step with other effects. Add an entry,
 /// with a comment that names the change, only if the new effects are intended. All earlier steps must still replay.
@@ -175,8 +182,8 @@ fn released_snapshots_can_be_branched_compared_and_saved_again() {
 
 #[test]
 fn released_snapshots_keep_every_kind_of_step() {
-    let release = Release::unpack("f6581cf9");
-    for (name, kinds) in NEW_STEPS {
+    for (commit, name, kinds) in NEW_STEPS {
+        let release = Release::unpack(commit);
         let (session, _) = Session::resume(&release.bytes(name), &build_fingerprint()).unwrap();
         // A step that this build cannot decode would count as a directive for a message.
         assert_eq!(session.plan().message_directives().count(), 0, "{name}");
@@ -187,8 +194,8 @@ fn released_snapshots_keep_every_kind_of_step() {
 
 #[test]
 fn released_application_traces_replay_to_their_verdict_or_to_none() {
-    let release = Release::unpack("f6581cf9");
-    for (name, fault) in APPLICATION_TRACES {
+    for (commit, name, fault) in APPLICATION_TRACES {
+        let release = Release::unpack(commit);
         let (shown, _) = release.run(&format!("trace show {name}"), &[0]);
         assert!(shown.contains(fault), "{name}: {shown}");
 
