@@ -4,7 +4,7 @@
 //! [`ClusterState::epoch`]. Each change is numbered by its [`Epoch`], so nodes that have applied the same changes have
 //! the same metadata. It is a node's only source of membership and placement.
 //!
-//! Applying a change yields *rows* ([`ClusterState::rows_for`]): one per changed partition, one per changed member, and
+//! Applying a change yields *rows* (`ClusterState::rows_for`): one per changed partition, one per changed member, and
 //! one for the applied index. Only rows are stored, sent and learned. A partition's row is self-contained and the
 //! highest epoch wins ([`ClusterState::replicas`]). A node may therefore know one partition at epoch 900 and another at
 //! 850, and may learn a partition's row from a peer long before it applies the change itself. A change is always

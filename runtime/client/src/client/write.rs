@@ -44,7 +44,7 @@ impl<'a> Write<'a> {
     /// | mode | a write since that read |
     /// |---|---|
     /// | `siblings` | stays as a sibling |
-    /// | `chain` | stays, and this write fails with [`Cause::Conflict`](crate::Cause::Conflict) |
+    /// | `chain` | stays, and this write fails with [`Cause::Conflict`] |
     /// | `lww`, `register` | **can be overwritten without an error**, because these modes have no conditional write |
     pub fn replacing(self, entry: &Entry) -> Self {
         Self { context: Some(entry.context.clone()), replaced: Some(Replaced::of(entry)), ..self }

@@ -141,8 +141,8 @@ impl Session {
         !self.is_blocked && self.exchange.close == Close::No
     }
 
-    /// Returns whether a complete request is blocked. [`Self::advance`] may accept it after a response arrives or
-    /// output is written.
+    /// Returns whether a complete request is blocked. [`Self::execute_requests`] may accept it after a response
+    /// arrives or output is written.
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_blocked
     }
@@ -357,7 +357,7 @@ impl Session {
         self.exchange.auth.is_pending()
     }
 
-    /// Makes progress on a pending login. Returns true once it has been answered, so that [`Self::advance`] can go on.
+    /// Makes progress on a pending login. Returns true once it has been answered, so that requests can go on.
     pub(crate) fn poll_login(&mut self, cx: &mut Context<'_>) -> bool {
         let result = self.exchange.auth.poll(cx);
         let Some(result) = result else { return false };
@@ -383,7 +383,7 @@ impl Session {
         self.tracker.finish_before(now, self.exchange.first_slot);
     }
 
-    /// Must precede [`Self::complete`] for a `WATCH` of a missing key to notice writes whose tombstone is purged.
+    /// Must precede [`Self::on_response`] for a `WATCH` of a missing key to notice writes whose tombstone is purged.
     pub(crate) fn record_watch_position(&mut self, node: &quorate_node::Node) {
         self.exchange.client.transaction.record_position(node);
     }

@@ -1,13 +1,13 @@
 //! Authentication of connections, clients and peers, shared by all ports and threads of a node.
 //!
-//! [`Security`] holds the current TLS configuration, users and peer policy. Each can be replaced while the node runs.
+//! `Security` holds the current TLS configuration, users and peer policy. Each can be replaced while the node runs.
 //! The owners of connections check them again every second, so a revocation also ends established connections.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `sources` | the settings and files from which the state is loaded |
 //! | `policy` | the settings in effect, and which changed files replace them |
-//! | `state` | [`Security`] itself, which watches the files |
+//! | `state` | `Security` itself, which watches the files |
 //! | `connections` | accepts and dials connections, and checks their certificates |
 //! | `users` | users and their rights |
 //! | `users_file` | parses `auth.users_file` |

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_server::client::{Connector, GrpcChannel};
 use quorate_server::grpc::proto::compare_and_set_request::Condition;
 use quorate_server::grpc::proto::{
     BatchGetRequest, CompareAndSetRequest, CompareAndSetResponse, GetRequest, Level, PutRequest, PutResponse,

@@ -120,7 +120,7 @@ fn certificate_is_renewed_while_the_deny_list_and_ca_bundle_are_broken() {
     node.start();
     node.set_file("tls.deny_file", "ann");
     node.set_file("tls.ca_file", &Ca::new().certificate);
-    install(&mut node, &ca.issue_for(CLUSTER_NAME, Role::Node, "n1", Duration::from_secs(86_400)));
+    install(&mut node, &ca.issue_for(CLUSTER_NAME, Role::Node, "n1", Duration::from_hours(24)));
     node.wait_for_report("a certificate in tls.cert_file expires in");
     ca.user("ann").assert_refused(&node.addresses, "is on the deny list");
 }

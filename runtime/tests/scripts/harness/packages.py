@@ -17,13 +17,13 @@ CLIENTS = Path(__file__).resolve().parent.parent / "clients"
 def use_packages(*packages: str) -> None:
     """Makes packages from PyPI importable, in this script and in those that it starts."""
     pip = [sys.executable, "-m", "pip", "install", "--no-compile", "--upgrade", "--target"]
-    folder = str(_install(sys.implementation.cache_tag, " ".join(packages), lambda folder: run(*pip, folder, *packages)))
+    folder = str(_install(sys.implementation.cache_tag, " ".join(packages), lambda into: run(*pip, into, *packages)))
     sys.path.insert(0, folder)
     os.environ["PYTHONPATH"] = folder
 
 
 def node_command(script: Path, manifest: Path = CLIENTS / "package.json") -> list[str | Path]:
-    """Returns the command that runs a script with the packages of an npm manifest, which also names the Node.js version."""
+    """Returns the command to run a script with the packages of an npm manifest, on the Node.js that it names."""
 
     def install(folder: Path) -> None:
         shutil.copy(manifest, folder)

@@ -46,7 +46,7 @@ pub(super) fn add_faults(span: u64, options: &GenerateOptions, plan: &mut Plan, 
     plan.shape.phases.heal_at = heal_at + 1;
 }
 
-/// Adds what a cluster meets over its life to a plan of [`add_faults`]: GC, a lost disk, a new member, moves, a removal,
+/// Adds what a cluster meets over its life to a plan of `add_faults`: GC, a lost disk, a new member, moves, a removal,
 /// and partitions that divide the clients too. It also turns on the oracles on the nodes.
 pub fn add_cluster_changes(span: u64, options: &GenerateOptions, plan: &mut Plan) {
     let rng = &mut Stream::new(plan.shape.seed, Purpose::Realistic, 4);
