@@ -1,6 +1,5 @@
 //! Tests of the ways in which a simulation fails, and of its report.
 
-use std::assert_matches;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +17,7 @@ async fn every_write_is_fast(sim: Sim) {
     while client.get("cas:k").await.is_err() {}
     for _ in 0..5 {
         let write = tokio::time::timeout(Duration::from_millis(200), client.put("cas:k", "v"));
-        assert_matches!(write.await, Ok(Ok(_)), "a write was slow");
+        assert!(matches!(write.await, Ok(Ok(_))), "a write was slow");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
