@@ -124,8 +124,8 @@ impl Serve {
     }
 }
 
-/// Makes the allocator keep freed memory for 10 ms, unless the environment says otherwise. With its default of several
-/// seconds, a node that serves large values peaks about 100 MiB higher.
+/// Makes the allocator keep freed memory for 10 ms, unless the environment says otherwise. With a delay of a
+/// second, a node that serves large values peaks about 100 MiB higher.
 fn return_freed_memory_promptly() {
     for (variable, option, value) in [
         ("MIMALLOC_PURGE_DELAY", mimalloc::sys::mi_option_purge_delay, 10),
