@@ -11,12 +11,12 @@ use std::{fs, panic};
 
 use libfuzzer_sys::fuzz_target;
 use lsm_tree::{AbstractTree, SequenceNumberCounter};
-use quorate_node::storage::store::{self, Tree};
-use quorate_node::types::id::{GroupId, PartitionId};
-use quorate_node::types::row::RowRange;
 use quorate_fuzz::log::{self, MemoryDisk};
 use quorate_fuzz::seeds::{self, Seeds};
 use quorate_fuzz::{SEPARATOR, parts, with_checksum};
+use quorate_node::storage::store::{self, Tree};
+use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_node::types::row::RowRange;
 use quorate_storage::alarms::Alarms;
 use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::inspect::inspect;
