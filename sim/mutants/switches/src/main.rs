@@ -223,7 +223,6 @@ impl<'ast> Visit<'ast> for MutantFinder<'_> {
     fn visit_impl_item_const(&mut self, _: &'ast syn::ImplItemConst) {}
     fn visit_item_static(&mut self, _: &'ast syn::ItemStatic) {}
     fn visit_type(&mut self, _: &'ast syn::Type) {}
-    fn visit_pat(&mut self, _: &'ast syn::Pat) {}
     fn visit_attribute(&mut self, _: &'ast syn::Attribute) {}
     fn visit_expr_const(&mut self, _: &'ast syn::ExprConst) {}
     fn visit_variant(&mut self, _: &'ast syn::Variant) {}
@@ -253,9 +252,12 @@ impl<'ast> Visit<'ast> for MutantFinder<'_> {
         self.condition(&one.cond);
         visit::visit_expr_if(self, one);
     }
-    fn visit_pat_guard(&mut self, pattern: &'ast syn::PatGuard) {
-        self.condition(&pattern.guard);
-        visit::visit_pat_guard(self, pattern);
+    /// Only its guard is an expression that can have a switch.
+    fn visit_pat(&mut self, pattern: &'ast syn::Pat) {
+        if let syn::Pat::Guard(syn::PatGuard { guard, .. }) = pattern {
+            self.condition(guard);
+            self.visit_expr(guard);
+        }
     }
     fn visit_expr_unary(&mut self, unary: &'ast syn::ExprUnary) {
         if matches!(unary.op, UnOp::Not(_)) {
