@@ -40,6 +40,8 @@ pub struct PlanSteps {
     pub finalize_at: Option<u64>,
     /// See [`WorkloadStep::Version3`].
     pub version3_at: Option<u64>,
+    /// See [`WorkloadStep::Version4`].
+    pub version4_at: Option<u64>,
     /// See [`WorkloadStep::SlowReads`].
     pub slow_reads: Option<Latency>,
     /// See [`WorkloadStep::Gc`].
@@ -154,6 +156,7 @@ impl PlanSteps {
             WorkloadStep::Trigger(trigger) => self.triggers.push(trigger),
             WorkloadStep::Finalize { at } => self.finalize_at = self.finalize_at.or(Some(at)),
             WorkloadStep::Version3 { at } => self.version3_at = self.version3_at.or(Some(at)),
+            WorkloadStep::Version4 { at } => self.version4_at = self.version4_at.or(Some(at)),
             WorkloadStep::SlowReads(latency) => self.slow_reads = self.slow_reads.or(Some(latency)),
             WorkloadStep::Realistic(plan) => self.realistic = self.realistic.or(Some(plan)),
             WorkloadStep::Layout(plan) => drop(self.layout.get_or_insert(plan)),

@@ -50,6 +50,11 @@ pub enum WorkloadStep {
         /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
         at: u64,
     },
+    /// The machines run a build that supports cluster version 4.
+    Version4 {
+        /// The earliest time at which a cluster without an operator finalizes it. Attempts end when the faults heal.
+        at: u64,
+    },
     /// Some reads of sibling keys see only the newest value, as a Redis `GET` does, and get a context for that value.
     NewestReads {
         /// The reads whose number is a multiple of this do so.
@@ -293,7 +298,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 30] = [
+    pub(crate) const FIELDS: [&str; 31] = [
         "finalize",
         "scan",
         "transaction",
@@ -303,6 +308,7 @@ impl WorkloadStep {
         "wrong-ids",
         "read-errors",
         "version3",
+        "version4",
         "newest-reads",
         "realistic",
         "layout",
@@ -329,7 +335,8 @@ impl WorkloadStep {
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
     pub fn time(&self, plan: &Plan) -> Option<u64> {
         match self {
-            Self::Finalize { at } | Self::Version3 { at } | Self::Scan(ScanPlan { at, .. }) => Some(*at),
+            Self::Finalize { at } | Self::Version3 { at } | Self::Version4 { at } => Some(*at),
+            Self::Scan(ScanPlan { at, .. }) => Some(*at),
             Self::FrontendInput(FrontendInput { at, .. }) | Self::ConnectionFault(ConnectionFault { at, .. }) => {
                 Some(*at)
             }
@@ -367,6 +374,7 @@ impl std::fmt::Display for WorkloadStep {
         match self {
             Self::Finalize { .. } => f.write_str("finalize cluster version 2"),
             Self::Version3 { .. } => f.write_str("finalize cluster version 3"),
+            Self::Version4 { .. } => f.write_str("finalize cluster version 4"),
             Self::Scan(ScanPlan { via, limit, level, partition, prefix, .. }) => {
                 let mut scope = partition.map_or("all keys".to_owned(), |partition| format!("partition {partition}"));
                 if let Some(prefix) = prefix {

@@ -1,7 +1,7 @@
-//! Chooses the runs that reach cluster version 2 or 3, and gives them the workloads of version 2: scans, TTLs on chain keys, and GC.
+//! Chooses the runs that reach cluster version 2 or later, and gives them the workloads of version 2: scans, TTLs on chain keys, and GC.
 //!
 //! Finalization is a change of the configuration, so it needs a Raft log or a configuration service. Most such runs
-//! finalize version 3 at once, as a new cluster does. The others pass through version 2, or stay at 1 or 2.
+//! finalize version 4 at once, as a new cluster does. The others pass through an earlier version, or stay at it.
 
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, chain_ttl, gc, scans, wrong_ids};
@@ -81,15 +81,16 @@ impl Features {
         if !self.is_enabled && !has_operator && rng.one_in(2) {
             return;
         }
-        let version3_at = match rng.below(10) {
-            0 => None,
-            1 if !has_operator => Some(rng.between(0, plan.shape.phases.heal_at)),
-            _ => Some(0),
+        let later = rng.between(0, plan.shape.phases.heal_at);
+        let steps = match (rng.below(20), has_operator) {
+            (0, true) => vec![],
+            (0, false) => vec![WorkloadStep::Finalize { at: 0 }],
+            (1, false) => vec![WorkloadStep::Finalize { at: 0 }, WorkloadStep::Version3 { at: later }],
+            (2, _) => vec![WorkloadStep::Version3 { at: 0 }],
+            (3 | 4, false) => vec![WorkloadStep::Version3 { at: 0 }, WorkloadStep::Version4 { at: later }],
+            _ => vec![WorkloadStep::Version4 { at: 0 }],
         };
-        if version3_at != Some(0) && !has_operator {
-            plan.directives.push(WorkloadStep::Finalize { at: 0 }.into());
-        }
-        plan.directives.extend(version3_at.map(|at| WorkloadStep::Version3 { at }.into()));
+        plan.directives.extend(steps.into_iter().map(Into::into));
     }
 }
 

@@ -378,6 +378,20 @@ guarantees! {
     JustifiedFencing "justified-fencing" Liveness [],
     /// A connected majority of voters elects a leader within a bounded time.
     ElectionBound "election-bound" Liveness [],
+
+    // What clients saw, by real time
+    /// If write quorums meet, no read returns a write that ended before another acknowledged write began, under any clocks.
+    LaterWriteWins "later-write-wins" NoLostAck [],
+    /// At most one delete is told that it has removed a value.
+    SingleWinner "single-winner" OneEffect [],
+    /// Scenario `resp`: after `MSET`s of the same keys have succeeded, all keys have the values of one.
+    MsetWinner "mset-winner" OneEffect [],
+    /// Scenario `resp`: a pipeline shows nothing that the same commands could not show one at a time.
+    PipelineOrder "pipeline-order" Linearizable [],
+    /// A forced recovery keeps every acknowledged write that an intact disk of a remaining member holds.
+    RecoveryKeepsNewest "recovery-keeps-newest" NoLostAck [],
+    /// A cluster that has lowered its replica count for lack of members raises it once it has grown.
+    GrownReplicas "grown-replicas" Liveness [],
 }
 
 /// The subject of a check.

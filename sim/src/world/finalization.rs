@@ -18,13 +18,13 @@ const RETRY_INTERVAL_MIN: u64 = 5_000;
 /// Prepares the machines, and schedules the first attempt for each version that the plan finalizes.
 pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, steps: &PlanSteps) {
     // An operator decides about builds and upgrades itself.
-    if !steps.operator.is_empty() || steps.finalize_at.or(steps.version3_at).is_none() {
+    if !steps.operator.is_empty() || steps.finalize_at.or(steps.version3_at).or(steps.version4_at).is_none() {
         return;
     }
     for host in hosts.all.iter_mut() {
         host.versions = HostVersions { build: newest_build(steps), is_raised_at_start: true, ..host.versions };
     }
-    for (version, at) in [(2, steps.finalize_at), (3, steps.version3_at)] {
+    for (version, at) in [(2, steps.finalize_at), (3, steps.version3_at), (4, steps.version4_at)] {
         if let Some(at) = at {
             cx.schedule_at(at, 0, Event::Finalize(ClusterVersion(version)));
         }

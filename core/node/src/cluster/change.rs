@@ -97,7 +97,8 @@ impl Change {
             | Self::Voters(_)
             | Self::Leave { .. }
             | Self::Alone(_) => ClusterVersion::INITIAL,
-            Self::Amend { amendment: Amendment::Finalize { version: ClusterVersion(3..) }, .. } => ClusterVersion(3),
+            Self::Amend { amendment: Amendment::Finalize { version: ClusterVersion(4..) }, .. } => ClusterVersion(4),
+            Self::Amend { amendment: Amendment::Finalize { version: ClusterVersion(3) }, .. } => ClusterVersion(3),
             Self::Amend { .. } | Self::ConfirmPrefix { .. } | Self::RaiseFloors(_) => ClusterVersion(2),
             Self::CountInRegion { .. } => ClusterVersion(3),
         }

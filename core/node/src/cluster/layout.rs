@@ -35,8 +35,9 @@ impl ClusterVersion {
     }
 }
 
-/// The highest version that this build supports. Version 3 adds the messages and rows that keep regions available.
-pub const NEWEST_VERSION: ClusterVersion = ClusterVersion(3);
+/// The highest version that this build supports. Version 3 adds the messages and rows that keep regions available,
+/// and version 4 those that keep acknowledged writes under the default settings.
+pub const NEWEST_VERSION: ClusterVersion = ClusterVersion(4);
 
 impl Default for ClusterVersion {
     fn default() -> Self {

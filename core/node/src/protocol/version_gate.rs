@@ -43,7 +43,7 @@ impl VersionGate {
         version <= self.disk
     }
 
-    /// Returns whether a message of another protocol may be handled. Any of version 3 may lead to a row of that version.
+    /// Returns whether a message of another protocol may be handled. From version 3 on, any may lead to a row of its version.
     pub(crate) fn admits_other(&mut self, body: &Body) -> bool {
         if self.disk >= NEWEST_VERSION || matches!(body, Body::ConfigLog(_) | Body::Chain(_)) {
             return true;

@@ -206,10 +206,10 @@ sections! {
         down_after: Span = Span::millis(0), OffOr(Span::millis(5_000)..=Span::millis(30 * 24 * 3_600_000));
         /// Fewest members with which a chain acknowledges a write, unless it has fewer replicas; 1 to 15. With 1, the loss
         /// of one disk can lose acknowledged writes. Set the same value on all members.
-        chain_members_min: u8 = 1, 1..=15;
-        /// Highest cluster version that this node supports: 2, 3, or 0 for the newest. With 2, the cluster stays open to
-        /// release 0.2.0 and to hosts built on `quorate-core`. It cannot lower the version of a data directory.
-        version_max: u8 = 0, [0, 2, 3];
+        chain_members_min: u8 = 2, 1..=15;
+        /// Highest cluster version that this node supports: 2 to 4, or 0 for the newest. With 3, the cluster stays open
+        /// to release 0.5.0, and with 2 to hosts built on `quorate-core`. It cannot lower the version of a data directory.
+        version_max: u8 = 0, [0, 2, 3, 4];
     }
     /// `[timeouts]`: timeouts and intervals.
     timeouts: TimeoutsSection with explicit: ExplicitKeys {
@@ -334,13 +334,13 @@ sections! {
         /// the newest value. `error`: an error, so that no client continues with only one of the values by mistake.
         /// `lww`: the newest value, and the reading client's write then replaces all siblings, including those it did
         /// not see; for clients that expect a single value.
-        siblings: String = "newest".to_owned(), ["newest", "error", "lww"];
+        siblings: String = "error".to_owned(), ["newest", "error", "lww"];
         /// Whether `MULTI` may span several keys, or keys outside chain keyspaces. Its commands then run in order, but
         /// not atomically: other clients see intermediate states, and a failure can leave some of them unapplied.
         non_atomic_multi: bool = false;
         /// Whether the pipelined commands of a connection take effect in order, as in Redis. Each then starts when the
         /// one before it has finished. Otherwise only commands on the same key keep their order.
-        ordered_pipelines: bool = false;
+        ordered_pipelines: bool = true;
         /// `SLOWLOG` records the commands that take at least this long, including the wait for replicas.
         slowlog_threshold: Span = Span::millis(100);
         /// Number of commands that `SLOWLOG` keeps; 0 disables it; at most 10,000.

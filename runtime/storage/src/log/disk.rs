@@ -34,7 +34,8 @@ use crate::atomic_file::sync_parent_dir;
 
 /// The entries in a log directory that keep older releases from opening it, by disk version. The module `marker`
 /// creates them.
-pub(crate) const VERSION_GUARDS: [(u32, &str); 2] = [(2, "cluster-version-2.new"), (3, "cluster-version-3.new")];
+pub(crate) const VERSION_GUARDS: [(u32, &str); 3] =
+    [(2, "cluster-version-2.new"), (3, "cluster-version-3.new"), (4, "cluster-version-4.new")];
 /// A similar entry for the RocksDB engine. The module `disk_engine` creates it.
 pub(crate) const ROCKSDB_GUARD: &str = "engine-rocksdb.new";
 /// Chunks up to this length are gathered in one buffer before they are written.

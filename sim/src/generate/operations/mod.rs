@@ -174,10 +174,10 @@ impl Script<'_> {
         };
         let mut at = self.soon_after(2 * self.election);
         self.crash(at, old[0]);
-        let first = self.rng.pick(&[1, 2]);
+        let first = self.rng.pick(&[1, 2, 3, 3]);
         for node in old {
             self.act(0, Action::Install(node, first));
-            for &version in self.rng.pick(&[&[3][..], &[3], &[2, 3], &[3, first, 3]]) {
+            for &version in self.rng.pick(&[&[4][..], &[4], &[3, 4], &[4, first, 4]]) {
                 at = self.soon_after(at);
                 self.act(at, Action::Install(node, version));
             }

@@ -227,7 +227,7 @@ impl Deployment {
         shape.patience = timeouts(&self.config, options);
         let slowest = [shape.patience.request, shape.patience.election, shape.patience.probe, shape.patience.repair];
         shape.phases.live_within = shape.phases.live_within.max(slowest.into_iter().max().map(|it| 100 * it));
-        let steps = [WorkloadStep::Realistic(settings), WorkloadStep::Version3 { at: 0 }, WorkloadStep::Layout(layout)];
+        let steps = [WorkloadStep::Realistic(settings), WorkloadStep::Version4 { at: 0 }, WorkloadStep::Layout(layout)];
         let minimum = (self.chain_members_min > 1).then_some(WorkloadStep::ChainMembersMin(self.chain_members_min));
         let directives = steps.into_iter().chain(minimum).map(Into::into).collect();
         Plan { scenario: SCENARIO.to_owned(), shape, ops: Vec::new(), faults: Vec::new(), directives }

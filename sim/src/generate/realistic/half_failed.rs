@@ -78,7 +78,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
         shape: shape(seed, Theme::RegionCut, cluster(pattern, rng), options, rng),
         ops: Vec::new(),
         faults: Vec::new(),
-        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version3 { at: 0 }.into()],
+        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()],
     };
 
     let mut nodes: Vec<NodeId> = (1..=plan.shape.cluster.nodes).map(NodeId).collect();

@@ -155,7 +155,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         shape: shape(seed, theme, cluster, options, rng),
         ops: Vec::new(),
         faults: Vec::new(),
-        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version3 { at: 0 }.into()],
+        directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()],
     };
     if theme == Theme::Transfer && region_bandwidth > THIN_BANDWIDTH {
         plan.shape.patience.hint_window_bytes = SMALL_WINDOW_BYTES;

@@ -101,7 +101,11 @@ pub(crate) struct Host {
 
 /// Returns the highest version that the builds of a plan support.
 pub(crate) fn newest_build(steps: &PlanSteps) -> ClusterVersion {
-    ClusterVersion(if steps.version3_at.is_some() { 3 } else { 2 })
+    match (steps.version3_at, steps.version4_at) {
+        (_, Some(_)) => ClusterVersion(4),
+        (Some(_), None) => ClusterVersion(3),
+        (None, None) => ClusterVersion(2),
+    }
 }
 
 /// The cluster versions of a machine. They stay at 1 in a plan without operator steps or a finalization.
