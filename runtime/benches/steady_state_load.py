@@ -154,7 +154,9 @@ class Workload:
         def attempt() -> bool:
             pending = [request for request in requests if request not in replies]
             try:
-                self.client = self.client or Client(next(self.addresses))
+                if not self.client:
+                    self.client = Client(next(self.addresses))
+                    self.client.allow_overlap()
                 received = self.client.pipeline([request.words() for request in pending])
             except OSError as error:
                 received = [error] * len(pending)

@@ -1,7 +1,8 @@
 //! A request, and the rules for which requests may share a connection.
 //!
-//! A node works on the requests of a connection at the same time, but replies in order, and stops reading while a request
-//! waits for an earlier one on its key. Requests that would hold each other up therefore use different connections.
+//! After `Q.OVERLAP`, a node works on the requests of a connection at the same time. But it replies in order, and stops
+//! reading while a request waits for an earlier one on its key. Requests that would hold each other up therefore use
+//! different connections.
 
 use std::hash::{DefaultHasher, Hasher};
 

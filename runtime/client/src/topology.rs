@@ -12,7 +12,7 @@ pub(crate) struct Topology {
     pub(crate) members: Vec<Member>,
     /// The region of the reporting node.
     pub(crate) region: String,
-    /// Whether that node may run the requests of a connection one at a time.
+    /// Whether that node may run the requests of a connection one at a time, even after `Q.OVERLAP`.
     pub(crate) orders_pipelines: bool,
     /// A hash of the bootstrap configuration, which two clusters can share.
     fingerprint: String,

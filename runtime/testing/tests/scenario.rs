@@ -35,6 +35,7 @@ fn thirty_seeds_check_every_guarantee_of_the_request_path() {
         let (_, report) = run(&generate(seed, &GenerateOptions::default())).unwrap();
         checked.extend(guarantee_counts(&report.audit).filter(|(_, runs)| *runs > 0).map(|(it, _)| it.name()));
     }
-    let expected = "command-effect command-expiry command-order command-service listed-keys range-contents script-results session-commands";
+    let expected = "command-effect command-expiry command-order command-service listed-keys pipeline-order range-contents \
+        script-results session-commands";
     assert!(checked.is_superset(&expected.split(' ').collect()), "{checked:?}");
 }

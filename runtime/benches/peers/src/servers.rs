@@ -119,6 +119,7 @@ impl Cluster {
         let addresses =
             |[client, peer, _]: [u16; 3]| format!("client = '127.0.0.1:{client}'\npeer = '127.0.0.1:{peer}'\n");
         let mut shared = format!("[cluster]\nbootstrap = true\nrf = {nodes}\n[storage]\nengine = '{engine}'\n");
+        shared += "[redis]\nordered_pipelines = false\n";
         shared += "[[keyspace]]\nprefix = ''\nmode = 'lww'\n[[keyspace]]\nprefix = 'cas:'\nmode = 'chain'\n";
         shared += "[[keyspace]]\nprefix = 'one:'\nmode = 'lww'\nr = 1\n";
         for (id, ports) in (1..=nodes).zip(cluster.ports) {

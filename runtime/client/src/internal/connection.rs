@@ -157,6 +157,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             _ => Ok(None),
         }
     }
+
+    /// Sends `Q.OVERLAP`, for a caller whose pipelined requests need no order across keys.
+    ///
+    /// # Errors
+    /// The same as for [`Connection::call`].
+    pub async fn allow_overlap(&mut self, timeout: Duration) -> io::Result<()> {
+        // Redis and releases up to 0.5.0 refuse the command, which costs at most speed. Any other cause of a refusal
+        // also fails the next request.
+        self.call(&[b"Q.OVERLAP"], timeout).await.map(drop)
+    }
 }
 
 /// Returns whether the first reply in `input`, which may be incomplete, exceeds [`REPLY_DEPTH_MAX`].

@@ -12,6 +12,8 @@ use crate::internal::{ByteStream, Environment, Tls, handshake};
 use crate::topology::Topology;
 use crate::types::Level;
 
+const UNKNOWN_COMMAND: &str = "ERR unknown command";
+
 pub(super) type Stream = Box<dyn ByteStream>;
 
 /// A user name and a password. It has no `Debug`, so that it is never printed.
@@ -58,7 +60,7 @@ impl Connector {
         })?;
 
         let topology = match report {
-            Reply::Error(text) if !text.starts_with("ERR unknown command") => return Err(Error::of_reply(text)),
+            Reply::Error(text) if !text.starts_with(UNKNOWN_COMMAND) => return Err(Error::of_reply(text)),
             report => Topology::parse(&report),
         };
         let topology = topology.ok_or_else(|| {
@@ -70,7 +72,7 @@ impl Connector {
         Ok((connection, topology))
     }
 
-    /// Connects, and returns the reply to `Q.CLUSTER`, or the error of the login or the level.
+    /// Connects, and returns the reply to `Q.CLUSTER`, or the error of the login or a setting.
     async fn greet(&self, address: &str, level: Level) -> io::Result<(Connection<Stream>, Reply)> {
         let mut connection = Connection::<Stream>::over(match (&self.environment, &self.tls) {
             (Some(environment), _) => environment.dial(address)?,
@@ -78,7 +80,7 @@ impl Connector {
             (None, None) => Box::new(dial(address, self.timeout).await?),
         });
 
-        let mut settings = 0;
+        let mut settings = 1;
         // A simulated node has no users.
         if let (Some(Login(user, password)), None) = (&self.login, &self.environment) {
             connection.push(&[b"AUTH", user.as_bytes(), password]);
@@ -88,13 +90,18 @@ impl Connector {
             connection.push(&[b"Q.CONSISTENCY", level.as_bytes()]);
             settings += 1;
         }
+        // Requests share a connection only if they are concurrent, so they need no order. The report shows the result.
+        connection.push(&[b"Q.OVERLAP"]);
         connection.push(&[b"Q.CLUSTER"]);
         connection.push(&[b"Q.GOAWAY"]);
         connection.flush().await?;
 
         for _ in 0..settings {
-            if let refusal @ Reply::Error(_) = connection.read().await? {
-                return Ok((connection, refusal));
+            // Releases up to 0.5.0 do not know `Q.OVERLAP`.
+            if let Reply::Error(text) = connection.read().await?
+                && !text.starts_with(UNKNOWN_COMMAND)
+            {
+                return Ok((connection, Reply::Error(text)));
             }
         }
         let report = connection.read().await?;

@@ -15,12 +15,15 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Copy)]
 pub(crate) struct Settings {
     pub(crate) nodes: usize,
+    /// What the nodes report to a connection whose `Q.OVERLAP` they have not accepted.
     pub(crate) ordered_pipelines: Option<u8>,
+    pub(crate) knows_overlap: bool,
     /// Whether the members advertise addresses that never answer.
     pub(crate) is_forwarded: bool,
 }
 
-pub(crate) const ONE_NODE: Settings = Settings { nodes: 1, ordered_pipelines: Some(0), is_forwarded: false };
+pub(crate) const ONE_NODE: Settings =
+    Settings { nodes: 1, ordered_pipelines: Some(1), knows_overlap: true, is_forwarded: false };
 pub(crate) const TWO_NODES: Settings = Settings { nodes: 2, ..ONE_NODE };
 
 pub(crate) struct Mock {
@@ -137,6 +140,7 @@ impl Shared {
 
         let mut reader = Connection::over(tokio::io::join(reader, tokio::io::sink()));
         let mut unanswered = Vec::new();
+        let mut ordered_pipelines = self.settings.ordered_pipelines;
         while let Ok(Reply::Array(words)) = reader.read().await {
             let (reply, receiver) = oneshot::channel();
             if replies.send(receiver).is_err() {
@@ -149,7 +153,12 @@ impl Shared {
             let request = Request { words: words.collect(), node, connection, reply };
             match &request.words[0][..] {
                 _ if node == 0 && self.is_first_node_hung.load(Ordering::Relaxed) => unanswered.push(request),
-                "Q.CLUSTER" => request.answer(&self.report()),
+                "Q.OVERLAP" if self.settings.knows_overlap => {
+                    ordered_pipelines = Some(0);
+                    request.answer(&text("OK"));
+                }
+                "Q.OVERLAP" => request.answer("-ERR unknown command 'Q.OVERLAP'\r\n"),
+                "Q.CLUSTER" => request.answer(&self.report(ordered_pipelines)),
                 "Q.GOAWAY" | "Q.CONSISTENCY" | "Q.EXPLAIN" => request.answer(&text("OK")),
                 "Q.REGISTER" => request.answer(&text(&self.client_ids.fetch_add(1, Ordering::Relaxed).to_string())),
                 _ => self.requests.send(request).unwrap(),
@@ -157,7 +166,7 @@ impl Shared {
         }
     }
 
-    fn report(&self) -> String {
+    fn report(&self, ordered_pipelines: Option<u8>) -> String {
         let number = |number: u8| format!(":{number}\r\n");
         let members = self.advertised.iter().enumerate().map(|(node, address)| {
             let is_silent = node == 0 && self.is_first_node_hung.load(Ordering::Relaxed);
@@ -178,7 +187,7 @@ impl Shared {
             ("partition_count", number(1)),
             ("keyspaces", array(&[keyspace("", "lww"), keyspace("cas:", "chain")])),
         ];
-        fields.extend(self.settings.ordered_pipelines.map(|flag| ("ordered_pipelines", number(flag))));
+        fields.extend(ordered_pipelines.map(|flag| ("ordered_pipelines", number(flag))));
         map(&fields)
     }
 }

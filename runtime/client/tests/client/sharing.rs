@@ -28,11 +28,13 @@ async fn start_warm(settings: Settings) -> (Mock, Client) {
 
 #[tokio::test]
 async fn requests_share_a_connection_unless_the_node_may_run_them_one_by_one() {
-    for (ordered_pipelines, shares) in [(Some(0), true), (Some(1), false), (None, false)] {
-        let (mut mock, client) = start_warm(Settings { ordered_pipelines, ..ONE_NODE }).await;
+    for (knows_overlap, ordered_pipelines, shares) in
+        [(true, Some(1), true), (false, Some(0), true), (false, Some(1), false), (false, None, false)]
+    {
+        let (mut mock, client) = start_warm(Settings { ordered_pipelines, knows_overlap, ..ONE_NODE }).await;
         let puts = client.put_many((0..20).map(|number| (format!("k{number}"), "v")), None);
         let (_, connections) = join!(puts, count_connections(&mut mock, 20));
-        assert_eq!(connections < 20, shares, "{ordered_pipelines:?}: {connections}");
+        assert_eq!(connections < 20, shares, "{knows_overlap}, {ordered_pipelines:?}: {connections}");
     }
 }
 

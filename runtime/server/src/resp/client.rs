@@ -27,6 +27,8 @@ pub(super) struct Client {
     pub(super) transaction: TransactionState,
     /// Whether the client has asked for the slot map, and so is taken to send its listings to every master.
     pub(super) has_slot_map: bool,
+    /// Whether the client has sent `Q.OVERLAP`.
+    pub(super) wants_overlap: bool,
     /// Whether the client has sent `Q.GOAWAY`.
     pub(super) wants_goaway: bool,
     skips_this: bool,
@@ -45,6 +47,7 @@ impl Client {
             skips_next: false,
             transaction: TransactionState::default(),
             has_slot_map: false,
+            wants_overlap: false,
             wants_goaway: false,
             skips_this: false,
         }

@@ -3,10 +3,10 @@
 //! A slot opens when a request is accepted and closes when its reply has been written. Slots close in order. One
 //! request may make several calls to the node ([`Join`]), each with its own sequence number: `slot << 21 | part`.
 //!
-//! A client expects its pipelined requests to take effect in the order in which it sent them, but the node executes
-//! them concurrently. [`KeyMarks`] therefore tracks the keys being read and written, and a request that could overtake
-//! an earlier one on the same key waits. Two reads are both accepted, and `exchange/read_order.rs` orders their calls.
-//! With `redis.ordered_pipelines`, every request on a key waits.
+//! A client expects its pipelined requests to take effect in the order in which it sent them, so by default only one
+//! slot is open. After `Q.OVERLAP`, or without `redis.ordered_pipelines`, only the requests on one key keep their order.
+//! [`KeyMarks`] tracks the keys being read and written, and a request that could overtake an earlier one on the same key
+//! waits. Two reads are both accepted, and `exchange/read_order.rs` orders their calls.
 
 use super::join::{Join, JoinKind, TtlChange};
 use super::projection::Projection;

@@ -101,7 +101,7 @@ impl Cluster {
             partitions: Cell::default(),
             stats: Cell::default(),
             allows_non_atomic_multi: Cell::new(false),
-            orders_pipelines: Cell::new(false),
+            orders_pipelines: Cell::new(true),
             metrics,
         };
         cluster.update_health();

@@ -1,7 +1,8 @@
 //! A client that sends pipelines, and moves to another node when its connection ends.
 //!
 //! It checks `command-service` for every command. Half of the connections wait for as long as it takes, so that a lost
-//! reply is noticed. The others give up, so that nodes meet clients that leave.
+//! reply is noticed. The others give up, so that nodes meet clients that leave. Half of them also begin with
+//! `Q.OVERLAP`, unless their workload relies on the order across keys.
 
 use std::fmt;
 
@@ -29,6 +30,7 @@ pub(super) type Command = Vec<String>;
 pub(super) struct Connection<'a> {
     cx: &'a Context,
     open: Option<Open>,
+    may_overlap: bool,
 }
 
 struct Open {
@@ -75,7 +77,12 @@ pub(super) fn eval(source: &str, arguments: Command) -> Command {
 
 impl<'a> Connection<'a> {
     pub(super) fn new(cx: &'a Context) -> Self {
-        Self { cx, open: None }
+        Self { cx, open: None, may_overlap: true }
+    }
+
+    /// Returns a client that never sends `Q.OVERLAP`.
+    pub(super) fn without_overlap(cx: &'a Context) -> Self {
+        Self { may_overlap: false, ..Self::new(cx) }
     }
 
     /// Returns whether the next command will use the connection of the last.
@@ -92,13 +99,17 @@ impl<'a> Connection<'a> {
     }
 
     /// Sends commands without waiting, and returns an answer for each.
-    pub(super) async fn pipeline(&mut self, commands: Vec<Command>) -> CheckResult<Vec<Answer>> {
+    pub(super) async fn pipeline(&mut self, mut commands: Vec<Command>) -> CheckResult<Vec<Answer>> {
         let cx = self.cx;
         // While that may fail, a client also tries the node that is being removed.
         let any_node = || match cx.now() < cx.plan.shape.phases.heal_at && cx.sim.shared.unstable.contains(&cx.now()) {
             true => 1 + cx.below(cx.plan.shape.cluster.nodes as usize) as u32,
             false => cx.pick(&cx.lasting_nodes()),
         };
+        let asks_for_overlap = self.open.is_none() && self.may_overlap && cx.one_in(2);
+        if asks_for_overlap {
+            commands.insert(0, command!("Q.OVERLAP"));
+        }
         let mut open = self.open.take().unwrap_or_else(|| Open::new(cx, any_node()));
         let sent = cx.now();
         for command in &commands {
@@ -127,7 +138,7 @@ impl<'a> Connection<'a> {
             answers.push(answer);
         }
         self.open = loss.is_none().then_some(open);
-        Ok(answers)
+        Ok(answers.split_off(usize::from(asks_for_overlap)))
     }
 }
 
@@ -238,7 +249,7 @@ pub(super) async fn check_final_service(cx: &Context) -> CheckResult {
     cx.sim.stable().await;
     let check = |node| async move {
         let writes = ["", "sib:", "lin:", "cas:"].map(|prefix| command!("SET {prefix}last{node} 1"));
-        Connection { cx, open: Some(Open::new(cx, node)) }.pipeline(writes.into()).await
+        Connection { open: Some(Open::new(cx, node)), ..Connection::new(cx) }.pipeline(writes.into()).await
     };
     try_join_all(cx.lasting_nodes().into_iter().map(check)).await.map(drop)
 }

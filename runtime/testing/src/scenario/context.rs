@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use quorate_server::config::Sections;
 use quorate_sim::internal::{CLIENTS_START, Exemption, Findings, Guarantee};
 use quorate_traces::Plan;
 use quorate_traces::internal::PlanSteps;
@@ -21,12 +22,18 @@ pub(super) struct Context {
     pub(super) sim: Sim,
     pub(super) plan: Plan,
     pub(super) findings: RefCell<Findings>,
+    /// The settings of each node's front end, from n1 on.
+    sections: Vec<Sections>,
     last_number: Cell<u64>,
 }
 
 impl Context {
-    pub(super) fn new(sim: Sim, plan: Plan) -> Self {
-        Self { sim, plan, findings: RefCell::default(), last_number: Cell::new(0) }
+    pub(super) fn new(sim: Sim, plan: Plan, sections: Vec<Sections>) -> Self {
+        Self { sim, plan, findings: RefCell::default(), sections, last_number: Cell::new(0) }
+    }
+
+    pub(super) fn settings_of(&self, node: u32) -> &Sections {
+        &self.sections[node as usize - 1]
     }
 
     pub(super) fn now(&self) -> u64 {

@@ -8,6 +8,7 @@
 //! | `order` | the guarantee `command-order` |
 //! | `log` | appends to one chain key: plain, in `MULTI`, after `WATCH`, by scripts and by the Rust client |
 //! | `registers` | pipelined reads and writes of several linearizable keys |
+//! | `pipelines` | pipelines on several keys, which must show nothing that single commands could not |
 //! | `session` | a session at level `one` that moves between nodes |
 //! | `expiry` | every way to set an expiry time |
 //! | `listing` | commands on many keys, and scans |
@@ -25,6 +26,7 @@ mod expiry;
 mod listing;
 mod log;
 mod order;
+mod pipelines;
 mod ranges;
 mod registers;
 mod scripts;
@@ -88,7 +90,7 @@ pub fn shrink(plan: &Plan, stopwatch: &dyn Stopwatch, budget_ms: u64) -> Option<
 fn cluster(seed: u64, nodes: Option<u32>) -> ClusterConfig {
     let mut random = Random::new(seed, Purpose::Settings);
     let mut config = Config::default();
-    config.sections.redis.ordered_pipelines = random.below(4) == 0;
+    config.sections.redis.ordered_pipelines = random.below(4) != 0;
     config.sections.redis.non_atomic_multi = random.below(2) == 0;
     config.sections.cluster.chain_members_min = 1 + random.below(2) as u8;
     if random.below(4) == 0 {
@@ -124,7 +126,8 @@ fn node_sections(plan: &Plan) -> Vec<Sections> {
 }
 
 async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
-    let cx = Context::new(sim, plan);
+    let sections = node_sections(&plan);
+    let cx = Context::new(sim, plan, sections);
     let mut workloads = vec![
         log::run(&cx).boxed_local(),
         registers::run(&cx).boxed_local(),
@@ -136,6 +139,7 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         sizes::run(&cx).boxed_local(),
         ranges::run(&cx).boxed_local(),
         additions::run(&cx).boxed_local(),
+        pipelines::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
 

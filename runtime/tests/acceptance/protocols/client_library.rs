@@ -199,7 +199,8 @@ fn counters_and_ttls_change_in_place() {
 #[test]
 fn many_keys_are_written_read_scanned_and_deleted_at_once() {
     let (cluster, mut resp) = start(in_memory(3));
-    assert_eq!(resp.call(&["Q.CLUSTER"]).field("ordered_pipelines").integer(), 0);
+    let reports = resp.pipeline(["Q.CLUSTER", "Q.OVERLAP", "Q.CLUSTER"]);
+    assert_eq!([0, 2].map(|at| reports[at].field("ordered_pipelines").integer()), [1, 0]);
     let keys = Vec::from_iter((0..300).map(|number| format!("{}m{number}", ["", "sib:", "cas:"][number % 3])));
     let user = |client: Client| async move {
         assert!(client.put_many(keys.iter().map(|key| (key, key.clone())), Some(HOUR)).await.iter().all(Result::is_ok));

@@ -10,6 +10,7 @@ fn start() -> (Cluster, Resp) {
     let cluster = in_memory(3).start_warm();
     let mut client = cluster[0].resp();
     wait_until("the node can scan", || !client.run("Q.SCAN 0").is_error());
+    assert_eq!(client.run("Q.OVERLAP").text(), "OK");
     (cluster, client)
 }
 

@@ -114,8 +114,8 @@ fn concurrent_transactions_with_scripts_are_atomic() {
 }
 
 #[test]
-fn ordered_pipelines_of_two_connections_never_both_miss_the_other_write() {
-    let (cluster, _) = start(in_memory(3).set("redis.ordered_pipelines", true));
+fn pipelines_of_two_connections_never_both_miss_the_other_write() {
+    let (cluster, _) = start(in_memory(3));
     let barrier = std::sync::Barrier::new(2);
     let reads = in_parallel([("x", "y"), ("y", "x")], |(own, other)| {
         let mut client = cluster[0].resp();

@@ -51,7 +51,7 @@ const COMMANDS: &[(Need, &[&str])] = &[
     (Login, &["KEYS *", "Q.SCAN 0", "CLIENT LIST"]),
     (Admin, &["FLUSHDB x", "FLUSHALL x", "SLOWLOG LEN", "CLIENT KILL ID 1"]),
     (Login, &["Q.REGISTER", "Q.CONSISTENCY", "Q.SESSION", "Q.CLUSTER", "Q.EPOCH"]),
-    (Login, &["ROLE", "Q.GOAWAY"]),
+    (Login, &["ROLE", "Q.OVERLAP", "Q.GOAWAY"]),
     (Scripts, &["EVAL return 0", "EVAL_RO return 0", "EVALSHA x 0", "EVALSHA_RO x 0", "SCRIPT EXISTS x"]),
     (Read, &["MEMORY USAGE K", "Q.RANGE app:{k}"]),
     (ReadWrite, &["Q.ADD K 1 ID C 1"]),

@@ -65,8 +65,9 @@ class Endpoint:
         return wait_until(f"{self} answers {words[:2]}", lambda: [self.call(*words, timeout=10)])[0]
 
     def pipeline(self, commands: Sequence[Sequence[object]], depth: int = 100) -> list[Reply]:
-        """Sends commands in pipelines of `depth`, and returns all replies, including errors."""
+        """Sends commands in overlapping pipelines of `depth`, and returns all replies, including errors."""
         with Client(self.client) as client:
+            client.allow_overlap()
             batches = (commands[at : at + depth] for at in range(0, len(commands), depth))
             return [reply for batch in batches for reply in client.pipeline(batch)]
 

@@ -43,6 +43,10 @@ class Client(contextlib.ExitStack):
         self.socket.sendall(b"".join(map(encode, commands)))
         return [self.read() for _ in commands]
 
+    def allow_overlap(self) -> None:
+        """Lets pipelined commands on different keys run at the same time. Redis and earlier releases refuse that."""
+        self.pipeline([["Q.OVERLAP"]])
+
     def read(self) -> Reply:
         """Returns the next reply."""
         line = self.replies.readline()

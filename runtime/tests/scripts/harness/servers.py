@@ -1,6 +1,7 @@
 """Servers without configuration files: `quorate demo`, Redis and Kvrocks. Each stops when its `with` block ends."""
 
 import contextlib
+import os
 import re
 import select
 import subprocess
@@ -17,10 +18,11 @@ from .resp import Client
 class Demo:
     """A `quorate demo` and its prompt. Its errors, with the log of a node that fails to start, go to stderr."""
 
-    def __init__(self, binary: str | Path, size: int, *flags: str) -> None:
+    def __init__(self, binary: str | Path, size: int, *flags: str, orders_pipelines: bool = True) -> None:
         command = [binary, "demo", "-n", str(size), *flags]
+        env = None if orders_pipelines else os.environ | {"QUORATE_REDIS_ORDERED_PIPELINES": "false"}
         # Unbuffered, so that `select` sees every line that has not been read.
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, env=env)
         self.nodes: list[Endpoint] = []
         while not (line := self.read_line()).startswith("all"):
             if found := re.match(r"(n\d+) .*?-h (\S+) -p (\d+) .*?://[\d.]+:(\d+)", line):

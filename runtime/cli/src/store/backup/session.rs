@@ -14,7 +14,7 @@ use super::jobs::Jobs;
 use super::link::{Link, Request, unusable};
 use crate::shared::exit::{Exit, Failure, OrExit};
 use crate::shared::units::format_duration;
-use crate::store::error_reply::reply_failure;
+use crate::store::error_reply::{connection_failure, reply_failure};
 use crate::store::same_cluster::OTHER_CLUSTER;
 use crate::store::transfer::cluster::{Cluster, is_transient, with_address};
 use crate::store::transfer::layout::Layout;
@@ -147,7 +147,7 @@ impl<'a> Session<'a> {
     }
 
     fn connect(&mut self) -> Result<Link, Failure> {
-        let (connection, layout) = match self.runtime.block_on(self.cluster.settings.connect(self.address())) {
+        let (mut connection, layout) = match self.runtime.block_on(self.cluster.settings.connect(self.address())) {
             Ok(connected) => connected,
             Err(cause) if cause.exit == Exit::Permission && self.address() == self.cluster.first_address => {
                 return Err(with_address(self.address(), cause));
@@ -163,6 +163,8 @@ impl<'a> Session<'a> {
         if expected.reads_all_keys && !layout.reads_all_keys {
             return Err(unusable("this node does not let the user read all keys"));
         }
+        // The requests of a batch are on different keys, and need no order.
+        self.runtime.block_on(connection.allow_overlap(self.cluster.settings.timeout)).map_err(connection_failure)?;
         let link =
             Link::new(connection, &layout, &self.cluster.incarnations, self.cluster.settings.timeout + REPLY_MARGIN)?;
         self.layout = layout;

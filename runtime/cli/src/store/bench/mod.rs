@@ -1,7 +1,7 @@
 //! `quorate bench`: a load generator for any RESP server, which measures Quorate and Redis in the same way.
 //!
 //! Closed loop (`--rate 0`): each client sends its next batch of `--pipeline` requests when the previous batch has been
-//! answered.
+//! answered. The requests of a batch are independent, so the client sends `Q.OVERLAP` first.
 //!
 //! Open loop (`--rate N`): requests are scheduled at fixed times, and latency is measured from the *scheduled* time. A
 //! stalled server therefore cannot hide its delay by holding up its clients (coordinated omission).

@@ -93,11 +93,8 @@ impl Writer<'_> {
         let address = &self.bench.addr[self.client as usize % self.bench.addr.len()];
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => match self.access.open(address, BATCH_TIMEOUT).await {
-                Ok(mut connection) => {
-                    self.access.log_in(&mut connection, BATCH_TIMEOUT).await?;
-                    connection
-                }
+            None => match self.connect(address).await? {
+                Ok(connection) => connection,
                 Err(error) if is_tls_refusal(&error) => return Err(tls_refusal(address, &error)),
                 Err(error) => return Ok(Err(format!("{address}: {error}"))),
             },
@@ -132,6 +129,16 @@ impl Writer<'_> {
         }
         self.connection = (!is_broken).then_some(connection);
         Ok(first_error.map_or(Ok(()), Err))
+    }
+
+    /// Opens a connection for pipelines. The outer error is a failed login.
+    async fn connect(&self, address: &str) -> Result<io::Result<Connection<Socket>>, Failure> {
+        let mut connection = match self.access.open(address, BATCH_TIMEOUT).await {
+            Ok(connection) => connection,
+            Err(error) => return Ok(Err(error)),
+        };
+        self.access.log_in(&mut connection, BATCH_TIMEOUT).await?;
+        Ok(connection.allow_overlap(BATCH_TIMEOUT).await.map(|()| connection))
     }
 
     fn record(&mut self, lane: usize, number: u64, value: &str, invoked_us: u64, is_written: bool) {

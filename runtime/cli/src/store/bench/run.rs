@@ -222,6 +222,9 @@ impl Client {
     async fn connect(&self) -> Result<Connection<Socket>, Failure> {
         let mut connection = self.access.open(&self.address, CONNECT_TIMEOUT).await.or_exit(Exit::Unreachable)?;
         self.access.log_in(&mut connection, CONNECT_TIMEOUT).await?;
+        if self.pipeline > 1 {
+            connection.allow_overlap(CONNECT_TIMEOUT).await.or_exit(Exit::Unreachable)?;
+        }
         Ok(connection)
     }
 

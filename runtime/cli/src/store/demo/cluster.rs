@@ -22,7 +22,6 @@ use super::transport::Endpoint;
 use crate::shared::current_exe;
 use crate::store::access::Access;
 use crate::store::http;
-use quorate_node::types::keyspace::Mode;
 
 /// The parameters of a demo cluster.
 #[derive(Clone, Debug)]
@@ -453,8 +452,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          memtable = \"1MiB\"\n",
         me + 1,
     );
-    let is_ordered = keyspaces.default_mode == Mode::Chain;
-    text += &format!("\n[redis]\nnon_atomic_multi = {non_atomic_multi}\nordered_pipelines = {is_ordered}\n");
+    text += &format!("\n[redis]\nnon_atomic_multi = {non_atomic_multi}\n");
     text += &keyspaces.configuration([rf, r, w], &layout.replicas_per_region);
     for (other, ports) in ports.iter().enumerate() {
         let peer = if other == me { peer } else { links.port(me, other) };

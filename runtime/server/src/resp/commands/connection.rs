@@ -123,6 +123,12 @@ pub(super) fn quit(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request
     exchange.close = Close::AfterOutput;
 }
 
+/// Handles `Q.OVERLAP`.
+pub(super) fn overlap(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
+    exchange.client.wants_overlap = true;
+    exchange.reply(|writer| writer.ok());
+}
+
 /// Handles `Q.GOAWAY`.
 pub(super) fn goaway(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Request<'_>) {
     exchange.client.wants_goaway = true;

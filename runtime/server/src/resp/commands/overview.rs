@@ -27,6 +27,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         ("writes_all_keys", has(Right::Write(b""))),
         ("disk_version", cluster.metrics.disk_version().0.into()),
     ];
+    let is_ordered = exchange.is_ordered();
     exchange.reply(|writer| {
         writer.map(21);
         write_text_fields(
@@ -69,7 +70,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
         writer.array(view.state().keyspaces().len());
         view.state().keyspaces().iter().for_each(|keyspace| write_keyspace(writer, keyspace));
         write_text_fields(writer, &[("identity", &view.identity().to_string())]);
-        write_number_fields(writer, &[("ordered_pipelines", cluster.orders_pipelines.get().into())]);
+        write_number_fields(writer, &[("ordered_pipelines", is_ordered.into())]);
     });
 }
 

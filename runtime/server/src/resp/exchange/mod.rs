@@ -1,6 +1,7 @@
 //! The request pipeline of one connection: tracks in-flight requests and writes their replies in request order.
 //!
-//! Requests go to the node as soon as they are accepted, unless they wait for an earlier read of their key, and may
+//! By default, a request is accepted only once all earlier ones have been answered. If the connection's requests may
+//! overlap, they go to the node as soon as they are accepted, unless they wait for an earlier read of their key, and may
 //! complete in any order. The session parses requests and the handlers implement individual commands; both work through
 //! this type.
 //!
@@ -230,6 +231,11 @@ impl Exchange {
         self.slots.is_empty() && !self.auth.is_pending()
     }
 
+    /// Returns whether each request waits until all earlier ones have been answered.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.endpoint.cluster.orders_pipelines.get() && !self.client.wants_overlap
+    }
+
     /// Returns whether listings cover only the slots of which this node is master.
     pub(super) fn is_cluster_client(&self) -> bool {
         self.client.has_slot_map || self.connection.arrival.is_on_cluster_listener
@@ -268,13 +274,13 @@ impl Exchange {
     }
 
     /// Returns whether a request without keys can be accepted now. `after_all` means that it must wait for all earlier
-    /// requests.
+    /// requests even if others may overlap.
     pub(super) fn can_accept(&mut self, after_all: bool) -> bool {
         self.reset_new_marks();
         if self.is_output_full() {
             return false;
         }
-        if after_all { self.slots.is_empty() } else { self.slots.len() < self.limits().in_flight_max }
+        self.slots.is_empty() || !after_all && !self.is_ordered() && self.slots.len() < self.limits().in_flight_max
     }
 
     /// Returns whether a request on `keys` can be accepted now, and prepares their marks for [`Self::send`]. A command
@@ -291,8 +297,7 @@ impl Exchange {
         }
         // Marks are searched one by one, so a request with more keys than the limit runs alone.
         let (keys_max, is_alone) = (self.limits().in_flight_max, self.slots.is_empty());
-        let is_ordered = self.endpoint.cluster.orders_pipelines.get();
-        if !is_alone && (is_ordered || self.endpoint.room.get() == 0 || self.marks.len() > 2 * keys_max) {
+        if !is_alone && (self.is_ordered() || self.endpoint.room.get() == 0 || self.marks.len() > 2 * keys_max) {
             return false;
         }
         let is_write = access != Access::Read;

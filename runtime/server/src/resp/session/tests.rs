@@ -24,6 +24,7 @@ mod conditional;
 mod limits;
 mod memory;
 mod multi_key;
+mod order;
 mod read_order;
 mod siblings;
 
@@ -46,6 +47,7 @@ pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -
     let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, views.to_vec());
     let metrics = Arc::new(Metrics::new("0", "0", "0"));
     let (cluster, password) = (Rc::new(Cluster::new(view, metrics)), password.map(Secret::new));
+    cluster.orders_pipelines.set(false);
     Rc::new(Endpoint {
         cluster,
         limits: Cell::new(limits),
@@ -77,7 +79,8 @@ impl HostCall {
     }
 }
 
-/// A session backed by a mock node, which stores keys in a map and responds only when the test says so.
+/// A session backed by a mock node, which stores keys in a map and responds only when the test says so. Its requests
+/// may overlap, which is the harder case.
 struct TestSession {
     session: Session,
     store: BTreeMap<Bytes, Bytes>,

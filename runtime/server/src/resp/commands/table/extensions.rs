@@ -119,7 +119,7 @@ pub(super) const ROWS: &[Command] = &[
     row(
         "q.consistency",
         -1,
-        Immediate(connection::consistency),
+        Connection(connection::consistency),
         NO_KEY,
         "quorate",
         "Returns or sets this connection's default consistency levels, each a level name, 'keyspace' or a number of \
@@ -133,6 +133,14 @@ pub(super) const ROWS: &[Command] = &[
         "quorate",
         "Enables monotonic reads and read-your-writes on this connection. Returns a token with which another \
          connection can resume the session: [TOKEN t].",
+    ),
+    row(
+        "q.overlap",
+        1,
+        Connection(connection::overlap),
+        NO_KEY,
+        "quorate",
+        "Lets this connection's pipelined commands run at the same time. Only those on one key then keep their order.",
     ),
     row(
         "q.goaway",
