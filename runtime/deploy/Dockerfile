@@ -17,6 +17,6 @@ RUN apt-get update \
 COPY --from=binary /quorate /usr/local/bin/quorate
 # A number, so that Kubernetes can verify runAsNonRoot.
 USER 10001:10001
-EXPOSE 6379 7400 7401
+EXPOSE 6379 6380 7400 7401
 ENTRYPOINT ["quorate"]
 CMD ["serve", "--config", "/etc/quorate/quorate.toml"]

@@ -10,6 +10,7 @@ data:
 
     [listen]
     client = "0.0.0.0:6379"
+    cluster_client = "0.0.0.0:6380"
     peer = "0.0.0.0:7400"
     admin = "0.0.0.0:7401"
 
@@ -109,6 +110,8 @@ spec:
           ports:
             - name: client
               containerPort: 6379
+            - name: cluster-client
+              containerPort: 6380
             - name: peer
               containerPort: 7400
             - name: admin

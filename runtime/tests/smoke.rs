@@ -29,6 +29,7 @@ fn generated_files_form_a_cluster() {
     let mut ports = Vec::new();
     for (offset, Addresses { client, peer, admin, .. }) in (0..).step_by(10).zip(nodes.iter().map(|it| it.addresses)) {
         ports.extend([(6379 + offset, client), (7400 + offset, peer), (7401 + offset, admin)]);
+        ports.push((6380 + offset, (client.ip(), 0).into()));
     }
     for node in &mut nodes {
         let path = node.path(&format!("{}.toml", node.name));

@@ -330,8 +330,8 @@ sections! {
         /// `cluster`: advertise the topology, so that cluster-aware clients route keys to their replicas. `standalone`:
         /// do not advertise it.
         announce: String = "cluster".to_owned(), ["cluster", "standalone"];
-        /// What `GET` returns for a key with concurrent values, which only keyspaces in siblings mode have. `newest`:
-        /// the newest value. `error`: an error, so that no client continues with only one of the values by mistake.
+        /// What `GET`, `STRLEN`, `TTL` and other reads of one value return for a key with siblings. `error`: an error,
+        /// so that no client continues with only one of the values by mistake. `newest`: the newest value.
         /// `lww`: the newest value, and the reading client's write then replaces all siblings, including those it did
         /// not see; for clients that expect a single value.
         siblings: String = "error".to_owned(), ["newest", "error", "lww"];
@@ -339,7 +339,7 @@ sections! {
         /// not atomically: other clients see intermediate states, and a failure can leave some of them unapplied.
         non_atomic_multi: bool = false;
         /// Whether the pipelined commands of a connection take effect in order, as in Redis. Each then starts when the
-        /// one before it has finished. Otherwise only commands on the same key keep their order.
+        /// one before it has finished. Otherwise, or after `Q.OVERLAP`, only commands on the same key keep their order.
         ordered_pipelines: bool = true;
         /// `SLOWLOG` records the commands that take at least this long, including the wait for replicas.
         slowlog_threshold: Span = Span::millis(100);

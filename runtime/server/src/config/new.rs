@@ -34,7 +34,6 @@ pub struct NewCluster {
     uses_tls: bool,
     default_mode: Mode,
     allows_non_atomic_multi: bool,
-    has_cluster_clients: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -72,7 +71,6 @@ impl NewCluster {
             uses_tls: false,
             default_mode: Mode::Lww,
             allows_non_atomic_multi: false,
-            has_cluster_clients: false,
         };
         cluster.check()?;
         Ok(cluster)
@@ -84,8 +82,7 @@ impl NewCluster {
         Self { uses_tls: true, ..self }
     }
 
-    /// Sets the mode of the keys that have none of the other keyspaces' prefixes. `Mode::Chain` also sets
-    /// `redis.ordered_pipelines`.
+    /// Sets the mode of the keys that have none of the other keyspaces' prefixes.
     #[must_use]
     pub fn with_default_mode(self, default_mode: Mode) -> Self {
         Self { default_mode, ..self }
@@ -95,18 +92,6 @@ impl NewCluster {
     #[must_use]
     pub fn with_non_atomic_multi(self) -> Self {
         Self { allows_non_atomic_multi: true, ..self }
-    }
-
-    fn redis_section(&self) -> String {
-        let ordered = if self.default_mode == Mode::Chain { ORDERED_PIPELINES_TEMPLATE } else { "" };
-        let keys = [ordered, if self.allows_non_atomic_multi { NON_ATOMIC_MULTI_TEMPLATE } else { "" }].concat();
-        if keys.is_empty() { keys } else { format!("\n[redis]\n{keys}") }
-    }
-
-    /// Sets `listen.cluster_client` to the port after each member's client port.
-    #[must_use]
-    pub fn with_cluster_clients(self) -> Self {
-        Self { has_cluster_clients: true, ..self }
     }
 
     /// Sets the number of nodes that the cluster may grow to, which determines its number of partitions.
@@ -210,14 +195,13 @@ impl NewCluster {
             ("{share}", self.share_entry(host)),
             ("{client}", format!("{listen}:{client}")),
             ("{cluster_client}", format!("{listen}:{}", client.saturating_add(1))),
-            ("{unless_cluster_clients}", if self.has_cluster_clients { "" } else { "# " }.to_owned()),
             ("{peer}", format!("{listen}:{peer}")),
             ("{admin}", format!("{listen}:{admin}")),
             ("{grpc}", format!("{listen}:{}", admin.saturating_add(1))),
             ("{scheme}", if self.uses_tls { "https" } else { "http" }.to_owned()),
             ("{peer_authentication}", peer_authentication.to_owned()),
             ("{auth}", auth),
-            ("{redis}", self.redis_section()),
+            ("{redis}", if self.allows_non_atomic_multi { NON_ATOMIC_MULTI_TEMPLATE } else { "" }.to_owned()),
             ("{secret}", secret),
             ("{partitions}", self.partitions().to_string()),
             ("{rf}", self.replication_factor().to_string()),
@@ -268,8 +252,8 @@ data_dir = "{me}.data"
 [listen]
 # Client connections (Redis protocol).
 client = "{client}"
-# Redis cluster clients, which list each node's share of the keys; off unless set. They find this port by themselves.
-{unless_cluster_clients}cluster_client = "{cluster_client}"
+# Redis cluster clients, which list each node's share of the keys. They find this port by themselves.
+cluster_client = "{cluster_client}"
 # Connections from other members. {peer_authentication}
 peer = "{peer}"
 # Health checks, metrics and the status page, {scheme}://{admin}/ui/.
@@ -299,12 +283,8 @@ password_file = "{password_file}"
 admin_token_file = "{token_file}"
 "#;
 
-const ORDERED_PIPELINES_TEMPLATE: &str = "\
-# Pipelined commands take effect in order, as in Redis. With false, those on different keys overlap, which is faster.
-ordered_pipelines = true
-";
-
-const NON_ATOMIC_MULTI_TEMPLATE: &str = "\
+const NON_ATOMIC_MULTI_TEMPLATE: &str = "
+[redis]
 # MULTI may span several keys. Its commands then run in order, but not atomically.
 non_atomic_multi = true
 ";

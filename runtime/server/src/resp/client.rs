@@ -25,8 +25,6 @@ pub(super) struct Client {
     /// Whether to suppress the reply to the next request.
     pub(super) skips_next: bool,
     pub(super) transaction: TransactionState,
-    /// Whether the client has asked for the slot map, and so is taken to send its listings to every master.
-    pub(super) has_slot_map: bool,
     /// Whether the client has sent `Q.OVERLAP`.
     pub(super) wants_overlap: bool,
     /// Whether the client has sent `Q.GOAWAY`.
@@ -46,7 +44,6 @@ impl Client {
             levels: ConnectionLevels::default(),
             skips_next: false,
             transaction: TransactionState::default(),
-            has_slot_map: false,
             wants_overlap: false,
             wants_goaway: false,
             skips_this: false,

@@ -28,6 +28,10 @@ pub(super) async fn run(cx: &Context) -> CheckResult {
         if cx.one_in(3) {
             connection.close();
         }
+        // A look at the slot map must not make this a cluster client.
+        if cx.one_in(4) {
+            connection.call(command!("CLUSTER {}", cx.pick(&["NODES", "SLOTS", "SHARDS"]))).await?;
+        }
 
         let prefix = cx.pick(&PREFIXES);
         let listed = match cx.below(6) {

@@ -31,11 +31,10 @@ fn generated_files_are_valid_from_any_working_directory() {
 
 #[test]
 fn drop_in_settings_are_written_only_on_request() {
-    for (flags, mode, is_non_atomic, has_cluster_port) in [
-        ("", "lww", false, false),
-        (" --cluster-clients", "lww", false, true),
-        (" --default-mode chain", "chain", false, true),
-        (" --default-mode siblings --non-atomic-multi --tls", "siblings", true, true),
+    for (flags, mode, is_non_atomic) in [
+        ("", "lww", false),
+        (" --default-mode chain", "chain", false),
+        (" --default-mode siblings --non-atomic-multi --tls", "siblings", true),
     ] {
         let folder = TempDir::new().unwrap();
         assert_eq!(run_line(folder.path(), &format!("config new --members {MEMBERS}{flags}")).0, 0);
@@ -44,8 +43,7 @@ fn drop_in_settings_are_written_only_on_request() {
         let file = fs::read_to_string(folder.path().join("n2.toml")).unwrap();
         assert!(file.contains(&format!("prefix = \"\"\nmode = \"{mode}\"")), "{file}");
         assert_eq!(file.contains("\nnon_atomic_multi = true"), is_non_atomic, "{file}");
-        assert_eq!(file.contains("\nordered_pipelines = true"), mode == "chain", "{file}");
-        assert_eq!(file.contains("\ncluster_client = \"10.0.0.2:6380\""), has_cluster_port, "{file}");
+        assert!(file.contains("\ncluster_client = \"10.0.0.2:6380\""), "{file}");
     }
 }
 

@@ -55,7 +55,8 @@ fn scan_with(client: &mut Resp, command: &str, options: &str) -> Vec<String> {
 fn plain_client_gets_every_key_from_any_node() {
     let (_cluster, mut clients) = start(in_memory(5));
     let keys = fill(&mut clients[0]);
-    for client in &mut clients {
+    for (client, look) in clients.iter_mut().zip(["NODES", "SLOTS", "SHARDS", "INFO", "MYID"]) {
+        assert!(!client.run(&format!("CLUSTER {look}")).is_error());
         assert_eq!(scan_with(client, "SCAN", "COUNT 7"), keys);
         assert_eq!(texts(&client.run("KEYS *")), keys);
         assert_eq!(client.run("DBSIZE").integer(), 160);
@@ -92,11 +93,11 @@ fn cluster_client_gets_each_key_from_one_master() {
         ports.sort_unstable();
         ports.dedup();
         assert!(cluster.iter().all(|node| !ports.contains(&node.addresses.client.port())));
-        let listed = ports.into_iter().flat_map(|port| scan_with(&mut Resp::connect(("127.0.0.1", port)), "SCAN", ""));
-        let count = |client: &mut Resp| client.pipeline(["CLUSTER NODES", "DBSIZE"])[1].integer();
-        (sorted(listed.collect()) == keys && clients.iter_mut().map(count).sum::<i64>() == 160).then_some(())
+        let masters = || ports.iter().map(|port| Resp::connect(("127.0.0.1", *port)));
+        let listed = masters().flat_map(|mut master| scan_with(&mut master, "SCAN", ""));
+        let count: i64 = masters().map(|mut master| master.run("DBSIZE").integer()).sum();
+        (sorted(listed.collect()) == keys && count == 160).then_some(())
     });
-    assert_eq!(clients[0].pipeline(["RESET", "DBSIZE"])[1].integer(), 160);
 }
 
 #[test]

@@ -65,6 +65,8 @@ class Generator:
         kind = self.random.random()
         if kind < 0.15:
             return self.script()
+        if kind < 0.18:
+            return [self.command("CLUSTER", self.pick("NODES", "SLOTS", "SHARDS", "INFO", "MYID"))]
         if kind < 0.76:
             return [self.data_command(self.keys)]
         if kind < 0.84:

@@ -68,6 +68,8 @@ class Cluster(contextlib.ExitStack):
             offset = 0 if self.has_own_hosts else 10 * index
             for port, address in zip((6379, 7400, 7401), node.addresses().values(), strict=True):
                 changes[str(Address(address.host, port + offset))] = str(address)
+            # Cluster clients learn their port from the slot map, so any will do.
+            changes[f"{node.client.host}:{6380 + offset}"] = f"{node.client.host}:0"
         for node in self.members:
             text = re.sub(r"[\d.]+:\d+", lambda old: changes.get(old[0], old[0]), node.config.read_text())
             for key, value in values.items():
@@ -88,6 +90,8 @@ class Cluster(contextlib.ExitStack):
         """Configures and starts a node that asks the current members to admit it. Returns the node."""
         others = [member for member in self.members if member.name != node.name]
         settings = [f"cluster.seeds={','.join(str(member.peer) for member in others)}", *node.listen_settings()]
+        if "\ncluster_client" in others[0].config.read_text():
+            settings.append(f"listen.cluster_client={node.client.host}:0")
         settings += more_settings
         flags = ["--config", others[0].config, "--out", ".", "--force", *(f"--set={each}" for each in settings)]
         self.run("config", "join", f"{node}={node.client.host}", *flags)

@@ -63,9 +63,9 @@ struct New {
     /// Let MULTI span several keys; its commands then run in order, but not atomically
     #[arg(long)]
     non_atomic_multi: bool,
-    /// Open a second client port on each member, for Redis cluster clients that list keys; implied by --default-mode
-    #[arg(long)]
-    cluster_clients: bool,
+    /// Has no effect, because the port for Redis cluster clients is always open
+    #[arg(long = "cluster-clients", hide = true)]
+    _cluster_clients: bool,
     /// Require TLS on all ports, with mutual authentication between the members
     #[arg(long)]
     tls: bool,
@@ -100,8 +100,6 @@ impl New {
         let cluster = if self.tls { cluster.with_tls() } else { cluster };
         let cluster = if let Some(mode) = self.default_mode { cluster.with_default_mode(mode) } else { cluster };
         let cluster = if self.non_atomic_multi { cluster.with_non_atomic_multi() } else { cluster };
-        let has_cluster_port = self.cluster_clients || self.default_mode.is_some();
-        let cluster = if has_cluster_port { cluster.with_cluster_clients() } else { cluster };
         let configs: Vec<PathBuf> = cluster.members().map(|(name, _)| self.config_path(name)).collect();
         let shared = self.shared_files(&cluster)?;
         let tls_dir = self.output_path(NewCluster::TLS_DIR);

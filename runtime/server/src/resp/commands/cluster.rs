@@ -25,7 +25,6 @@ pub(super) fn cluster(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
     }
     let cluster = Rc::clone(&exchange.endpoint.cluster);
     let subcommand = request.arg(1).to_ascii_lowercase();
-    exchange.client.has_slot_map |= matches!((&subcommand[..], request.len()), (b"slots" | b"shards" | b"nodes", 2));
     match (&subcommand[..], request.len()) {
         (b"slots", 2) => exchange.reply(|writer| write_slots(writer, &cluster)),
         (b"shards", 2) => exchange.reply(|writer| write_shards(writer, &cluster)),

@@ -238,7 +238,7 @@ impl Exchange {
 
     /// Returns whether listings cover only the slots of which this node is master.
     pub(super) fn is_cluster_client(&self) -> bool {
-        self.client.has_slot_map || self.connection.arrival.is_on_cluster_listener
+        self.connection.arrival.is_on_cluster_listener
     }
 
     /// Returns the number that the next slot will get.

@@ -40,9 +40,9 @@ impl Job for LocalPage {
 }
 
 impl LocalPass {
-    pub(super) fn new(scope: LocalScope, tally: Tally) -> Self {
-        let (pattern, own) = (Bytes::from_static(b"*"), scope == LocalScope::Own);
-        Self { request: ScanRequest { cursor: 0, count: PASS_PAGE_KEYS, pattern, own }, tally }
+    pub(super) fn new(tally: Tally) -> Self {
+        let pattern = Bytes::from_static(b"*");
+        Self { request: ScanRequest { cursor: 0, count: PASS_PAGE_KEYS, pattern, own: false }, tally }
     }
 }
 

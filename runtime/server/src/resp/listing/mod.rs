@@ -26,7 +26,7 @@ pub(super) use round::Answer;
 pub(crate) use scope::require_serving;
 
 use super::exchange::{Exchange, HostCall};
-use super::listing_command::{ListingCommand, PageOptions};
+use super::listing_command::{ListingCommand, LocalScope, PageOptions};
 use super::reply::Writer;
 use crate::security::User;
 use bytes::Bytes;
@@ -115,14 +115,14 @@ fn start(exchange: &Exchange, user: &User, command: ListingCommand) -> Result<Bo
     let pass = |tally: Tally| -> Result<Box<dyn Job>, String> {
         Ok(match Source::of(exchange)? {
             Source::Quorum(partitions) => Box::new(FullPass::new(partitions, tally)),
-            Source::Local(scope) => Box::new(LocalPass::new(scope, tally)),
+            Source::Local => Box::new(LocalPass::new(tally)),
         })
     };
     let local_page = |cursor, options: PageOptions, scope| Box::new(LocalPage::new(cursor, options, scope));
     Ok(match command {
         ListingCommand::Scan { cursor, options, local: Some(scope) } => local_page(cursor, options, scope),
         ListingCommand::Scan { cursor, options, local: None } => match Source::of(exchange)? {
-            Source::Local(scope) => local_page(cursor, options, scope),
+            Source::Local => local_page(cursor, options, LocalScope::All),
             Source::Quorum(partitions) => {
                 let bookmarks = exchange.shared.bookmarks.borrow();
                 let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(user, cursor) };

@@ -1,11 +1,11 @@
 //! Decides which partitions a connection's listings cover, and whether a quorum or the local replicas are read.
 //!
 //! A plain client asks one node and must get every key. A cluster client asks every master and must get each key once,
-//! so it gets the partitions of which this node is master.
+//! so it gets the partitions of which this node is master. Only the port tells them apart: any client may look at the
+//! slot map.
 
 use crate::resp::bookmarks::Position;
 use crate::resp::exchange::Exchange;
-use crate::resp::listing_command::LocalScope;
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use quorate_node::cluster::ClusterVersion;
@@ -19,7 +19,8 @@ use quorate_node::types::version::Version;
 #[derive(Debug)]
 pub(super) enum Source {
     Quorum(Partitions),
-    Local(LocalScope),
+    /// This node's replicas, which are the only ones.
+    Local,
 }
 
 /// A set of partitions, the same in every placement group. Their indices count through the groups in order.
@@ -35,9 +36,11 @@ impl Source {
         let cluster = &exchange.endpoint.cluster;
         match require_quorum_scan(cluster) {
             Ok(()) => Partitions::visible_to(exchange).map(Self::Quorum),
-            Err(_) if exchange.is_cluster_client() => Ok(Self::Local(LocalScope::Own)),
-            Err(_) if replicates_everything(cluster) => Ok(Self::Local(LocalScope::All)),
-            Err(error) => Err(error),
+            // One of several replicas may lack an acknowledged write.
+            Err(error) if cluster.view().state().members().count() > 1 => {
+                Err(format!("{error}; SCAN with LOCAL lists the replicas of this node"))
+            }
+            Err(_) => Ok(Self::Local),
         }
     }
 }
@@ -57,13 +60,6 @@ pub(crate) fn require_serving(cluster: &Cluster) -> Result<(), String> {
     let response = ClientResponse::of(Outcome::Unavailable(cause), Version::ABSENT);
     let context = RequestContext::new(None, Consistency::Keyspace, true);
     outcome::error(&response, &context, &cluster.metrics).map_or(Ok(()), |error| Err(error.into()))
-}
-
-fn replicates_everything(cluster: &Cluster) -> bool {
-    let view = cluster.view();
-    let (state, me) = (view.state(), view.members()[view.me()].id);
-    let is_replica = |(group, partition)| state.replicas(group, partition).old_replicas().any(|slot| slot.node == me);
-    state.all_partitions().all(is_replica)
 }
 
 impl Partitions {
