@@ -150,19 +150,19 @@ impl Get {
         if console.format != Format::Text {
             console.print(&self.file, &object(&response))?;
         } else if let Answer::Value(value) = &response.answer {
+            if !response.siblings.is_empty() {
+                return Err(Failure::usage(format!(
+                    "the key has {} unmerged siblings: `quorate siblings` prints them, newest first, and so does \
+                     --format json",
+                    1 + response.siblings.len()
+                )));
+            }
+
             let mut out = console.result_writer(&self.file)?;
             // Files and pipes get exactly the stored bytes; only a terminal gets a trailing newline.
             let is_terminal = self.file.output.is_none() && std::io::stdout().is_terminal();
             let end: &[u8] = if is_terminal { b"\n" } else { b"" };
             ignore_broken_pipe(out.write_all(value).and_then(|()| out.write_all(end)).and_then(|()| out.flush()))?;
-            if let more @ 1.. = response.siblings.len() {
-                let values = if more == 1 { "one more sibling" } else { "more siblings" };
-                console.note(format!(
-                    "this key has {values} ({} values in total): --format json shows them with their ctx; `quorate \
-                     put --ctx` replaces them",
-                    more + 1
-                ));
-            }
         }
         Ok(exit(console, &response))
     }

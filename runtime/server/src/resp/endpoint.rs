@@ -85,7 +85,7 @@ pub struct Endpoint {
     pub limits: Cell<SessionLimits>,
     /// Bytes used by all connections for in-flight requests and unread replies.
     pub occupied: Cell<usize>,
-    /// Whether `GET` of a key with siblings returns an error instead of the newest value (`redis.siblings = "error"`).
+    /// Whether a read of one value fails on a key with siblings, instead of using the newest (`redis.siblings = "error"`).
     pub refuses_siblings: bool,
     /// Whether reading the newest sibling counts as reading all of them, so that the next write replaces them all
     /// (`redis.siblings = "lww"`).

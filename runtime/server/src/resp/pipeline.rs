@@ -209,13 +209,13 @@ impl Slot {
         }
     }
 
-    /// Returns whether the reply shows only one value per key, even if there are siblings.
+    /// Returns whether the reply describes only one value per key, even if there are siblings.
     pub(super) fn shows_single_value(&self) -> bool {
         match &self.state {
             State::Joining(join) => {
                 matches!(join.kind, JoinKind::Values | JoinKind::Expire(TtlChange { returns_value: true, .. }))
             }
-            _ => matches!(self.shape, ReplyShape::Read(Projection::Value | Projection::Substring(_))),
+            _ => matches!(self.shape, ReplyShape::Read(projection) if projection.depends_on_value()),
         }
     }
 

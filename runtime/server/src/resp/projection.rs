@@ -57,6 +57,17 @@ pub(super) struct Reading {
 }
 
 impl Projection {
+    /// Returns whether the reply can differ between the siblings of a key. Each has its own TTL.
+    pub(super) fn depends_on_value(self) -> bool {
+        match self {
+            Self::Count(_) | Self::Type => false,
+            Self::Value | Self::Values(_) | Self::Substring(_) | Self::Length | Self::Size(_) | Self::Ttl { .. } => {
+                true
+            }
+            Self::Bit(_) | Self::BitCount(_) | Self::BitPosition { .. } => true,
+        }
+    }
+
     pub(super) fn write(self, Reading { value, ttl, now }: Reading, protocol: Protocol, output: &mut Output) {
         let (exists, bytes) = (value.is_some(), value.clone().unwrap_or_default());
         let mut writer = Writer::new(output.tail(), protocol);

@@ -184,6 +184,14 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
             "chain keyspaces need cluster version 2 for a TTL, a transaction or this command; nothing was written: \
              run quorate cluster upgrade, which a new cluster does by itself within seconds",
         ),
+        Outcome::Refused(RequestRefusal::TooManySiblings { values }) if context.is_read => ServiceError::new(
+            ErrorKind::Unsupported,
+            "ERR",
+            format!(
+                "the key has {values} unmerged siblings: read them with Q.SIBLINGS, or set redis.siblings = \"newest\" \
+                 to get only one"
+            ),
+        ),
         Outcome::Refused(refusal) => refused(refusal, write_note),
         Outcome::Unknown => {
             let have = response.acks;

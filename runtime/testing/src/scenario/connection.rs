@@ -31,6 +31,8 @@ pub(super) struct Connection<'a> {
     cx: &'a Context,
     open: Option<Open>,
     may_overlap: bool,
+    /// A part of the error with which the workload's commands must be refused. The workload judges that.
+    expected_refusal: Option<&'static str>,
 }
 
 struct Open {
@@ -77,7 +79,12 @@ pub(super) fn eval(source: &str, arguments: Command) -> Command {
 
 impl<'a> Connection<'a> {
     pub(super) fn new(cx: &'a Context) -> Self {
-        Self { cx, open: None, may_overlap: true }
+        Self { cx, open: None, may_overlap: true, expected_refusal: None }
+    }
+
+    /// Returns a client whose commands may be refused for `cause`, also without a fault.
+    pub(super) fn expecting_refusal(cx: &'a Context, cause: &'static str) -> Self {
+        Self { expected_refusal: Some(cause), ..Self::new(cx) }
     }
 
     /// Returns a client that never sends `Q.OVERLAP`.
@@ -132,7 +139,8 @@ impl<'a> Connection<'a> {
             let answer = Answer { command, connection, number: cx.next_number(), sent, received: cx.now(), outcome };
 
             // The workload `sizes` judges the refusals for a size.
-            if !answer.is_refused_for(SCRIPT_STARVED) && !answer.is_refused_for(TOO_LARGE) {
+            let mut excused = [SCRIPT_STARVED, TOO_LARGE].into_iter().chain(self.expected_refusal);
+            if !excused.any(|cause| answer.is_refused_for(cause)) {
                 require_service(cx, &answer)?;
             }
             answers.push(answer);

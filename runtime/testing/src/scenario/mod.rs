@@ -10,6 +10,7 @@
 //! | `registers` | pipelined reads and writes of several linearizable keys |
 //! | `pipelines` | pipelines on several keys, which must show nothing that single commands could not |
 //! | `session` | a session at level `one` that moves between nodes |
+//! | `siblings` | reads of one value from a key that has two |
 //! | `expiry` | every way to set an expiry time |
 //! | `listing` | commands on many keys, and scans |
 //! | `ranges` | ordered reads of the keys with one hash tag |
@@ -31,6 +32,7 @@ mod ranges;
 mod registers;
 mod scripts;
 mod session;
+mod siblings;
 mod sizes;
 
 use futures::FutureExt;
@@ -140,6 +142,7 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         ranges::run(&cx).boxed_local(),
         additions::run(&cx).boxed_local(),
         pipelines::run(&cx).boxed_local(),
+        siblings::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
 

@@ -64,6 +64,9 @@ fn concurrent_writes_remain_siblings_until_merged() {
     };
     let both = vec![Reply::bulk("apple"), Reply::bulk("pear")];
     assert_eq!(read(&cluster, 2).0, both);
+    assert!(cluster[2].ask("GET sib:cart").starts_with("-ERR the key has 2 unmerged siblings"));
+    let (code, output) = cluster[2].client_command("get sib:cart");
+    assert!(code == 2 && output.contains("2 unmerged siblings"), "{output}");
     // Restart all nodes, so that the siblings must come from disk.
     cluster.iter_mut().for_each(Node::kill);
     cluster.iter_mut().for_each(Node::restart);

@@ -41,12 +41,14 @@ fn siblings_error_mode_rejects_single_value_reads() {
     let mut test = TestSession::new();
     test.session = session_of(endpoint);
     let two = || Outcome::Values(Values::of(vec!["a".into(), "b".into()]).unwrap());
-    for (line, expected) in [
-        ("get sib/k", "-ERR the key has 2 unmerged siblings: read them"),
-        ("mget sib/k", "-ERR the key has 2 unmerged siblings: read them"),
-        ("q.siblings sib/k", "*2\r\n$1\r\na"),
-    ] {
-        test.feed(format!("{line}\r\n").as_bytes());
+    let of_values = ["get K", "mget K", "q.get K", "getex K", "getex K ex 9", "getrange K 0 1", "strlen K", "ttl K"];
+    let of_bytes = ["getbit K 0", "bitcount K", "bitpos K 1", "memory usage K"];
+    let refusal = "-ERR the key has 2 unmerged siblings: read them with Q.SIBLINGS, or set redis.siblings";
+    let refused = of_values.into_iter().chain(of_bytes).map(|line| (line, refusal));
+    for (line, expected) in
+        refused.chain([("q.siblings K", "*2\r\n$1\r\na"), ("exists K", ":1"), ("type K", "+string")])
+    {
+        test.feed(format!("{}\r\n", line.replace('K', "sib/k")).as_bytes());
         let sequence = test.in_flight.remove(0).sequence;
         test.finish(sequence, two());
         let written = test.written();
