@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::internal::connection::Reply;
 use crate::mutex;
 use crate::reply::{bytes, field, flag, integer, number_field, strings, text_field};
@@ -31,6 +31,9 @@ use crate::request::{Kind, Request};
 use crate::sender::Sender;
 use crate::topology::Mode;
 use crate::types::{Entry, Expected, Level, Written, millis};
+
+const UPDATE_UNSUPPORTED: &str = "update could lose a concurrent write in this key's keyspace; nothing was written: use a \
+    keyspace with mode \"chain\" or \"siblings\", or get and put if the key has only one writer";
 
 /// The latest causal context of each key that a session has used.
 type Contexts = HashMap<Vec<u8>, Vec<u8>>;
@@ -97,8 +100,9 @@ impl Client {
         Write::new(self, key.as_ref(), None)
     }
 
-    /// Reads a key, and replaces its values with the one that `merge` makes of them. [`Write::replacing`] says what
-    /// happens to a concurrent write. On a chain, call this again after [`Cause::Conflict`](crate::Cause::Conflict).
+    /// Reads a key, and replaces its values with the one that `merge` makes of them. No concurrent write is lost: it
+    /// stays as a sibling or, on a chain, makes this fail with [`Cause::Conflict`], after which you can call it again.
+    /// The modes `lww` and `register` can do neither, so there this fails with [`Cause::Invalid`].
     ///
     /// The new value expires when the last of the old ones would have, or never if one of them had no TTL. The time of
     /// the two requests can extend that.
@@ -107,6 +111,10 @@ impl Client {
         key: impl AsRef<[u8]>,
         merge: impl FnOnce(&[Vec<u8>]) -> Vec<u8>,
     ) -> Result<Written, Error> {
+        if matches!(self.sender.cluster.mode(key.as_ref()), Some(Mode::Lww | Mode::Register)) {
+            return Err(Error::not_applied(Cause::Invalid, UPDATE_UNSUPPORTED));
+        }
+
         let entry = self.get(key.as_ref()).await?;
         let read_at = Instant::now();
         let write = self.put(key, merge(&entry.values)).replacing(&entry);

@@ -185,7 +185,15 @@ impl Shared {
             ("epoch", number(1)),
             ("fingerprint", text(&self.fingerprint.load(Ordering::Relaxed).to_string())),
             ("partition_count", number(1)),
-            ("keyspaces", array(&[keyspace("", "lww"), keyspace("cas:", "chain")])),
+            (
+                "keyspaces",
+                array(&[
+                    keyspace("", "lww"),
+                    keyspace("sib:", "siblings"),
+                    keyspace("lin:", "register"),
+                    keyspace("cas:", "chain"),
+                ]),
+            ),
         ];
         fields.extend(ordered_pipelines.map(|flag| ("ordered_pipelines", number(flag))));
         map(&fields)

@@ -15,6 +15,7 @@
 //! | `listing` | commands on many keys, and scans |
 //! | `ranges` | ordered reads of the keys with one hash tag |
 //! | `additions` | additions that are retried |
+//! | `updates` | concurrent calls of the Rust client's `update`, in every mode |
 //! | `scripts` | scripts without a key |
 //! | `client_ids` | several Rust clients whose ids evict each other |
 //! | `sizes` | values that exceed the `storage.max_value` of some nodes |
@@ -34,6 +35,7 @@ mod scripts;
 mod session;
 mod siblings;
 mod sizes;
+mod updates;
 
 use futures::FutureExt;
 use futures::future::try_join_all;
@@ -143,6 +145,7 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         additions::run(&cx).boxed_local(),
         pipelines::run(&cx).boxed_local(),
         siblings::run(&cx).boxed_local(),
+        updates::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
 

@@ -151,7 +151,7 @@ fn replacing_keeps_later_writes_and_update_keeps_the_ttl_and_release_reports_a_l
         let current = client.get("cas:k").await?;
         assert_eq!((current.value(), &current.version), (None, &deleted.version));
 
-        for key in ["t", "sib:t", "cas:t"] {
+        for key in ["sib:t", "cas:t"] {
             client.update(key, |_| b"a".to_vec()).await?;
             let entry = client.get(key).await?;
             assert_eq!(entry.ttl, None, "{key}");
@@ -165,6 +165,26 @@ fn replacing_keeps_later_writes_and_update_keeps_the_ttl_and_release_reports_a_l
         first.renew(Duration::from_millis(1)).await?;
         while client.try_lock("cas:lock", HOUR).await?.is_none() {}
         assert!(is_conflict(&first.release().await) && client.try_lock("cas:lock", HOUR).await?.is_none());
+        Ok(())
+    };
+    with_client(cluster[0].addresses.client, TIMEOUT, work).unwrap();
+}
+
+#[test]
+fn concurrent_updates_sum_to_their_successes_in_every_mode() {
+    let (cluster, _) = start(in_memory(3));
+    let entries = |values: &[Vec<u8>]| BTreeSet::from_iter(values.concat());
+    let work = async |client: Client| {
+        for (key, is_supported) in [("n", false), ("lin:n", false), ("sib:n", true), ("cas:n", true)] {
+            let add = |entry| client.update(key, move |values| entries(values).into_iter().chain([entry]).collect());
+            let mut succeeded = BTreeSet::new();
+            for round in (0..100).step_by(4) {
+                let results = futures::future::join_all((round..round + 4).map(add)).await;
+                succeeded.extend((round..).zip(results).filter(|(_, result)| result.is_ok()).map(|(entry, _)| entry));
+            }
+            assert_eq!(entries(&client.get(key).await?.values), succeeded, "{key}");
+            assert_eq!(succeeded.is_empty(), !is_supported, "{key}");
+        }
         Ok(())
     };
     with_client(cluster[0].addresses.client, TIMEOUT, work).unwrap();
@@ -297,7 +317,7 @@ fn rolling_restart_causes_no_error_and_no_repeated_write() {
             let [old, new] = [count, count + 1].map(|count| count.to_string().into_bytes());
             assert!(client.compare_and_set(&counter, Expected::Value(&old), &new, None).await?);
             for key in ["k", "lin:k", "sib:k"].map(|prefix| format!("{prefix}{number}")) {
-                client.update(&key, |_| new.clone()).await?;
+                client.put(&key, new.clone()).replacing(&client.get(&key).await?).await?;
                 assert_eq!(client.get(&key).await?.values, [&new[..]], "{key}");
             }
             count += 1;
