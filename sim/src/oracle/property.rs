@@ -345,13 +345,13 @@ guarantees! {
     /// Scenario `resp`: commands on a linearizable key take effect in real-time order, and in the order of their connection.
     CommandOrder "command-order" Linearizable ["RP01"],
     /// Scenario `resp`: a command, transaction or script takes effect whole and once, and not at all if it is refused.
-    CommandEffect "command-effect" OneEffect ["RP07", "RP08", "RG05"],
+    CommandEffect "command-effect" OneEffect ["RP07", "RP08", "RG05", "PL05", "PL06", "PL07"],
     /// Scenario `resp`: a session never reads less than it has seen, also after it resumes on another node.
     SessionCommands "session-commands" SessionReads ["RP02"],
     /// Scenario `resp`: a key expires when its command says, even through a node whose clock is known to be wrong.
     CommandExpiry "command-expiry" EndsOnTime ["RP03", "RP04", "RP05", "RP12"],
     /// Scenario `resp`: listings and commands on many keys cover exactly the keys that exist.
-    ListedKeys "listed-keys" MonotonicReads ["RP10"],
+    ListedKeys "listed-keys" MonotonicReads ["RP10", "PL03"],
     /// Scenario `resp`: the replies of a range ascend, and have exactly the keys within its bounds, with their values.
     RangeContents "range-contents" MonotonicReads ["RG01", "RG02", "RG03", "RG04"],
     /// Scenario `resp`: a script computes what Lua does, whichever scripts ran before it.
@@ -387,7 +387,7 @@ guarantees! {
     /// Scenario `resp`: after `MSET`s of the same keys have succeeded, all keys have the values of one.
     MsetWinner "mset-winner" OneEffect [],
     /// Scenario `resp`: a pipeline shows nothing that the same commands could not show one at a time.
-    PipelineOrder "pipeline-order" Linearizable [],
+    PipelineOrder "pipeline-order" Linearizable ["PL01"],
     /// A forced recovery keeps every acknowledged write that an intact disk of a remaining member holds.
     RecoveryKeepsNewest "recovery-keeps-newest" NoLostAck [],
     /// A cluster that has lowered its replica count for lack of members raises it once it has grown.
