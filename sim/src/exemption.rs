@@ -125,7 +125,7 @@ exemptions! {
     FullReplicas "full-replicas" Stated counted,
     /// The first value that meets a full chain member waits for its exclusion, which may take two election timeouts.
     FullChainMember "full-chain-member" Stated counted,
-    /// A replica whose clock is off, or was until just now, need not acknowledge writes with timestamps. Its own clients need not be served unless its clock is the only wrong one. After a clock that is far ahead has written an `lww` key, its writes may be indeterminate until that time has come.
+    /// A replica whose clock is off, or was until just now, need not acknowledge writes with timestamps. Its own clients need not be served unless its clock is the only wrong one.
     WrongClock "wrong-clock" Stated counted,
     /// A chain need not serve a coordinator that no single relay connects to its members.
     CutLinks "cut-links" Stated counted,

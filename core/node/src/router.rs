@@ -228,8 +228,8 @@ impl Protocols {
         if self.chain.wants_lease(cx) {
             self.config_log.request_lease(cx);
         }
-        while !cx.shared.to_self.is_empty() || self.coordinator.has_ready_writes() {
-            self.coordinator.begin_ready_writes(cx);
+        while !cx.shared.to_self.is_empty() || self.coordinator.has_ready_removals() {
+            self.coordinator.begin_ready_removals(cx);
             self.on_self_messages(cx);
         }
         // The identity tables are the largest part of a node in a big cluster, and few inputs affect their invariants.
@@ -377,7 +377,9 @@ impl Protocols {
             Body::ReplicaReply(reply) => self.on_replica_reply(cx, from, &reply),
             Body::Region(reply) => self.coordinator.on_regional_reply(cx, from, reply),
             // The write names a quorum that may be too small. Its sender catches up, and resends it.
-            Body::Forward(ForwardMessage::Write { .. }) if cx.shared.cluster.has_outdated_replica_counts(sender.1) => {
+            Body::Forward(ForwardMessage::Write { .. } | ForwardMessage::Remove { .. })
+                if cx.shared.cluster.has_outdated_replica_counts(sender.1) =>
+            {
                 self.config_log.on_fetch(cx, from, sender.1)
             }
             Body::Forward(message) => {

@@ -1,8 +1,6 @@
 //! Clock fault tests: no acknowledged write stays invisible, and writes resume automatically once the clocks are
 //! corrected.
 
-use std::assert_matches;
-
 use super::harness::{TestCluster, get, put, value, with_context, with_version};
 use quorate_node::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
 use quorate_node::io::input::{Input, KeyRequest};
@@ -134,13 +132,7 @@ fn value_written_an_hour_ahead_can_be_overwritten() {
         assert_eq!(second.outcome, Outcome::Stored, "{writer}");
         assert!(second.version > future.version);
         assert_eq!(value(&cluster.get(reader, "k")), "second", "{writer}");
-        // The first write may or may not know of the future version in advance. It must never be acknowledged and then
-        // lost.
-        match first.outcome {
-            Outcome::Stored => assert!(first.version > future.version),
-            Outcome::Unknown => assert!(first.superseded.is_some_and(|ahead| ahead.by_micros > 3_500_000_000)),
-            other => panic!("{other:?}"),
-        }
+        assert!(first.outcome == Outcome::Stored && first.version > future.version, "{first:?}");
         // Writes to another key still take one round trip and are ordered normally.
         assert_eq!(cluster.put(writer, "other", "a").outcome, Outcome::Stored);
         assert_eq!(value(&cluster.get(reader, "other")), "a");
@@ -171,11 +163,8 @@ fn future_value_on_one_replica_is_read_consistently_and_can_be_overwritten() {
     let before = cluster.put(2, "k", "before").version;
     let future = version(&cluster, HOUR as u64, &before);
     store_as_repair(&mut cluster, 1, "k", future, "from the future");
-    // Two valid acknowledgements suffice. On the third replica the future value shadows the write, and that is
-    // recorded.
     cluster.partition(&[1], &[3]);
-    let hidden = cluster.put(2, "k", "y");
-    assert_matches!(hidden.outcome, Outcome::Stored | Outcome::Unknown);
+    assert_eq!(cluster.put(2, "k", "y").outcome, Outcome::Stored);
     cluster.heal();
     // Every pair of replicas gives the same answer, whatever repair has propagated so far.
     let seen = value(&cluster.get(1, "k"));
@@ -185,6 +174,25 @@ fn future_value_on_one_replica_is_read_consistently_and_can_be_overwritten() {
     assert!(cluster.hosts[&3].node.clock().unwrap() < future.hlc, "a future version must not advance the clock");
     assert_eq!(cluster.put(2, "k", "z").outcome, Outcome::Stored);
     assert_eq!(value(&cluster.get(3, "k")), "z");
+}
+
+#[test]
+fn known_future_version_is_replaced_by_the_first_store_phase() {
+    let mut cluster = TestCluster::new(3);
+    let before = cluster.put(2, "k", "before").version;
+    let future = version(&cluster, HOUR as u64, &before);
+    store_as_repair(&mut cluster, 1, "k", future, "from the future");
+    assert_eq!(value(&cluster.execute(1, at_consistency_one(get("k"))).unwrap()), "from the future");
+
+    // The write gets its version in its only store phase.
+    cluster.hold(
+        |_, body| matches!(body, Body::Replica(ReplicaRequest::Store { record, .. }) if record.value_bytes() > 0),
+    );
+    cluster.submit(1, put("k", "after"));
+    cluster.deliver();
+    let stores = cluster.hold(|_, _| false);
+    let is_above = |body: &Body| matches!(body, Body::Replica(ReplicaRequest::Store { record, .. }) if record.summary().newest() > future);
+    assert!(!stores.is_empty() && stores.iter().all(|(_, _, message)| is_above(&message.body)));
 }
 
 #[test]
@@ -211,7 +219,7 @@ fn future_context_is_accepted_only_if_quorum_has_its_version() {
 }
 
 #[test]
-fn write_at_consistency_one_reports_being_superseded() {
+fn write_at_consistency_one_replaces_a_future_value_on_its_replica() {
     let mut cluster = TestCluster::new(3);
     let before = cluster.put(2, "k", "before").version;
     let future = version(&cluster, HOUR as u64, &before);
@@ -220,8 +228,7 @@ fn write_at_consistency_one_reports_being_superseded() {
     let call = cluster.submit(2, at_consistency_one(put("k", "hidden")));
     cluster.deliver();
     let answer = &cluster.responses[&call];
-    assert_eq!(answer.outcome, Outcome::Stored, "replica 3 has the write");
-    assert!(answer.superseded.is_some());
+    assert!(answer.outcome == Outcome::Stored && answer.version > future && answer.superseded.is_none(), "{answer:?}");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Write forwarding tests: a node that cannot assign a version forwards the write to a replica, and relays the result
 //! to its client.
 
-use super::harness::{TestCluster, get, put, scripted_config, value, with_request_id, with_ttl};
+use super::harness::{TestCluster, get, put, scripted_config, value, with_request_id};
 use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
-use quorate_node::io::input::{KeyRequest, Lifetime};
+use quorate_node::io::input::KeyRequest;
 use quorate_node::io::message::{Body, ForwardMessage, Message};
 use quorate_node::types::config::Config;
 use quorate_node::types::time::Duration;
@@ -155,42 +155,4 @@ fn duplicate_of_evicted_request_is_not_executed() {
     cluster.receive(replica, 1, first[0].clone());
     cluster.deliver();
     assert_eq!((value(&cluster.get(4, &k)), versions_assigned(&cluster)), ("c".into(), before));
-}
-
-/// Checks that these writes were stored with rising versions.
-#[track_caller]
-fn assert_ordered(cluster: &TestCluster, calls: [u64; 3]) {
-    let responses = calls.map(|call| &cluster.responses[&call]);
-    assert!(responses.iter().all(|response| response.outcome == Outcome::Stored), "{responses:?}");
-    assert!(responses.is_sorted_by_key(|response| response.version), "{responses:?}");
-}
-
-#[test]
-fn pipelined_writes_keep_their_order_if_the_first_forward_is_lost_or_late() {
-    for is_lost in [false, true] {
-        let (mut cluster, k) = cluster_with_restarted_node();
-        let replica = cluster.replicas(&k)[0];
-        let first = cluster.submit(1, with_short_timeout(put(&k, "a")));
-        let late = cluster.take_in_flight(1, replica).into_iter().find(is_write).unwrap();
-        let [second, third] = ["b", "c"].map(|text| cluster.submit(1, with_short_timeout(put(&k, text))));
-        cluster.deliver();
-
-        if !is_lost {
-            cluster.receive(replica, 1, late);
-        }
-        cluster.run_for(SECOND);
-        assert_ordered(&cluster, [first, second, third]);
-        assert_eq!(value(&cluster.get(4, &k)), "c");
-    }
-}
-
-#[test]
-fn pipelined_writes_stay_behind_one_that_queries_first() {
-    let mut cluster = TestCluster::new(3);
-    let requests = [with_ttl(put("k", "a"), Lifetime::AsBefore), put("k", "b"), put("k", "c")];
-    let calls = requests.map(|request| cluster.submit(1, request));
-    cluster.deliver();
-
-    assert_ordered(&cluster, calls);
-    assert_eq!(value(&cluster.get(2, "k")), "c");
 }

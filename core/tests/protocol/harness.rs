@@ -697,7 +697,9 @@ pub(crate) fn with_version(mut request: KeyRequest, version: Version) -> KeyRequ
         | Command::GetMetadata { .. }
         | Command::Expire { .. }
         | Command::Attempt(_)
-        | Command::Transaction(_) => {
+        | Command::Transaction(_)
+        | Command::Remove { .. }
+        | Command::PutAt { .. } => {
             panic!("only writes have a version")
         }
         Command::Put { presented, .. } | Command::Delete { presented, .. } => *presented = Some(version),
@@ -714,6 +716,8 @@ pub(crate) fn with_context(mut request: KeyRequest, seen: CausalContext) -> KeyR
         Command::Get { context, .. }
         | Command::GetMetadata { context, .. }
         | Command::Put { context, .. }
+        | Command::PutAt { context, .. }
+        | Command::Remove { context }
         | Command::Delete { context, .. } => {
             *context = Some(seen);
         }

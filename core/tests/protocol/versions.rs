@@ -11,7 +11,7 @@ fn versions(cluster: &TestCluster) -> Vec<u32> {
 }
 
 #[test]
-fn version_3_is_stored_only_on_a_disk_that_was_raised_to_it() {
+fn newest_version_is_stored_only_on_a_disk_that_was_raised_to_it() {
     let mut from_1 = TestCluster::with_raft(3);
     from_1.run_for(Duration::from_secs(1));
     for (mut cluster, before) in [(from_1, 1), (finalized(3), 2)] {
@@ -19,14 +19,14 @@ fn version_3_is_stored_only_on_a_disk_that_was_raised_to_it() {
         amend(&mut cluster, Amendment::Finalize { version: NEWEST_VERSION });
         // A leader whose own disk is behind drops the proposal.
         if cluster.hosts[&1].node.leader().1.is_some_and(|leader| leader.0 != 3) {
-            assert_eq!(versions(&cluster), [3, 3, before]);
+            assert_eq!(versions(&cluster), [4, 4, before]);
             assert_eq!(cluster.hosts[&3].node.wanted_disk_version(), Some(NEWEST_VERSION));
         }
         assert_eq!(versions(&cluster)[2], before);
         cluster.handle(3, Input::DiskVersionRaised(NEWEST_VERSION));
         amend(&mut cluster, Amendment::Finalize { version: NEWEST_VERSION });
         restart_all(&mut cluster);
-        assert_eq!(versions(&cluster), [3, 3, 3]);
+        assert_eq!(versions(&cluster), [4, 4, 4]);
     }
 }
 

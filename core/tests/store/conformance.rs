@@ -58,11 +58,13 @@ impl Model {
                 let stored =
                     self.0.get(&row_key(row)).map(|value| value.record().expect("the row holds a record").clone());
                 let old = stored.as_ref().map_or(Summary::ABSENT, Record::summary);
+                let had_value = stored.as_ref().is_some_and(|stored| !stored.is_deleted());
                 let winner = stored.filter(|stored| stored.summary().newest() >= record.summary().newest());
                 let winner = winner.unwrap_or(record.clone());
                 let new = winner.summary();
+                let deletes_value = had_value && winner.is_deleted();
                 self.0.insert(row_key(row), RowValue::Record(winner));
-                StepOutcome::Merged { old, new }
+                if deletes_value { StepOutcome::Deleted { old, new } } else { StepOutcome::Merged { old, new } }
             }
             Step::AssignDot { row, put } => {
                 let stored =

@@ -140,7 +140,9 @@ impl Scenario {
             Self::Quiet => "no faults",
             Self::Network => "message loss, duplication, replay, partitions and delays; no crashes",
             Self::Disk => "crashes at any point; torn writes, failing disks and wiped disks",
-            Self::OneClock => "one exact clock for all nodes: lww quorums must be linearizable despite crashes",
+            Self::OneClock => {
+                "one exact clock for all nodes: lww quorums must be linearizable, each version as one write"
+            }
             Self::Unlimited => "more faults than the guarantees tolerate; only safety is checked",
             Self::ReplaceHome => "replaces one replica of every partition under load and faults; wiped nodes rejoin",
             Self::Siblings => "concurrent writers: a value disappears only when a write that saw it replaces it",

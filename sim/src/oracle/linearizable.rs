@@ -5,6 +5,9 @@
 //! whole history, then and at later responses (`world/clients/full_checks.rs`). A violation comes with an
 //! explanation and a minimal set of operations. The online checker also uses versions, so it may reject a history whose
 //! values alone are linearizable.
+//!
+//! A plan can ask this of `lww` keys too, if its clocks are exact. A write that has met a newer version is stored twice
+//! there, and counts as two writes of the same value, both within its interval.
 
 use super::property::{Property, Violation};
 use crate::history::{Ending, OpRecord};
@@ -16,6 +19,7 @@ use quorate_checker::{ClientId, KeyId, Kind, Operation, Verdict};
 use quorate_node::types::version::Version;
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The number of states that a search may visit per key before it returns "unknown".
 const STATES_MAX: u64 = 2_000_000;
@@ -198,8 +202,22 @@ fn version_of(version: Version) -> checker::Value {
 }
 
 /// Checks the full history of the keys that `wanted` selects. Returns `Err(())` if the search budget ran out.
-pub(crate) fn check_keys(ops: &[OpRecord], keys: &Keys, wanted: impl Fn(u32) -> bool) -> Result<Option<Violation>, ()> {
-    let (history, numbers) = history_of(ops, |key| &keys[key as usize].name, wanted);
+/// `replaced` has the first versions of the writes with two.
+pub(crate) fn check_keys(
+    ops: &[OpRecord],
+    replaced: &BTreeMap<u32, Vec<Version>>,
+    keys: &Keys,
+    wanted: impl Fn(u32) -> bool,
+) -> Result<Option<Violation>, ()> {
+    let (mut history, mut numbers) = history_of(ops, |key| &keys[key as usize].name, &wanted);
+    for record in ops.iter().filter(|record| wanted(record.key)) {
+        for version in replaced.get(&record.op).into_iter().flatten() {
+            let client = history.client(&format!("c{} with {version}", record.client));
+            let key = history.key(&keys[record.key as usize].name);
+            history.push(operation_of(&OpRecord { version: Some(*version), ..record.clone() }, client, key));
+            numbers.push(record.op);
+        }
+    }
     let report = checker::check_history(&history, &checker::Options::deterministic(STATES_MAX));
     match report.verdict {
         Verdict::Ok => Ok(None),
@@ -264,9 +282,9 @@ mod tests {
             op(2, OpKind::Put, Some("v"), (20, 30), 2),
             op(3, OpKind::Get, Some("v"), (40, 50), 2),
         ];
-        assert_eq!(check_keys(&ops, &keys, |_| true), Ok(None));
+        assert_eq!(check_keys(&ops, &BTreeMap::new(), &keys, |_| true), Ok(None));
         ops[2].version = ops[0].version;
-        let violation = check_keys(&ops, &keys, |_| true).unwrap().expect("the read is stale");
+        let violation = check_keys(&ops, &BTreeMap::new(), &keys, |_| true).unwrap().expect("the read is stale");
         assert_eq!((violation.property, violation.key.as_deref()), (Property::Linearizable, Some("k")));
         assert!(violation.ops.contains(&3));
     }

@@ -18,6 +18,7 @@
 //! | read_modify_write.rs | a TTL change, and a put that keeps the TTL, act on the value that a read would see |
 //! | durable.rs | an acknowledged write is durable on as many replicas as required; restarts lose no value and lower no version |
 //! | monotonic.rs | quorum reads never go back and see earlier acknowledged writes; future timestamps hide no acknowledged write |
+//! | later_writes.rs | an `lww` write that begins after another was acknowledged wins, whatever the clocks |
 //! | former_replicas.rs | the one exception to that: replicas that were dropped while they were cut off |
 //! | regions.rs | a region's local quorum sees what a local quorum of that region, or an `each_quorum`, acknowledged or returned |
 //! | availability.rs | a request succeeds on any side of a network partition that has the replicas it needs |
@@ -63,6 +64,7 @@ mod epochs;
 mod former_replicas;
 mod garbage;
 mod hints;
+mod later_writes;
 mod linearizable;
 mod load;
 mod monotonic;
@@ -124,6 +126,7 @@ use detection::DetectionOracle;
 use dots::DotOracle;
 use durable::DurabilityOracle;
 use election::ElectionOracle;
+use later_writes::LaterWriteOracle;
 use linearizable::LinearizabilityOracle;
 use load::LoadOracle;
 use monotonic::MonotonicReadOracle;
@@ -175,6 +178,7 @@ pub(crate) struct Oracles {
     quorums: QuorumIntersectionOracle,
     durable: DurabilityOracle,
     monotonic: MonotonicReadOracle,
+    later_writes: LaterWriteOracle,
     regions: RegionOracle,
     former_replicas: former_replicas::FormerReplicas,
     available: AvailabilityOracle,
@@ -297,6 +301,7 @@ impl Oracles {
             quorums: QuorumIntersectionOracle::new(nodes, keys),
             durable: DurabilityOracle::new(nodes, keys),
             monotonic: MonotonicReadOracle::new(keys),
+            later_writes: LaterWriteOracle::default(),
             regions: RegionOracle::new(Layout::of(cluster, steps)),
             available: AvailabilityOracle::new(plan, steps),
             service_level: ServiceLevelOracle::new(plan, steps).filter(|_| steps.frontend.is_none()),
@@ -423,6 +428,7 @@ impl Oracles {
             if replicas.contains(&(node as u32)) {
                 let lost = replicas.iter().filter(|&&replica| self.wal_loss.is_damaged(replica as usize)).count();
                 self.monotonic.on_replicas_lost(key, lost);
+                self.later_writes.on_replicas_lost(key, lost);
                 self.scans.on_replica_lost(key);
                 let floors = (0..self.ops.len()).filter(|&op| self.ops[op].key as usize == key);
                 let open: Vec<usize> = floors.filter(|&op| self.ops[op].outcome.is_none()).collect();
@@ -452,6 +458,7 @@ impl Oracles {
                 self.acked_writes.on_source_skipped(key, ever, source, is_single);
                 self.copies.on_source_skipped(key, target as usize, source as usize);
                 self.monotonic.on_source_skipped(key);
+                self.later_writes.on_source_skipped(key);
                 self.former_replicas.on_given_up(key, source, cluster.partition_epoch(partition.group, partition.id));
                 self.scans.on_replica_lost(key);
                 // An open read of all replicas began with a floor that includes such writes.
@@ -606,6 +613,12 @@ impl Oracles {
     /// Returns the version most recently assigned to `op`.
     pub(crate) fn version_of(&self, op: u32) -> Option<Version> {
         self.answers.versions_of(op).last()
+    }
+
+    /// Returns the first versions of the writes that have been given a second, by their numbers in the plan.
+    pub(crate) fn replaced_versions(&self) -> BTreeMap<u32, Vec<Version>> {
+        let of_op = |op: u32| (self.number_of(op), self.answers.replaced_versions_of(op).collect::<Vec<_>>());
+        (0..self.ops.len() as u32).map(of_op).filter(|(_, versions)| !versions.is_empty()).collect()
     }
 
     /// Rebuilds the online linearizability checker after a snapshot is loaded, by replaying its input events.

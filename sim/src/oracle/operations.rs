@@ -31,6 +31,9 @@ impl Oracles {
         if record.what == OpKind::Expire {
             self.steps.records.on_ttl_change_started(key, op, op_state.ttl);
         }
+        if info.versions == Versions::Clock {
+            self.later_writes.on_op_started(op, record, op_state.ttl.is_some());
+        }
         if info.versions == Versions::Home {
             self.siblings.on_op_started(op, record, op_state.context.is_some());
         }
@@ -100,6 +103,9 @@ impl Oracles {
         // Skip the region checks after a retry, whose coordinator may be in another region, and for a key that has
         // moved.
         let is_regional = op_state.attempts == 1 && !self.moved.contains_key(&key);
+        if keys[key].versions == Versions::Clock {
+            self.check_later_write_wins(keys, op, record, violations);
+        }
         match (record.ending, record.version.zip(seen)) {
             (Ending::Ok, Some((version, seen))) => {
                 // A response that counts fallback replicas is not from a strict quorum, and guarantees nothing about
@@ -452,7 +458,9 @@ impl Oracles {
         op_state.has_had_version = true;
         op_state.future_bound = by_wall_clock.then(|| self.clocks.future_bound(node));
         let responsible = self.answers.forwarder_of(node, counter).unwrap_or((node as u32, generation));
-        violations.record(key, op, self.answers.on_version_assigned(responsible, op, version));
+        let may_replace = |first| keys[key].versions == Versions::Clock && self.dots.has_newer(key, first);
+        let is_single = self.answers.on_version_assigned(responsible, (op, (node, counter)), version, may_replace);
+        violations.record(key, op, is_single);
         if self.must_be_linearizable(keys, key as u32) && violations.found.is_empty() {
             self.linear.on_version_assigned(op, key as u32, self.answers.versions_of(op).next());
         }

@@ -381,11 +381,11 @@ guarantees! {
 
     // What clients saw, by real time
     /// If write quorums meet, no read returns a write that ended before another acknowledged write began, under any clocks.
-    LaterWriteWins "later-write-wins" NoLostAck [],
-    /// At most one delete is told that it has removed a value.
-    SingleWinner "single-winner" OneEffect [],
+    LaterWriteWins "later-write-wins" NoLostAck ["LW01", "LW02", "LW04"],
+    /// Scenario `resp`: at most one command is told that it has removed a value, or met a condition.
+    SingleWinner "single-winner" OneEffect ["LW05", "LW06"],
     /// Scenario `resp`: after `MSET`s of the same keys have succeeded, all keys have the values of one.
-    MsetWinner "mset-winner" OneEffect [],
+    MsetWinner "mset-winner" OneEffect ["LW03", "LW07"],
     /// Scenario `resp`: a pipeline shows nothing that the same commands could not show one at a time.
     PipelineOrder "pipeline-order" Linearizable ["PL01"],
     /// A forced recovery keeps every acknowledged write that an intact disk of a remaining member holds.

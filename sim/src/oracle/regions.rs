@@ -25,6 +25,10 @@ impl RegionOracle {
         Self { layout, confirmed: BTreeMap::new() }
     }
 
+    pub(crate) fn region_of(&self, node: u32) -> u32 {
+        self.layout.region(node)
+    }
+
     /// Returns the replicas that count toward a request coordinated by `via`, grouped by region.
     fn replicas_by_region(&self, replicas: &[u32], level: Regional, via: u32) -> BTreeMap<u32, Vec<u32>> {
         let mut by_region: BTreeMap<u32, Vec<u32>> = BTreeMap::new();

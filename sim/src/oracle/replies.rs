@@ -1,5 +1,5 @@
 //! Checks that a coordinator process assigns at most one version to an operation, and that every call is answered
-//! exactly once.
+//! exactly once. The request that has assigned an `lww` version may replace it once, if a newer one exists.
 //!
 //! Versions are matched to operations by counting: a coordinator numbers the requests it accepts from 1, in arrival
 //! order. A node that forwards a write is held responsible for the version assigned to it, so a write that runs twice
@@ -39,6 +39,8 @@ struct VersionAssignment {
     node: u32,
     generation: u32,
     version: Version,
+    /// The node that has assigned it, and the counter of its request.
+    request: (usize, u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,24 +162,26 @@ impl ResponseOracle {
     }
 
     /// Records a version for an operation that the client sent to this process, and checks that it is the process's
-    /// first.
+    /// first. `may_replace` says whether the same request may give up its first version.
     pub(crate) fn on_version_assigned(
         &mut self,
         (node, generation): (u32, u32),
-        op: u32,
+        (op, request): (u32, (usize, u64)),
         version: Version,
+        may_replace: impl Fn(Version) -> bool,
     ) -> CheckResult {
         let assignments = &mut self.assignments[op as usize];
-        let before =
-            assignments.iter().find(|assignment| assignment.node == node && assignment.generation == generation);
-        if let Some(before) = before {
+        let mut earlier =
+            assignments.iter().filter(|assignment| assignment.node == node && assignment.generation == generation);
+        let is_replaced = |first: &&VersionAssignment| first.request == request && may_replace(first.version);
+        if let Some(before) = earlier.next().filter(|first| !is_replaced(first)).or_else(|| earlier.next()) {
             let (first, second) = (describe_versions(before.version), describe_versions(version));
             return fail_check(
                 Property::OneEffect,
                 format!("one coordinator assigned {first} and then {second} to the same write"),
             );
         }
-        assignments.push(VersionAssignment { node, generation, version });
+        assignments.push(VersionAssignment { node, generation, version, request });
         Ok(())
     }
 
@@ -189,6 +193,16 @@ impl ResponseOracle {
     /// Returns all versions assigned to `op`. There can be more than one if coordinators crashed between its attempts.
     pub(crate) fn versions_of(&self, op: u32) -> impl Iterator<Item = Version> + '_ {
         self.assignments.get(op as usize).into_iter().flatten().map(|assignment| assignment.version)
+    }
+
+    /// Returns the versions of `op` that their request has replaced by a second one.
+    pub(crate) fn replaced_versions_of(&self, op: u32) -> impl Iterator<Item = Version> + '_ {
+        let assignments = self.assignments.get(op as usize).map_or(&[][..], Vec::as_slice);
+        let is_replaced = move |(at, first): &(usize, &VersionAssignment)| {
+            let process = |it: &VersionAssignment| (it.node, it.generation);
+            assignments[at + 1..].iter().any(|later| process(later) == process(first))
+        };
+        assignments.iter().enumerate().filter(is_replaced).map(|(_, first)| first.version)
     }
 
     /// Checks that the version in a write's response was assigned to that write.
@@ -231,12 +245,16 @@ mod tests {
         answers.accepted(0, 0);
         assert_eq!(answers.op_of(0, 1), Some(2));
         assert_eq!(answers.op_of(0, 2), None);
-        assert!(answers.on_version_assigned((0, 1), 2, version(5)).is_ok());
-        assert!(
-            answers.on_version_assigned((0, 2), 2, version(6)).is_ok(),
-            "a restarted coordinator does not know its earlier version"
-        );
-        assert!(answers.on_version_assigned((0, 2), 2, version(7)).is_err());
+        let mut assign = |generation, counter, ticks, is_hidden| {
+            answers.on_version_assigned((0, generation), (2, (0, counter)), version(ticks), |_| is_hidden).is_ok()
+        };
+        assert!(assign(1, 1, 5, false));
+        assert!(assign(2, 1, 6, false), "a restarted coordinator does not know its earlier version");
+        assert!(!assign(2, 1, 7, false));
+        assert!(!assign(2, 2, 7, true), "a retry keeps its version");
+        assert!(assign(2, 1, 7, true));
+        assert!(!assign(2, 1, 8, true), "the second version is the last");
+        assert!(answers.replaced_versions_of(2).eq([version(6)]));
         assert!(answers.check_reply_version(2, version(5)).is_ok());
         assert!(answers.check_reply_version(2, version(9)).is_err());
     }

@@ -211,7 +211,7 @@ impl Context {
     /// Checks the full history of the `wanted` keys, whose responses the online checker has not all verified.
     pub(crate) fn check_history(&mut self, history: &[OpRecord], wanted: impl Fn(u32) -> bool) {
         let history = &self.oracles.purges.without_outdated_tombstones(history);
-        match check_linearizable(history, &self.keys, wanted) {
+        match check_linearizable(history, &self.oracles.replaced_versions(), &self.keys, wanted) {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
             Err(()) => {
@@ -228,7 +228,9 @@ impl Context {
     /// Checks the full history once more at the end of a run, in builds with assertions.
     pub(crate) fn recheck_history(&self, history: &[OpRecord]) {
         let history = &self.oracles.purges.without_outdated_tombstones(history);
-        let result = check_linearizable(history, &self.keys, |key| self.oracles.must_be_linearizable(&self.keys, key));
+        let result = check_linearizable(history, &self.oracles.replaced_versions(), &self.keys, |key| {
+            self.oracles.must_be_linearizable(&self.keys, key)
+        });
         assert_matches!(
             result,
             Ok(None) | Err(()),

@@ -51,7 +51,9 @@ impl Hosts {
                 let applied_epoch = self.all[node].cluster().map_or(Epoch(0), ClusterState::epoch);
                 detection.on_boot_accepted((node, applied_epoch), to as usize, (*boot, *nonce));
             }
-            (Some(detection), Body::ReplicaReply(ReplicaReply::Stored { .. })) if cx.oracles.has_service_level() => {
+            (Some(detection), Body::ReplicaReply(ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. }))
+                if cx.oracles.has_service_level() =>
+            {
                 let event = ServiceEvent::Stored { node, known: detection.known_positions(node) };
                 cx.observe(Observation::Service { at: cx.now, event });
             }

@@ -64,8 +64,8 @@ impl FrontendCalls {
     pub(crate) fn on_request(&mut self, at: u64, op: u32, (node, call): (usize, CallId), request: &KeyRequest) {
         let (what, value) = match &request.command {
             Command::Get { .. } | Command::GetMetadata { .. } => (OpKind::Get, None),
-            Command::Put { value, .. } => (OpKind::Put, Some(value.clone())),
-            Command::Delete { .. } => (OpKind::Delete, None),
+            Command::Put { value, .. } | Command::PutAt { value, .. } => (OpKind::Put, Some(value.clone())),
+            Command::Delete { .. } | Command::Remove { .. } => (OpKind::Delete, None),
             Command::Expire { .. } => (OpKind::Expire, None),
             Command::Attempt(_) | Command::Transaction(_) => (OpKind::Swap, None),
         };

@@ -193,6 +193,25 @@ pub enum Command {
         /// As for `Get`.
         newest_only: bool,
     },
+    /// Deletes the key, and reports whether that has removed a value: the outcome is `Outcome::Stored` if so, and otherwise
+    /// `Outcome::Missing`, or on a chain `Outcome::Unmet`. At a majority, at most one request is told that it has removed a given value.
+    Remove {
+        /// As for a put.
+        context: Option<CausalContext>,
+    },
+    /// Writes a value of an `lww` key with the version that a put of another key has just been given, so that both keys
+    /// order these writes alike. The caller must not use a version twice for one key.
+    ///
+    /// The response has the highest version of the key that was met. If that is newer, the write may be hidden by one that was
+    /// acknowledged before it. The outcome is `Outcome::Unmet` if the version is too old to be stored.
+    PutAt {
+        /// As for a put.
+        value: Bytes,
+        /// The version.
+        version: Version,
+        /// As for a put. The response's version is at least as new.
+        context: Option<CausalContext>,
+    },
 }
 
 impl Command {

@@ -249,6 +249,13 @@ pub enum StepOutcome {
         /// The key to resume after, or `None` at the end of the range.
         resume: Option<Bytes>,
     },
+    /// The result of a merge in which a newer tombstone has replaced a single value.
+    Deleted {
+        /// Summary of the value.
+        old: Summary,
+        /// Summary of the tombstone.
+        new: Summary,
+    },
 }
 
 impl StoreOp {
@@ -268,7 +275,7 @@ impl StepOutcome {
     pub(crate) fn into_resume_key(self) -> Option<Bytes> {
         match self {
             Self::Cleared { resume } => resume,
-            Self::Merged { .. } | Self::Minted(_) | Self::Written | Self::Expired { .. } => {
+            Self::Merged { .. } | Self::Deleted { .. } | Self::Minted(_) | Self::Written | Self::Expired { .. } => {
                 unreachable!("a range deletion has the outcome `Cleared`")
             }
         }

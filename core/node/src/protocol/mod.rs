@@ -33,6 +33,7 @@ pub(crate) mod cleanup;
 pub(crate) mod config_apply;
 pub(crate) mod coordinator;
 pub(crate) mod data_loss;
+mod deletion_memory;
 pub(crate) mod disk_health;
 pub(crate) mod disk_space;
 pub(crate) mod gc;

@@ -8,14 +8,16 @@
 //! `waiting_bytes_max`. Beyond [`Config::REPLICA_SHARE`] times that limit, a peer's write is dropped without a reply,
 //! and its coordinator resends it. A resent write joins the first copy if that is still waiting for the disk.
 //!
-//! State: the requester of each storage operation in flight. It is lost in a crash, which is safe because a coordinator
+//! State: the requester of each storage operation in flight, and a `DeletionMemory`. It is lost in a crash, which is safe because a coordinator
 //! that gets no reply retries.
 
+use crate::cluster::ClusterVersion;
 use crate::io::effect::Notice;
 use crate::io::message::{
-    Body, Found, QueryDetail, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, TimestampRule,
+    Body, Found, QueryDetail, Replaced, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, TimestampRule,
 };
 use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use crate::protocol::deletion_memory::DeletionMemory;
 use crate::protocol::region_relay;
 use crate::state::clock_skew::Trust;
 use crate::state::context::{Context, NodeState};
@@ -29,6 +31,7 @@ use crate::types::non_empty::NonEmpty;
 use crate::types::row::{RowKind, RowRange};
 use crate::types::time::Instant;
 use crate::types::version::{Record, Summary, check_drift};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -41,21 +44,23 @@ pub(crate) struct Replica {
     /// An index of the writes in `pending`.
     #[serde(skip)]
     writes: WriteIndex,
+    deletions: DeletionMemory,
 }
 
 /// What a snapshot holds of a [`Replica`].
 #[derive(Deserialize)]
 struct SavedReplica {
     pending: VecDeque<(StoreToken, PendingRequest)>,
+    deletions: DeletionMemory,
 }
 
 impl From<SavedReplica> for Replica {
-    fn from(SavedReplica { pending }: SavedReplica) -> Self {
+    fn from(SavedReplica { pending, deletions }: SavedReplica) -> Self {
         let mut writes = WriteIndex::default();
         for id in pending.iter().filter_map(|(_, request)| request.write_id()) {
             writes.insert(id);
         }
-        Self { pending, writes }
+        Self { pending, writes, deletions }
     }
 }
 
@@ -111,7 +116,7 @@ struct PendingRequest {
 impl PendingRequest {
     fn write_id(&self) -> Option<WriteId> {
         match self.kind {
-            PendingKind::Store { .. } => WriteId::of(self.from, self.round),
+            PendingKind::Store { .. } | PendingKind::Delete { .. } => WriteId::of(self.from, self.round),
             PendingKind::Query { .. } => None,
         }
     }
@@ -119,8 +124,16 @@ impl PendingRequest {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum PendingKind {
-    Query { wanted: QueryDetail },
-    Store { sent: Summary },
+    Query {
+        wanted: QueryDetail,
+    },
+    Store {
+        sent: Summary,
+    },
+    /// The store of a record without a value.
+    Delete {
+        sent: Summary,
+    },
 }
 
 impl Replica {
@@ -188,8 +201,9 @@ impl Replica {
                 }
                 cx.shared.restart.on_write();
                 let sent = record.summary();
+                let kind = if record.is_deleted() { PendingKind::Delete { sent } } else { PendingKind::Store { sent } };
                 let steps = NonEmpty { first: Step::Merge { row: row(key), record: record.clone() }, more };
-                (cx.store(Owner::Replica, StoreOp::Apply { steps }), bytes, PendingKind::Store { sent })
+                (cx.store(Owner::Replica, StoreOp::Apply { steps }), bytes, kind)
             }
         };
         cx.shared.store_bytes_waiting += bytes;
@@ -206,6 +220,13 @@ impl Replica {
             // The coordinator has stopped waiting.
             return;
         }
+        // Before the check of the epoch, because the coordinator asks again in the new one.
+        let replaced = match (&kind, &outcome) {
+            (PendingKind::Delete { sent }, StoreOutcome::Applied { done, .. }) => {
+                self.report_deletion(sent, &done.first)
+            }
+            _ => None,
+        };
         // Partition moves rely on this: once a replica has applied a newer epoch, it never contributes to a quorum of
         // an older one. The write stays stored, and its coordinator restarts with the current replicas.
         let (PartitionRef { group, id: partition }, cluster) = (partition_ref, &cx.shared.cluster);
@@ -223,16 +244,24 @@ impl Replica {
                 ReplicaReply::Found { round, found: query_result(record, wanted) }
             }
             (
-                PendingKind::Store { sent },
-                StoreOutcome::Applied { done: NonEmpty { first: StepOutcome::Merged { old, new }, .. }, .. },
+                PendingKind::Store { sent } | PendingKind::Delete { sent },
+                StoreOutcome::Applied {
+                    done: NonEmpty { first: StepOutcome::Merged { old, new } | StepOutcome::Deleted { old, new }, .. },
+                    ..
+                },
             ) => {
                 assert!(new.covers(&sent), "the merged record must cover the incoming one");
                 assert!(new.covers(&old), "the merged record must cover the previous one");
                 sometimes!(cx, new != sent, "replica: a write arrived after a newer one");
                 sometimes!(cx, new == sent && old == new, "replica: a duplicate write arrived");
-                ReplicaReply::Stored { round, held: new }
+                match replaced {
+                    Some(replaced) if cx.shared.cluster.version() >= ClusterVersion(4) => {
+                        ReplicaReply::Deleted { round, held: new, replaced: Box::new(replaced) }
+                    }
+                    Some(_) | None => ReplicaReply::Stored { round, held: new },
+                }
             }
-            (PendingKind::Query { .. } | PendingKind::Store { .. }, StoreOutcome::Failed { error }) => {
+            (_, StoreOutcome::Failed { error }) => {
                 let refusal = match error {
                     StoreError::Full => {
                         sometimes!(cx, "replica: the disk is full");
@@ -251,6 +280,15 @@ impl Replica {
             true => cx.send(from, Body::regional(reply)),
             false => cx.send_with(from, || Body::ReplicaReply(reply)),
         }
+    }
+
+    /// Returns what a deletion has replaced when it first arrived, if that is known.
+    fn report_deletion(&mut self, sent: &Summary, done: &StepOutcome) -> Option<Replaced> {
+        let (StepOutcome::Merged { old, .. } | StepOutcome::Deleted { old, .. }) = done else {
+            unreachable!("a merge cannot have the outcome {done:?}")
+        };
+        let is_value = matches!(done, StepOutcome::Deleted { .. });
+        self.deletions.report(sent, Replaced { summary: old.clone(), is_value })
     }
 
     /// Returns the reads whose outcome will be ignored.

@@ -198,7 +198,7 @@ impl MerkleHashes {
     fn on_written(&mut self, InFlightWrite { partition, key, .. }: InFlightWrite, done: &StepOutcome, at: LogPosition) {
         let minted;
         let (old, new) = match done {
-            StepOutcome::Merged { old, new } => (old, new),
+            StepOutcome::Merged { old, new } | StepOutcome::Deleted { old, new } => (old, new),
             StepOutcome::Minted(done) => {
                 minted = done.record.summary();
                 (&done.old, &minted)

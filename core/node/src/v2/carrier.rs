@@ -61,9 +61,9 @@ pub(super) fn is_later_change(change: &new::Change) -> bool {
 pub(super) fn is_later_input(input: &Input) -> bool {
     match input {
         Input::ValueDamaged { .. } | Input::RowsLost(_) => true,
-        Input::Client { request, .. } => {
-            request.as_key().is_some_and(|request| matches!(request.command, Command::GetMetadata { .. }))
-        }
+        Input::Client { request, .. } => request.as_key().is_some_and(|request| {
+            matches!(request.command, Command::GetMetadata { .. } | Command::Remove { .. } | Command::PutAt { .. })
+        }),
         Input::Message { message, .. } => matches!(
             message.body,
             Body::Replica(ReplicaRequest::Query { wanted: QueryDetail::Metadata, .. })

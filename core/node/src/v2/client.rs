@@ -90,6 +90,8 @@ mirror! {
     }
     to_released {
         New::GetMetadata { context, newest_only } => Old::Get { context, newest_only },
+        New::Remove { context } => Old::Delete { context, presented: None },
+        New::PutAt { value, version, context } => Old::Put { value, lasts: Lifetime::Forever, context, presented: Some(version) },
         New::Attempt(attempt) => Old::Attempt(attempt),
         New::Transaction(transaction) => Old::Attempt(transaction.to_attempt()),
     }

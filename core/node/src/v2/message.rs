@@ -336,6 +336,9 @@ mirror! {
         Stored { round, held },
         Refused { round, refusal },
     }
+    to_released {
+        New::Deleted { .. } => unreachable!("the carrier takes the messages of later versions"),
+    }
 }
 
 kinds! {
@@ -435,6 +438,9 @@ mirror! {
         Write { request, once, incarnation, boot, within, key, content, lasts, seen: Box, need, is_sloppy }
             => Write { request, request_id: once, incarnation, boot, within, key, content, ttl: lasts, seen, need, is_sloppy },
         Ended { request, end },
+    }
+    to_released {
+        New::Remove { .. } => unreachable!("the carrier takes the messages of later versions"),
     }
 }
 

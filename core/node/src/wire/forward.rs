@@ -49,11 +49,30 @@ pub(super) fn encode(outgoing: &Outgoing, message: &ForwardMessage) -> Encoded {
             };
             outgoing.to_frames(&meta, tail)
         }
+        ForwardMessage::Remove { request, incarnation, boot, within, key, seen, need, is_sloppy } => {
+            let meta = meta::Write {
+                head,
+                request: encode_request_id(head, *request),
+                incarnation: incarnation.0,
+                boot: boot.0,
+                timeout_micros: within.as_micros(),
+                key: key.bytes().clone(),
+                seen: encode_version(head, seen.newest()),
+                need: encode_need((*need).into()),
+                events: seen.encode_detail(),
+                sloppy: *is_sloppy,
+                ..meta::Write::default()
+            };
+            outgoing.to_frames(&meta, Bytes::new())
+        }
         ForwardMessage::Ended { request, end } => {
             let values = if let ForwardOutcome::TooManySiblings { values } = end { *values } else { 0 };
             let (end, version, [acks, hints], events) = match end {
                 ForwardOutcome::Stored { held, acks, hints } => {
                     (meta::End::Stored, held.newest(), [*acks, *hints], held.encode_detail())
+                }
+                ForwardOutcome::NothingRemoved { held, acks, hints } => {
+                    (meta::End::NothingRemoved, held.newest(), [*acks, *hints], held.encode_detail())
                 }
                 ForwardOutcome::Unknown { version } => (meta::End::Unknown, *version, [0; 2], Bytes::new()),
                 ForwardOutcome::NotDone => (meta::End::NotDone, Version::ABSENT, [0; 2], Bytes::new()),
@@ -76,6 +95,10 @@ pub(super) fn decode(kind: ForwardKind, payload: Payload) -> Result<Message, Fra
             let (meta, tail) = payload.read::<meta::Write>()?;
             build_message(meta.head, Body::Forward(decode_write(meta, tail)?))
         }
+        ForwardKind::Remove => {
+            let meta: meta::Write = payload.read_without_tail()?;
+            build_message(meta.head, Body::Forward(decode_remove(meta)?))
+        }
         ForwardKind::Ended => {
             let meta: meta::WriteOutcome = payload.read_without_tail()?;
             let request = decode_request_id(meta.head, meta.request, "request")?;
@@ -84,6 +107,9 @@ pub(super) fn decode(kind: ForwardKind, payload: Payload) -> Result<Message, Fra
             let end = match decode_enum(meta.end, "end")? {
                 meta::End::Stored => {
                     ForwardOutcome::Stored { held: decode_summary(version, meta.events)?, acks, hints }
+                }
+                meta::End::NothingRemoved => {
+                    ForwardOutcome::NothingRemoved { held: decode_summary(version, meta.events)?, acks, hints }
                 }
                 meta::End::Unknown => ForwardOutcome::Unknown { version },
                 meta::End::NotDone => ForwardOutcome::NotDone,
@@ -105,6 +131,19 @@ fn decode_write(meta: meta::Write, tail: Bytes) -> Result<ForwardMessage, FrameE
         key: decode_key(meta.key)?,
         content: content.ok_or(malformed("content", Fault::Absent))?,
         ttl: meta.ttl.map(Duration::from_micros),
+        seen: Box::new(decode_summary(decode_version(meta.head, meta.seen, "seen", "seen.hlc")?, meta.events)?),
+        need: decode_need(meta.need)?.into(),
+        is_sloppy: meta.sloppy,
+    })
+}
+
+fn decode_remove(meta: meta::Write) -> Result<ForwardMessage, FrameError> {
+    Ok(ForwardMessage::Remove {
+        request: decode_request_id(meta.head, meta.request, "request")?,
+        incarnation: Incarnation(meta.incarnation),
+        boot: Boot(meta.boot),
+        within: Duration::from_micros(meta.timeout_micros),
+        key: decode_key(meta.key)?,
         seen: Box::new(decode_summary(decode_version(meta.head, meta.seen, "seen", "seen.hlc")?, meta.events)?),
         need: decode_need(meta.need)?.into(),
         is_sloppy: meta.sloppy,
@@ -178,7 +217,7 @@ mod meta {
         pub(super) slot: u32,
     }
 
-    /// The tail is the value.
+    /// The tail is the value. A `Remove` has the same fields, without `once`, the content and `ttl`.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Write {
         #[prost(message, optional, tag = "1")]
@@ -245,5 +284,6 @@ mod meta {
         Unknown = 2,
         NotDone = 3,
         TooManySiblings = 4,
+        NothingRemoved = 5,
     }
 }

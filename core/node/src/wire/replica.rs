@@ -8,11 +8,12 @@ use super::fields::{
 };
 use super::frame::Encoded;
 use crate::io::message::{
-    Body, Found, Message, QueryDetail, RegionalReplyKind, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind,
-    ReplicaRequest, Round, Route, TimestampRule,
+    Body, Found, Message, QueryDetail, RegionalReplyKind, Replaced, ReplicaKind, ReplicaRefusal, ReplicaReply,
+    ReplicaReplyKind, ReplicaRequest, Round, Route, TimestampRule,
 };
 use crate::types::id::{Boot, Epoch, Incarnation, NodeId, RequestId};
 use crate::types::time::Duration;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -93,6 +94,18 @@ pub(super) fn encode_reply(outgoing: &Outgoing, message: &ReplicaReply) -> Encod
                 Bytes::new(),
             )
         }
+        ReplicaReply::Deleted { round, held, replaced } => {
+            let meta = meta::Deleted {
+                head,
+                round: encode_round(head, *round),
+                held: encode_version(head, held.newest()),
+                events: held.encode_detail(),
+                replaced: encode_version(head, replaced.summary.newest()),
+                replaced_events: replaced.summary.encode_detail(),
+                is_value: replaced.is_value,
+            };
+            outgoing.to_frames(&meta, Bytes::new())
+        }
         ReplicaReply::Refused { round, refusal } => {
             let mut meta = meta::Refused { head, round: encode_round(head, *round), ..meta::Refused::default() };
             let reason = match refusal {
@@ -151,6 +164,15 @@ pub(super) fn decode_reply(kind: ReplicaReplyKind, payload: Payload) -> Result<M
             let held = decode_summary(decode_version(head, held, "held", "held.hlc")?, events)?;
             build_message(head, Body::ReplicaReply(ReplicaReply::Stored { round, held }))
         }
+        ReplicaReplyKind::Deleted => {
+            let meta::Deleted { head, round, held, events, replaced, replaced_events, is_value } =
+                payload.read_without_tail()?;
+            let round = decode_round(head, round)?;
+            let held = decode_summary(decode_version(head, held, "held", "held.hlc")?, events)?;
+            let summary = decode_summary(decode_version(head, replaced, "replaced", "replaced.hlc")?, replaced_events)?;
+            let replaced = Box::new(Replaced { summary, is_value });
+            build_message(head, Body::ReplicaReply(ReplicaReply::Deleted { round, held, replaced }))
+        }
         ReplicaReplyKind::Refused => {
             let meta: meta::Refused = payload.read_without_tail()?;
             let (head, round) = (meta.head, decode_round(meta.head, meta.round)?);
@@ -165,6 +187,7 @@ pub(super) fn decode_regional_reply(kind: RegionalReplyKind, payload: Payload) -
     let kind = match kind {
         RegionalReplyKind::Found => ReplicaReplyKind::Found,
         RegionalReplyKind::Stored => ReplicaReplyKind::Stored,
+        RegionalReplyKind::Deleted => ReplicaReplyKind::Deleted,
     };
     let message = decode_reply(kind, payload)?;
     let Body::ReplicaReply(reply) = message.body else { unreachable!("a reply frame holds a reply") };
@@ -377,6 +400,25 @@ mod meta {
         /// The event set, as in `Found`.
         #[prost(bytes = "bytes", tag = "4")]
         pub(super) events: Bytes,
+    }
+
+    /// The fields of `Stored`, and the replaced record's summary in the same form.
+    #[derive(Clone, PartialEq, Message)]
+    pub(super) struct Deleted {
+        #[prost(message, optional, tag = "1")]
+        pub(super) head: Option<Head>,
+        #[prost(message, optional, tag = "2")]
+        pub(super) round: Option<Round>,
+        #[prost(message, optional, tag = "3")]
+        pub(super) held: Option<Version>,
+        #[prost(bytes = "bytes", tag = "4")]
+        pub(super) events: Bytes,
+        #[prost(message, optional, tag = "5")]
+        pub(super) replaced: Option<Version>,
+        #[prost(bytes = "bytes", tag = "6")]
+        pub(super) replaced_events: Bytes,
+        #[prost(bool, tag = "7")]
+        pub(super) is_value: bool,
     }
 
     #[derive(Clone, PartialEq, Message)]

@@ -19,6 +19,7 @@ impl Sections {
     /// Builds the endpoint of a node that has no password and no cluster secret.
     pub(crate) fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
         cluster.allows_non_atomic_multi.set(self.redis.non_atomic_multi);
+        cluster.allows_non_atomic_expire.set(self.redis.non_atomic_expire);
         cluster.orders_pipelines.set(self.redis.ordered_pipelines);
         Endpoint {
             cluster,

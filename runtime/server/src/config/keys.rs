@@ -337,7 +337,11 @@ sections! {
         siblings: String = "error".to_owned(), ["newest", "error", "lww"];
         /// Whether `MULTI` may span several keys, or keys outside chain keyspaces. Its commands then run in order, but
         /// not atomically: other clients see intermediate states, and a failure can leave some of them unapplied.
+        /// It also allows an `MSET` of several keys outside `lww` keyspaces, where two of them can leave a mixture.
         non_atomic_multi: bool = false;
+        /// Whether `EXPIRE` and its variants take `NX`, `XX`, `GT` and `LT` outside chain keyspaces. They are then a read
+        /// and a write, so two clients can both meet the condition.
+        non_atomic_expire: bool = false;
         /// Whether the pipelined commands of a connection take effect in order, as in Redis. Each then starts when the
         /// one before it has finished. Otherwise, or after `Q.OVERLAP`, only commands on the same key keep their order.
         ordered_pipelines: bool = true;

@@ -88,7 +88,9 @@ impl ReplicaRequestTracker {
         stats.count(
             pending.op,
             match reply {
-                ReplicaReply::Found { .. } | ReplicaReply::Stored { .. } => ReplicaResult::Ok,
+                ReplicaReply::Found { .. } | ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. } => {
+                    ReplicaResult::Ok
+                }
                 ReplicaReply::Refused { .. } => ReplicaResult::Refused,
             },
         );

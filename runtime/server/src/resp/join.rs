@@ -7,6 +7,7 @@
 use super::output::Output;
 use super::projection::write_value_or_null;
 use super::reply::{Protocol, Writer};
+use super::shared_version::SharedVersion;
 use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use bytes::Bytes;
 use quorate_node::io::effect::{ClientResponse, Outcome};
@@ -25,12 +26,11 @@ pub(super) enum JoinKind {
     Values,
     /// `EXISTS`: counts the keys that exist.
     Count,
-    /// `DEL`: reads each key, deletes it regardless of the result, and counts those that existed. A chain key needs
-    /// only the second step.
+    /// `DEL`: deletes each key, and counts the values that it has removed.
     Delete,
     /// `MSET`: stores all values.
     Store,
-    /// `GETEX` or a conditional `EXPIRE` outside a chain: reads the one key, then changes its TTL.
+    /// `GETEX`, or with `redis.non_atomic_expire` a conditional `EXPIRE`, outside a chain: reads the one key, then changes its TTL.
     Expire(TtlChange),
 }
 
@@ -66,10 +66,14 @@ enum Part {
 pub(super) struct Join {
     pub(super) kind: JoinKind,
     protocol: Protocol,
-    keys: usize,
-    /// The request, and the places of the unsent keys and their values in it.
+    /// The request, and the places of the keys and their values in it.
     request: Bytes,
-    unsent: VecDeque<[Range<u32>; 2]>,
+    places: Vec<[Range<u32>; 2]>,
+    /// The parts that have not been sent. Part 0 is the key at position `first`, and the others follow in a circle.
+    unsent: Range<usize>,
+    first: usize,
+    /// Set for an `MSET` whose keys get the same version.
+    pub(super) shared_version: Option<SharedVersion>,
     /// The parts from the oldest unfinished one, whose index is `folded`, to the last one sent.
     window: VecDeque<Part>,
     folded: usize,
@@ -79,7 +83,7 @@ pub(super) struct Join {
     /// The number of folded parts that found or stored a value, and of all parts that failed.
     found: usize,
     failures: usize,
-    /// The first failure: the index of its part and its error message.
+    /// The first failure: the position of its key and its error message.
     failure: Option<(usize, String)>,
     /// Whether any part has failed in a way that leaves its outcome open.
     has_open_outcome: bool,
@@ -90,16 +94,17 @@ pub(super) struct Join {
 
 impl Join {
     /// Creates a join for the keys and values at these places in `request`. The keys must be valid.
-    pub(super) fn new(kind: JoinKind, protocol: Protocol, request: Bytes, unsent: VecDeque<[Range<u32>; 2]>) -> Self {
+    pub(super) fn new(kind: JoinKind, protocol: Protocol, request: Bytes, places: Vec<[Range<u32>; 2]>) -> Self {
         let (window, folded, in_flight, window_bytes, found, failures, failure, values, is_streamed) =
             Default::default();
-        let keys = unsent.len();
         Self {
             kind,
             protocol,
-            keys,
             request,
-            unsent,
+            unsent: 0..places.len(),
+            places,
+            first: 0,
+            shared_version: None,
             window,
             folded,
             in_flight,
@@ -113,8 +118,16 @@ impl Join {
         }
     }
 
+    /// Returns whether a key is unsent, or may have to be sent again.
     pub(super) fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+        let may_repeat = self.shared_version.as_ref().is_some_and(|shared| !shared.is_second_pass());
+        !self.unsent.is_empty() || may_repeat && !self.window.is_empty()
+    }
+
+    /// Returns whether the next key does not depend on a response.
+    pub(super) fn can_send(&self) -> bool {
+        let awaits_version = self.unsent.start > 0 && self.shared_version.as_ref().is_some_and(|it| !it.is_known());
+        !self.unsent.is_empty() && !awaits_version
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -127,12 +140,12 @@ impl Join {
 
     /// Returns the memory of the request itself.
     pub(super) fn request_bytes(&self) -> usize {
-        self.request.len() + self.unsent.capacity() * size_of::<[Range<u32>; 2]>()
+        self.request.len() + self.places.capacity() * size_of::<[Range<u32>; 2]>()
     }
 
     /// Returns the average bytes of the request per key.
     pub(super) fn bytes_per_key(&self) -> usize {
-        self.request.len() / self.keys
+        self.request.len() / self.places.len()
     }
 
     /// Returns the bytes of the values that have been read and not passed on.
@@ -144,7 +157,8 @@ impl Join {
     pub(super) fn take_unsent(&mut self) -> Option<(Key, Bytes)> {
         let copy =
             |Range { start, end }: Range<u32>| Bytes::copy_from_slice(&self.request[start as usize..end as usize]);
-        let [key, value] = self.unsent.pop_front()?.map(copy);
+        let position = (self.first + self.unsent.next()?) % self.places.len();
+        let [key, value] = self.places[position].clone().map(copy);
         Some((Key::new(key).expect("the keys were checked before the first was sent"), value))
     }
 
@@ -186,14 +200,17 @@ impl Join {
         limits: &FrontendLimits,
     ) -> Option<(Key, Command)> {
         let before = std::mem::replace(&mut self.window[part - self.folded], Part::Failed);
+        let position = (self.first + part) % self.places.len();
+        let failure = failure.or_else(|| self.shared_version.as_mut()?.on_response(position, &response));
         if let Some(message) = failure {
-            self.failure.get_or_insert((part, message));
+            self.failure.get_or_insert((position, message));
             self.failures += 1;
             self.has_open_outcome |= response.outcome == Outcome::Unknown;
             if matches!(self.kind, JoinKind::Values | JoinKind::Count)
                 || limits.is_reached(FrontendLimit::FailedKeys, self.failures)
+                || self.shared_version.as_ref().is_some_and(|shared| !shared.is_known())
             {
-                self.unsent.clear();
+                self.unsent.end = self.unsent.start;
             }
         } else {
             let (after, second_step) = next_state(self.kind, before, response);
@@ -205,7 +222,22 @@ impl Join {
         }
         self.in_flight -= 1;
         self.fold();
+        if self.is_finished() && self.failure.is_none() {
+            self.repeat_if_hidden();
+        }
         None
+    }
+
+    /// Begins the second pass of an `MSET`, if it needs one.
+    fn repeat_if_hidden(&mut self) {
+        let shared = self.shared_version.as_mut().filter(|shared| !shared.is_second_pass());
+        let Some(first) = shared.and_then(SharedVersion::begin_second_pass) else { return };
+
+        self.first = first;
+        self.unsent = 0..self.places.len();
+        self.folded = 0;
+        // The first pass may show, whatever becomes of this one.
+        self.has_open_outcome = true;
     }
 
     /// Moves the finished parts at the start of the window into the results.
@@ -233,7 +265,7 @@ impl Join {
     pub(super) fn stream(&mut self, output: &mut Output) {
         if !self.is_streamed && self.failure.is_none() {
             self.is_streamed = true;
-            Writer::new(output.tail(), self.protocol).array(self.keys);
+            Writer::new(output.tail(), self.protocol).array(self.places.len());
         }
         if self.is_streamed {
             output.take_from(&mut self.values);
@@ -246,15 +278,15 @@ impl Join {
             self.stream(output);
         }
         let mut writer = Writer::new(output.tail(), self.protocol);
-        let (keys, done) = (self.keys, self.folded - self.failures);
+        let (keys, done) = (self.places.len(), self.folded - self.failures);
         match (self.failure, self.kind) {
             _ if self.is_streamed => {
                 (self.folded..keys).for_each(|_| writer.error("ERR not read after an earlier error"))
             }
-            (Some((part, text)), kind @ (JoinKind::Store | JoinKind::Delete)) => {
+            (Some((position, text)), kind @ (JoinKind::Store | JoinKind::Delete)) => {
                 let verb = if kind == JoinKind::Store { "stored" } else { "deleted" };
                 let text = if done > 0 || self.has_open_outcome { as_partial_failure(text) } else { text };
-                writer.error(format!("{text} (key {} of {keys}; {done} {verb})", part + 1))
+                writer.error(format!("{text} (key {} of {keys}; {done} {verb})", position + 1))
             }
             (Some((_, text)), JoinKind::Values | JoinKind::Count | JoinKind::Expire(_)) => writer.error(text),
             (None, JoinKind::Store) => writer.ok(),
@@ -286,9 +318,6 @@ fn next_state(kind: JoinKind, before: Part, response: ClientResponse) -> (Part, 
         (Part::SecondStep(key.clone(), Box::new(result)), Some((key, command)))
     };
     match (before, kind, outcome) {
-        (Part::InFlight(key), JoinKind::Delete, _) => {
-            second_step(key, presence, Command::Delete { context: None, presented: None })
-        }
         (
             Part::InFlight(key),
             JoinKind::Expire(TtlChange { when, after, returns_value }),

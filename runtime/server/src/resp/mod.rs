@@ -66,6 +66,7 @@ mod script_request;
 mod scripting;
 mod session;
 mod shared;
+mod shared_version;
 mod shebang;
 mod slowlog;
 mod stats;

@@ -149,11 +149,7 @@ impl Slot {
         cluster: &Cluster,
         limits: &FrontendLimits,
     ) -> Option<(Key, Command)> {
-        let op = match &self.state {
-            _ if part < SECOND_STEP => self.op,
-            State::Joining(join) if matches!(join.kind, JoinKind::Expire(_)) => Op::Put,
-            _ => Op::Del,
-        };
+        let op = if part < SECOND_STEP { self.op } else { Op::Put };
         let micros = now.monotonic.as_micros().saturating_sub(self.started_micros);
         self.request_context.record(&cluster.metrics, (Api::Resp, op), &response, micros);
         match &mut self.state {

@@ -269,10 +269,12 @@ impl Client {
         let Service { metrics, tokens, view, .. } = &*self.service;
         let (op, value) = match &command {
             Command::Get { .. } | Command::GetMetadata { .. } => (Op::Get, None),
-            Command::Put { value, .. } | Command::Attempt(Attempt { then: Edit::Put(value), .. }) => {
-                (Op::Put, Some(value.clone()))
+            Command::Put { value, .. }
+            | Command::PutAt { value, .. }
+            | Command::Attempt(Attempt { then: Edit::Put(value), .. }) => (Op::Put, Some(value.clone())),
+            Command::Delete { .. } | Command::Remove { .. } | Command::Attempt(Attempt { then: Edit::Delete, .. }) => {
+                (Op::Del, None)
             }
-            Command::Delete { .. } | Command::Attempt(Attempt { then: Edit::Delete, .. }) => (Op::Del, None),
             Command::Expire { .. } | Command::Attempt(_) | Command::Transaction(_) => (Op::Put, None),
         };
         let is_retriable = matches!(command, Command::Put { .. } | Command::Delete { .. });

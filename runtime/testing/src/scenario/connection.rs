@@ -22,6 +22,8 @@ const PATIENT_WAIT: u64 = 600_000_000;
 /// The manual lets other writes starve a script, also without faults.
 const SCRIPT_STARVED: &str = "TRYAGAIN other writes or scripts kept the key";
 pub(super) const TOO_LARGE: &str = "storage.max_value";
+/// Names the setting that an `MSET` of several keys needs outside `lww` keyspaces.
+pub(super) const NOT_ATOMIC: &str = "set redis.non_atomic_multi";
 /// The characters that a report shows of a command or a reply.
 const SHOWN_CHARS: usize = 160;
 
@@ -138,8 +140,11 @@ impl<'a> Connection<'a> {
             let connection = Some((open.number, open.node));
             let answer = Answer { command, connection, number: cx.next_number(), sent, received: cx.now(), outcome };
 
-            // The workload `sizes` judges the refusals for a size.
-            let mut excused = [SCRIPT_STARVED, TOO_LARGE].into_iter().chain(self.expected_refusal);
+            // The workload `sizes` judges the refusals for a size, and `records` those of an `MSET`.
+            let mut excused = [SCRIPT_STARVED, TOO_LARGE]
+                .into_iter()
+                .chain(self.expected_refusal)
+                .chain((answer.command[0] == "MSET").then_some(NOT_ATOMIC));
             if !excused.any(|cause| answer.is_refused_for(cause)) {
                 require_service(cx, &answer)?;
             }

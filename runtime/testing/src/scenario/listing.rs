@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_client::internal::connection::Reply;
 use quorate_sim::internal::Guarantee::ListedKeys;
 
-use super::connection::{Answer, Connection, Outcome, command, integer, items, ok, text, texts};
+use super::connection::{Answer, Connection, NOT_ATOMIC, Outcome, command, integer, items, ok, text, texts};
 use super::context::{CheckResult, Context};
 
 const PREFIXES: [&str; 4] = ["item", "sib:item", "lin:item", "cas:item"];
@@ -62,8 +62,15 @@ pub(super) async fn create(
 ) -> CheckResult {
     let new: Vec<String> = (0..1 + cx.below(8)).map(|_| new_key()).collect();
     let answer = connection.call(command!("MSET {} {VALUE}", new.join(&format!(" {VALUE} ")))).await?;
-    answer.parse(ok)?;
-    keys.extend(new.into_iter().map(|key| (key, (has_taken_effect(&answer), answer.clone()))));
+    let answers = match answer.is_refused_for(NOT_ATOMIC) {
+        true => connection.pipeline(new.iter().map(|key| command!("SET {key} {VALUE}")).collect()).await?,
+        false => vec![answer; new.len()],
+    };
+
+    for (key, answer) in new.into_iter().zip(answers) {
+        answer.parse(ok)?;
+        keys.insert(key, (has_taken_effect(&answer), answer));
+    }
     Ok(())
 }
 

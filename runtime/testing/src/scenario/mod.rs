@@ -13,6 +13,8 @@
 //! | `siblings` | reads of one value from a key that has two |
 //! | `expiry` | every way to set an expiry time |
 //! | `listing` | commands on many keys, and scans |
+//! | `records` | `MSET`s of the same keys, at once and in turn |
+//! | `claims` | deletes and conditions that compete for one value |
 //! | `ranges` | ordered reads of the keys with one hash tag |
 //! | `additions` | additions that are retried |
 //! | `updates` | concurrent calls of the Rust client's `update`, in every mode |
@@ -21,6 +23,7 @@
 //! | `sizes` | values that exceed the `storage.max_value` of some nodes |
 
 mod additions;
+mod claims;
 mod client_ids;
 mod connection;
 mod context;
@@ -30,6 +33,7 @@ mod log;
 mod order;
 mod pipelines;
 mod ranges;
+mod records;
 mod registers;
 mod scripts;
 mod session;
@@ -146,6 +150,8 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         pipelines::run(&cx).boxed_local(),
         siblings::run(&cx).boxed_local(),
         updates::run(&cx).boxed_local(),
+        claims::run(&cx).boxed_local(),
+        records::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
 

@@ -32,7 +32,7 @@ pub(super) fn check(client: &mut Resp, key: &str, script: &str) {
 
 #[test]
 fn ttl_commands_agree_in_every_mode_that_has_ttls() {
-    let (_cluster, mut client) = start(in_memory(3));
+    let (_cluster, mut client) = start(in_memory(3).set("redis.non_atomic_expire", true));
     for key in ["k", "sib:k", "cas:k"] {
         let script = "
             SET K a; EXPIRE K -0; => -ERR value is not an integer

@@ -11,21 +11,12 @@ use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, nod
 use quorate_node::cluster::ClusterState;
 use quorate_node::io::effect::Outcome;
 use quorate_node::types::id::{NodeId, PartitionRef};
-use quorate_node::types::keyspace::Versions;
 
 impl ServiceLevelOracle {
     pub(super) fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), cluster: &ClusterState) {
         let bytes = request.bytes;
         if !request.is_read {
             self.progress.on_write(keys[request.key].key.bytes().len() as u64, bytes);
-        }
-        if !request.is_read && keys[request.key].versions == Versions::Clock {
-            let step = self.conditions.machines.get(request.via).map_or(0, |machine| machine.clock_step);
-            let ahead = step.max(0).unsigned_abs();
-            if ahead > self.conditions.timeouts.drift_max / 2 {
-                let latest = self.future_timestamps.entry(request.key).or_default();
-                *latest = (request.at + ahead).max(*latest);
-            }
         }
         if bytes >= LARGE_BYTES_MIN {
             let largest = self.large_keys.entry(request.key).or_default();
@@ -95,11 +86,7 @@ impl ServiceLevelOracle {
             found.checked.insert(Guarantee::FaultLatency);
             result = result.and_then(|()| check_latency(at, &request, limit));
         }
-        found.record(
-            request.key,
-            request.op,
-            result.excused_by(Exemption::WrongClock, self.may_be_hidden(&request, outcome)),
-        );
+        found.record(request.key, request.op, result);
         duty != Duty::RefuseLevel
     }
 
@@ -114,13 +101,6 @@ impl ServiceLevelOracle {
             .find(|it| lifts_duty(only(it)))
             .or_else(|| EXEMPTIONS.iter().rfind(|it| has_partner(it)))
             .copied()
-    }
-
-    /// Returns whether an indeterminate write may have met a version from a clock that was far ahead.
-    fn may_be_hidden(&self, request: &Request, outcome: &Outcome) -> bool {
-        // The other half allows for the offset between the two coordinators' clocks.
-        let later = request.at + self.conditions.timeouts.drift_max / 2;
-        *outcome == Outcome::Unknown && self.future_timestamps.get(&request.key).is_some_and(|&at| at > later)
     }
 
     /// Returns the time that a request may take, if fast nodes alone can serve it.

@@ -120,8 +120,6 @@ pub(super) struct ServiceLevelOracle {
     open: BTreeMap<usize, (Request, Option<Duty>)>,
     /// The size of the largest value of each key that has had a large one.
     large_keys: BTreeMap<usize, u64>,
-    /// The latest timestamp that a clock which is far ahead may have given to a write of each key.
-    future_timestamps: BTreeMap<usize, u64>,
     /// The time at which the slowest link would have sent every large value so far.
     link_busy_until: u64,
     progress: Progress,
@@ -223,7 +221,6 @@ impl ServiceLevelOracle {
             latest: None,
             open: BTreeMap::new(),
             large_keys: BTreeMap::new(),
-            future_timestamps: BTreeMap::new(),
             link_busy_until: 0,
             progress,
             costs: Costs::default(),

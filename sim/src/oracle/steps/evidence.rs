@@ -84,8 +84,10 @@ impl EvidenceOracle {
         match body {
             Body::ReplicaReply(ReplicaReply::Found { round, found })
             | Body::Region(RegionalReply::Found { round, found }) => add_reply(round, false, found.summary()),
-            Body::ReplicaReply(ReplicaReply::Stored { round, held })
-            | Body::Region(RegionalReply::Stored { round, held }) => add_reply(round, true, held.clone()),
+            Body::ReplicaReply(ReplicaReply::Stored { round, held } | ReplicaReply::Deleted { round, held, .. })
+            | Body::Region(RegionalReply::Stored { round, held } | RegionalReply::Deleted { round, held, .. }) => {
+                add_reply(round, true, held.clone())
+            }
             Body::Chain(ChainMessage::Confirmed { of, round }) => self.on_confirmed(check, from, *of, *round),
             Body::ConfigLog(ConfigLogMessage::Lease { name, since }) => {
                 if let Some(&until) = self.lease_requests.get(name) {

@@ -19,8 +19,7 @@ use quorate_node::io::storage_op::{StoreError, StoreOutcome};
 use quorate_node::types::config::Config;
 use quorate_node::types::id::{CallId, Key, NodeId};
 use quorate_node::types::keyspace::Versions;
-use quorate_node::types::row::Row;
-use quorate_node::types::version::{Hlc, Summary};
+use quorate_node::types::version::Hlc;
 use quorate_node::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -76,14 +75,14 @@ impl SlowPathOracle {
                 let timeout = request.timeout.unwrap_or(check.view.config.request_timeout);
                 let deadline = check.now() + timeout.min(Config::REQUEST_TIMEOUT_LIMIT).as_micros();
                 self.calls
-                    .extend(is_first_attempt(request).then(|| (*call, (request.key.clone(), check.now(), deadline))));
+                    .extend(needs_local_cause(request).then(|| (*call, (request.key.clone(), check.now(), deadline))));
                 false
             }
             Input::ClientGone { call } => {
                 self.calls.remove(call);
                 false
             }
-            Input::Message { message, .. } => is_setback(check, &message.body),
+            Input::Message { message, .. } => is_setback(&message.body),
             Input::DiskFull(is_full) => {
                 self.was_disk_full |= is_full;
                 true
@@ -128,13 +127,17 @@ impl SlowPathOracle {
         }
         let Some((key, arrived_at, deadline)) = self.calls.remove(&call) else { return };
 
-        // A node that doubts its clock cannot tell a newer version from a future one, which would hide the write.
-        let may_be_hidden = self.is_clock_trusted == Some(false)
+        // A node that doubts its clock cannot give a second version to a write that a newer one hides.
+        let lacks_version = self.is_clock_trusted == Some(false)
             && matches!(
                 check.received(),
-                Some((_, Body::ReplicaReply(ReplicaReply::Stored { .. }) | Body::Region(RegionalReply::Stored { .. })))
+                Some((
+                    _,
+                    Body::ReplicaReply(ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. })
+                        | Body::Region(RegionalReply::Stored { .. } | RegionalReply::Deleted { .. })
+                ))
             );
-        let has_setback = self.last_setback_at >= Some(arrived_at) || self.has_disk_trouble(check) || may_be_hidden;
+        let has_setback = self.last_setback_at >= Some(arrived_at) || self.has_disk_trouble(check) || lacks_version;
         let has_cause = match response.outcome {
             Outcome::Unavailable(Unavailable::TimedOut { .. } | Unavailable::Behind) | Outcome::Unknown => {
                 check.now() >= deadline || has_setback || has_local_cause(check, &key, arrived_at)
@@ -196,39 +199,33 @@ fn check_admission(check: &Check<'_>, request: &KeyRequest, outcome: &Outcome) {
     });
 }
 
-/// A retry may join its first attempt, or be given its outcome.
-fn is_first_attempt(request: &KeyRequest) -> bool {
+/// Returns whether a request ends early only after a setback of this node. A retry may join its first attempt, or be given
+/// its outcome. The votes for a removal may be split by another node's; the scenario `resp` judges that by its faults.
+fn needs_local_cause(request: &KeyRequest) -> bool {
     let is_presented =
         matches!(request.command, Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. });
-    request.id.is_none() && !is_presented
-}
-
-/// A replica does not acknowledge a write that such a version would hide.
-fn is_future(check: &Check<'_>, held: &Summary) -> bool {
-    held.newest().hlc > Hlc::of_wall_clock(check.view.now.wall)
+    request.id.is_none() && !is_presented && !matches!(request.command, Command::Remove { .. })
 }
 
 /// Returns whether a request can fail early without a message, because this node is its replica or its head.
 fn has_local_cause(check: &Check<'_>, key: &Key, arrived_at: u64) -> bool {
     let Some(KeyLocation { keyspace, group, partition }) = check.cluster.locate(key) else { return false };
     match keyspace.rules().versions {
-        Versions::Clock => is_future(check, &check.stored(&Row::data(group, partition, key.clone()))),
         // The write has its dot, and is stored, before it finds that too few replicas are in sync.
         Versions::Home => check.cluster.replicas(group, partition).replicas().any(|replica| !replica.counted),
         // A head may have forgotten the result of a request that is resent.
         Versions::Head => check.now() >= arrived_at + check.view.config.resend_interval.as_micros(),
-        Versions::Quorum => false,
+        Versions::Clock | Versions::Quorum => false,
     }
 }
 
 /// Returns whether a message reports a failure, or a result that its sender no longer has whole.
-fn is_setback(check: &Check<'_>, body: &Body) -> bool {
+fn is_setback(body: &Body) -> bool {
     match body {
-        Body::ReplicaReply(ReplicaReply::Stored { held, .. }) | Body::Region(RegionalReply::Stored { held, .. }) => {
-            is_future(check, held)
-        }
         Body::ReplicaReply(ReplicaReply::Refused { .. }) | Body::Identity(_) | Body::Disk(_) => true,
-        Body::Forward(ForwardMessage::Ended { end, .. }) => !matches!(end, ForwardOutcome::Stored { .. }),
+        Body::Forward(ForwardMessage::Ended { end, .. }) => {
+            !matches!(end, ForwardOutcome::Stored { .. } | ForwardOutcome::NothingRemoved { .. })
+        }
         Body::Chain(ChainMessage::Answer { answer, .. }) => matches!(
             answer,
             ChainAnswer::Unknown | ChainAnswer::Done { before: None, .. } | ChainAnswer::Unmet { held: None }

@@ -496,7 +496,7 @@ pub(in crate::world) fn report_completed_writes(
     for (key, done) in keys.iter().zip(done.iter()) {
         let Some((key, write)) = key.as_ref().map(|(key, write)| (*key as usize, write)) else { continue };
         match done {
-            StepOutcome::Merged { old, new } => {
+            StepOutcome::Merged { old, new } | StepOutcome::Deleted { old, new } => {
                 if let KeyWrite::Merged(incoming) = write {
                     cx.observe(Observation::MergeCompleted { node, key, old, incoming, new });
                 }

@@ -123,9 +123,8 @@ impl Network {
             Body::Replica(ReplicaRequest::Store { .. })
             | Body::Chain(ChainMessage::Append { .. })
             | Body::Overlap(OverlapMessage::Prepare { .. }) => &delays.write,
-            Body::ReplicaReply(ReplicaReply::Stored { .. }) | Body::Chain(ChainMessage::Committed { .. }) => {
-                &delays.ack
-            }
+            Body::ReplicaReply(ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. })
+            | Body::Chain(ChainMessage::Committed { .. }) => &delays.ack,
             Body::Replica(ReplicaRequest::Query { .. }) | Body::Chain(ChainMessage::Read { .. }) => &delays.read,
             Body::ReplicaReply(ReplicaReply::Found { .. }) | Body::Chain(ChainMessage::Answer { .. }) => {
                 &delays.response

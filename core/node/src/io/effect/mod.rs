@@ -87,8 +87,8 @@ pub struct ClientResponse {
     /// Number of unreachable replicas that fallbacks substituted for. If it is not 0, the result is not a strict
     /// quorum, and a read of the true replicas alone may not see it yet.
     pub hints: u8,
-    /// For a write, set if a replica holds a newer version that is too far ahead of this node's clock, so that the
-    /// write may not be visible. This node's next write to the key supersedes that version.
+    /// For a write, set if it may not be visible: a replica holds a newer version that is too far ahead of this node's
+    /// clock, or the write is a retry that a newer version hides. The next write to the key supersedes that version.
     pub superseded: Option<ClockAhead>,
     /// For a read, the remaining TTL of the newest value, if it has one.
     pub ttl: Option<Duration>,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 /// | message | from | to | when |
 /// |---|---|---|---|
 /// | `Write` | the client's node | a replica of the key | it cannot assign a dot now; retried until answered |
+/// | `Remove` | the client's node | the key's first replica | a delete must report whether it has removed a value |
 /// | `Ended` | that replica | the forwarding node | the outcome of the write is known |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ForwardMessage {
@@ -49,6 +50,25 @@ pub enum ForwardMessage {
         /// The outcome.
         end: ForwardOutcome,
     },
+    /// Like `Write`, for a `Command::Remove`. It needs cluster version 4.
+    Remove {
+        /// The sender's request that is waiting for the outcome, and the deduplication ID.
+        request: RequestId,
+        /// As in `Write`.
+        incarnation: Incarnation,
+        /// As in `Write`.
+        boot: Boot,
+        /// As in `Write`.
+        within: Duration,
+        /// The key.
+        key: Key,
+        /// As in `Write`.
+        seen: Box<Summary>,
+        /// As in `Write`.
+        need: ForwardedLevel,
+        /// As in `Write`.
+        is_sloppy: bool,
+    },
 }
 
 /// The outcome of a forwarded write.
@@ -76,6 +96,15 @@ pub enum ForwardOutcome {
         /// The number of siblings.
         values: u32,
     },
+    /// Like `Stored`, for a `Remove` that has removed no value.
+    NothingRemoved {
+        /// As in `Stored`.
+        held: Summary,
+        /// As in `Stored`.
+        acks: u8,
+        /// As in `Stored`.
+        hints: u8,
+    },
 }
 
 kinds! {
@@ -83,4 +112,5 @@ kinds! {
     ForwardKind of ForwardMessage
     64 Write "Forward" Data,
     65 Ended "Forwarded" Data,
+    66 Remove "ForwardRemove" Data,
 }

@@ -40,8 +40,8 @@ pub use overlap::{LinkId, OverlapKind, OverlapMessage};
 pub use region::{RegionalReply, RegionalReplyKind};
 pub use repair::{PartitionAtEpoch, RepairKind, RepairMessage, Root};
 pub use replica::{
-    Found, QueryDetail, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round, Route,
-    TimestampRule,
+    Found, QueryDetail, Replaced, ReplicaKind, ReplicaRefusal, ReplicaReply, ReplicaReplyKind, ReplicaRequest, Round,
+    Route, TimestampRule,
 };
 pub use scan::{ScanKind, ScanMessage};
 pub use stream::{StreamKind, StreamMessage};
@@ -116,6 +116,12 @@ impl Body {
     /// Returns the lowest cluster version that understands this message.
     pub fn min_version(&self) -> ClusterVersion {
         match self {
+            Self::ReplicaReply(ReplicaReply::Deleted { .. })
+            | Self::Region(RegionalReply::Deleted { .. })
+            | Self::Forward(ForwardMessage::Remove { .. })
+            | Self::Forward(ForwardMessage::Ended { end: ForwardOutcome::NothingRemoved { .. }, .. }) => {
+                ClusterVersion(4)
+            }
             Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
             Self::Region(_) | Self::Disk(_) | Self::Overlap(_) => ClusterVersion(3),
             Self::Chain(message) => message.min_version(),
@@ -144,6 +150,9 @@ impl Body {
         match reply {
             ReplicaReply::Found { round, found } => Self::Region(RegionalReply::Found { round, found }),
             ReplicaReply::Stored { round, held } => Self::Region(RegionalReply::Stored { round, held }),
+            ReplicaReply::Deleted { round, held, replaced } => {
+                Self::Region(RegionalReply::Deleted { round, held, replaced })
+            }
             ReplicaReply::Refused { .. } => Self::ReplicaReply(reply),
         }
     }

@@ -6,6 +6,7 @@ use crate::cluster::PartitionConfig;
 use crate::types::id::{Epoch, Key, NodeId, RequestId};
 use crate::types::time::Duration;
 use crate::types::version::{Record, Summary};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +102,10 @@ impl ReplicaRequest {
 impl ReplicaReply {
     /// Returns the round that this reply answers.
     pub fn round(&self) -> Round {
-        let (Self::Found { round, .. } | Self::Stored { round, .. } | Self::Refused { round, .. }) = self;
+        let (Self::Found { round, .. }
+        | Self::Stored { round, .. }
+        | Self::Refused { round, .. }
+        | Self::Deleted { round, .. }) = self;
         *round
     }
 }
@@ -149,6 +153,7 @@ pub enum TimestampRule {
 /// | `Found` | replica | coordinator | it has read its durable record |
 /// | `Stored` | replica | coordinator | the record sent, possibly merged with more, is durable |
 /// | `Refused` | replica | coordinator | it rejects the request or cannot execute it |
+/// | `Deleted` | replica | coordinator | in place of `Stored`, a deletion has replaced an older record |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaReply {
     /// The replica's durable state for the key.
@@ -172,6 +177,24 @@ pub enum ReplicaReply {
         /// The reason.
         refusal: ReplicaRefusal,
     },
+    /// Like `Stored`, for a record without a value. It needs cluster version 4.
+    Deleted {
+        /// The request phase that this belongs to.
+        round: Round,
+        /// As in `Stored`.
+        held: Summary,
+        /// The replica's record before the deletion first arrived.
+        replaced: Box<Replaced>,
+    },
+}
+
+/// The record that a deletion has met on a replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// Its summary, or [`Summary::ABSENT`] if there was none.
+    pub summary: Summary,
+    /// Whether it was a single value, expired or not. False for siblings.
+    pub is_value: bool,
 }
 
 kinds! {
@@ -180,6 +203,7 @@ kinds! {
     48 Found "Found" Data,
     49 Stored "Stored" Data,
     50 Refused "Refusal" Data,
+    53 Deleted "Deleted" Data,
 }
 
 /// A replica's state for a key.

@@ -159,7 +159,8 @@ pub fn decode(bytes: &[u8]) -> Option<Node> {
 pub fn decode_recorded(bytes: &[u8]) -> Option<Node> {
     // A later state is longer than that of an earlier release, so it leaves bytes over when it is read as one.
     let Some(mut node) = Reader::read_all(bytes, Release::UpTo020) else {
-        return Reader::read_all(bytes, Release::V030).or_else(|| decode(bytes));
+        let releases = [Release::V030, Release::V050, Release::Current];
+        return releases.into_iter().find_map(|release| Reader::read_all(bytes, release));
     };
 
     // That release did not record which transfer a record in flight belongs to. The hints remain, and are sent again.

@@ -5,6 +5,8 @@
 //! differences.
 
 use crate::node::Node;
+use crate::types::id::RequestId;
+use crate::types::version::Version;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::convert::Infallible;
@@ -25,6 +27,8 @@ pub(super) enum Release {
     UpTo020,
     /// Release 0.3.0.
     V030,
+    /// Releases 0.4.0 and 0.5.0.
+    V050,
     /// This build.
     Current,
 }
@@ -77,10 +81,21 @@ impl<'de> Reader<'de> {
             return Ok(Field::Saved);
         }
         Ok(match (container, name) {
+            ("Coordinator", "removals") if self.release == Release::V050 => {
+                // The writes that waited in these queues for an earlier one run into their timeouts.
+                type Pipeline = (u64, Bytes);
+                let _queues: Vec<(Pipeline, Vec<RequestId>)> = self.take()?;
+                let _pipelines: Vec<(RequestId, Pipeline)> = self.take()?;
+                let _ready: Vec<(RequestId, Version)> = self.take()?;
+                Field::Missing
+            }
+            ("SavedReplica", "deletions") | ("Write", "purpose" | "is_version_final" | "sent") => Field::Missing,
+            _ if self.release == Release::V050 => Field::Saved,
+
             ("SavedNode", "outages") => Field::End,
             ("SavedNode", "value_repair")
             | ("ChainRequest" | "ReadRequest", "is_for_metadata")
-            | ("Coordinator", "write_order" | "partial_reads")
+            | ("Coordinator", "removals" | "partial_reads")
             | ("Query", "spares" | "has_asked_spares")
             | ("Expiry", "lags")
             | ("Gc", "lag")

@@ -154,6 +154,10 @@ impl Chain {
                 Some(single(Operation::Expire { when: TtlCondition::default(), ttl }))
             }
             Command::Delete { .. } => Some(ChainWrite::Attempt(Attempt::unconditional(Edit::Delete))),
+            Command::Remove { .. } => {
+                Some(ChainWrite::Attempt(Attempt { when: Condition::Present, then: Edit::Delete, tells: false }))
+            }
+            Command::PutAt { .. } => return refuse(RequestRefusal::LevelFixed),
             Command::Attempt(plain) => Some(ChainWrite::Attempt(plain)),
             Command::Transaction(transaction) => Some(ChainWrite::of(transaction)),
         };

@@ -1,8 +1,10 @@
 //! Admission control and request validation: load limits, consistency levels and client-supplied versions. All checks
 //! run here, once, before anything is sent.
 
+use super::pending::Purpose;
+use super::removal::Removal;
 use super::{RequestKind, Write};
-use crate::cluster::{KeyLocation, Scaling};
+use crate::cluster::{ClusterVersion, KeyLocation, Scaling};
 use crate::io::effect::{ClientResponse, Notice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
 use crate::io::message::TimestampRule;
@@ -92,8 +94,8 @@ fn write_bytes(request: &KeyRequest) -> usize {
         | Command::Expire { .. }
         | Command::Attempt(_)
         | Command::Transaction(_) => 0,
-        Command::Put { value, .. } => request.key.bytes().len() + value.len(),
-        Command::Delete { .. } => request.key.bytes().len(),
+        Command::Put { value, .. } | Command::PutAt { value, .. } => request.key.bytes().len() + value.len(),
+        Command::Delete { .. } | Command::Remove { .. } => request.key.bytes().len(),
     }
 }
 
@@ -117,15 +119,18 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         return refuse(RequestRefusal::LevelFixed);
     }
     let is_read = command.is_read();
-    let reads = is_read || matches!(command, Command::Expire { .. });
+    let reads = is_read || matches!(command, Command::Expire { .. } | Command::Remove { .. });
     let scaling = cluster.scaling_of(number, consistency, (reads, !is_read));
     let own_need = keyspace.need(consistency, is_read);
     let need = match command {
-        // An expire is a read followed by a write.
-        Command::Expire { .. } => keyspace.need(consistency, true).and_then(|read_need| Ok(read_need.max(own_need?))),
+        // These are a read followed by a write.
+        Command::Expire { .. } | Command::Remove { .. } => {
+            keyspace.need(consistency, true).and_then(|read_need| Ok(read_need.max(own_need?)))
+        }
         Command::Get { .. }
         | Command::GetMetadata { .. }
         | Command::Put { .. }
+        | Command::PutAt { .. }
         | Command::Delete { .. }
         | Command::Attempt(_)
         | Command::Transaction(_) => own_need,
@@ -149,6 +154,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
     let without_write = |key: Key, kind: RequestKind| {
         Ok(Admitted { id: None, key, group, partition, need, scaling, is_sloppy, timeout, kind, presented: None })
     };
+    let mut purpose = Purpose::Plain;
     let (content, lifetime, context, presented) = match command {
         Command::Get { context, newest_only } | Command::GetMetadata { context, newest_only } => {
             let client_context = context.filter(|context| *context != CausalContext::EMPTY);
@@ -175,6 +181,17 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
             (Content::Value(value), lifetime, context, presented)
         }
         Command::Delete { context, presented } => (Content::Tombstone, Lifetime::Forever, context, presented),
+        Command::Remove { context } => {
+            // The levels at which a read blocks on its repair are those whose quorums meet.
+            let is_exact = blocking_repair && cx.shared.cluster.version() >= ClusterVersion(4);
+            purpose = Purpose::Removal(Box::new(Removal::new(is_exact)));
+            (Content::Tombstone, Lifetime::Forever, context, None)
+        }
+        Command::PutAt { .. } if versions != Versions::Clock => return refuse(RequestRefusal::LevelFixed),
+        Command::PutAt { value, version, context } => {
+            purpose = Purpose::PutAt(Box::new(version));
+            (Content::Value(value), Lifetime::Forever, context, None)
+        }
     };
     let config = &cx.shared.config;
     let bytes = content.len();
@@ -219,6 +236,9 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         has_future_context,
         declined_by: Vec::new(),
         assigned: None,
+        purpose,
+        is_version_final: false,
+        sent: None,
     });
     Ok(Admitted { id, key, group, partition, need, scaling, is_sloppy, timeout, kind, presented })
 }

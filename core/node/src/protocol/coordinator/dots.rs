@@ -16,7 +16,7 @@ use super::pending::PendingRequest;
 use super::{Coordinator, Phase, RequestKind, sloppy};
 use crate::cluster::quorum::{Tally, Verdict};
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
-use crate::io::message::QueryDetail;
+use crate::io::message::{QueryDetail, Replaced};
 use crate::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, FallbackRecord, ToSelf};
 use crate::state::restart::Service;
@@ -152,6 +152,9 @@ impl Coordinator {
             }
             other => unreachable!("a dot assignment cannot have the outcome {other:?}"),
         };
+        if let Some(removal) = pending.removal().filter(|_| assigned.seen.is_some()) {
+            removal.on_stored(cx.shared.me, Some(&Replaced { summary: assigned.old, is_value: false }), true);
+        }
         match assigned.seen {
             Some(seen) => self.replicate_put(cx, pending, assigned.record, (version, seen)),
             None => {

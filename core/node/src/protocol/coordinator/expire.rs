@@ -6,7 +6,7 @@
 //! In a `siblings` keyspace the expiry time is part of the write event. There the value is rewritten with a context
 //! that covers it, and a concurrent write becomes its sibling.
 
-use super::pending::{PendingRequest, Phase, RequestKind, Write};
+use super::pending::{PendingRequest, Phase, Purpose, RequestKind, Write};
 use super::{Coordinator, admission};
 use crate::io::effect::{ClientResponse, Outcome, RequestRefusal};
 use crate::io::input::Lifetime;
@@ -74,6 +74,9 @@ impl Coordinator {
             has_queried: true,
             superseded: None,
             assigned: None,
+            purpose: Purpose::Plain,
+            is_version_final: false,
+            sent: None,
         });
         self.write_bytes += pending.write_bytes();
         self.choose_version(cx, pending, floor);

@@ -3,11 +3,12 @@
 //!
 //! A node cannot assign a version if its disk is faulty, rejects a lease extension or takes half of the request's timeout for it,
 //! if its wall clock is untrusted, or if its restart hold lasts longer than that timeout. The write would then fail although any replica could assign
-//! one. A node that can assign versions never forwards. With three replicas, forwarding adds a second round trip to an
+//! one. With three replicas, forwarding adds a second round trip to an
 //! `lww` write, and a third round trip and two messages (twelve instead of ten) to a register write; and while the
 //! delegate is silent, no other node may be asked.
 //!
-//! In a `siblings` keyspace only replicas assign dots (see `dots`), so every other node forwards its writes.
+//! In a `siblings` keyspace only replicas assign dots (see `dots`), so every other node forwards its writes. A removal is
+//! forwarded to the key's first replica (see `removal`).
 //!
 //! The delegate coordinates the write as if it came from its own client and replies to the forwarding node, so each
 //! call still gets one reply from the node that it was sent to. While the delegate is silent, the request is resent to
@@ -19,12 +20,12 @@
 //! `forwarded`.
 
 use super::forwarded::ForwardStatus;
-use super::pending::{Caller, Delegate, PendingRequest};
+use super::pending::{Caller, Delegate, PendingRequest, Purpose};
 use super::{Coordinator, Phase, RequestKind, Write, queued_values, sloppy};
 use crate::cluster::ReplicaSlot;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Outcome, RequestRefusal, Unavailable};
 use crate::io::input::{Command, KeyRequest, Lifetime};
-use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail, Sender};
+use crate::io::message::{Body, ForwardMessage, ForwardOutcome, QueryDetail};
 use crate::state::context::{Context, NodeState};
 use crate::types::coverage::sometimes;
 use crate::types::id::{NodeId, PartitionRef};
@@ -37,6 +38,11 @@ impl Coordinator {
     /// otherwise uses the local clock.
     pub(super) fn begin_write(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes get a version") };
+        match &write.purpose {
+            Purpose::Plain => {}
+            Purpose::PutAt(version) => return self.begin_put_at(cx, pending, **version),
+            Purpose::Removal(_) => return self.begin_removal(cx, pending),
+        }
         let &Write { versions, lifetime, has_future_context, has_queried, ref content, ref seen, .. } = write;
         let floor = seen.newest();
         let is_blind_delete = *content == Content::Tombstone && seen.is_absent() && !has_queried;
@@ -126,9 +132,12 @@ impl Coordinator {
     }
 
     /// Returns a node that is in sync, has an accepted boot, and has not declined before. There is none for a write that
-    /// was itself forwarded here.
+    /// was itself forwarded here, or that has been stored under a first version.
     fn choose_delegate(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) -> Option<Delegate> {
         let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are forwarded") };
+        if write.sent.is_some() {
+            return None;
+        }
         let replicas = cx.shared.cluster.replicas(pending.group, pending.partition);
         let is_eligible = |replica: &ReplicaSlot| {
             cx.shared.cluster.counts_in_region(PartitionRef::new(pending.group, pending.partition), *replica)
@@ -147,23 +156,34 @@ impl Coordinator {
                 let &(incarnation, boot) = cx.shared.accepted_peers.get(&node)?;
                 Some(Delegate { replica: node, incarnation, boot, origin: pending.request })
             });
-        // Prefer a responsive delegate with a fast disk and link, since no other may be tried while it is silent; then one with
-        // space; then the local region.
-        let rank = |&Delegate { replica, .. }: &Delegate| {
-            let NodeState { reachability, broken_disks, full_disks, one_way_peers, .. } = &*cx.shared;
-            (
-                !reachability.is_reachable(replica) || broken_disks.contains(replica),
-                cx.shared.is_degraded(replica),
-                reachability.suspicion(replica),
-                one_way_peers.contains(replica),
-                full_disks.contains(replica),
-                !is_local(&replica),
-            )
+        delegates.min_by_key(|delegate| (delegate_rank(cx.shared, delegate.replica), !is_local(&delegate.replica)))
+    }
+
+    /// Returns the first of the healthiest replicas, on which nodes with the same view agree. Returns `None` if that is
+    /// this node, or if the request should stay here for another reason.
+    pub(super) fn first_replica(&self, cx: &Context<'_>, pending: &PendingRequest) -> Option<Delegate> {
+        let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes are forwarded") };
+        let NodeState { cluster, reachability, accepted_peers, me, .. } = &*cx.shared;
+        let partition = PartitionRef::new(pending.group, pending.partition);
+        let is_eligible = |slot: &ReplicaSlot| {
+            cluster.counts_in_region(partition, *slot)
+                && !write.declined_by.contains(&slot.node)
+                && (!pending.need.is_local() || cx.shared.is_in_region(slot.node))
+                && (slot.node == *me || accepted_peers.contains_key(&slot.node))
         };
-        delegates.min_by_key(rank)
+        let replicas = cluster.replicas(partition.group, partition.id).replicas().filter(is_eligible);
+        let replica = replicas.map(|slot| slot.node).min_by_key(|node| delegate_rank(cx.shared, *node))?;
+        if replica == *me || pending.is_forwarded() || !reachability.is_reachable(replica) {
+            return None;
+        }
+
+        let (incarnation, boot) = accepted_peers[&replica];
+        Some(Delegate { replica, incarnation, boot, origin: pending.request })
     }
 
     pub(super) fn forward_to(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, delegate: Delegate) {
+        // Two nodes that forward removals to each other must not wait for each other's turn.
+        self.removals.remove(&pending.key, pending.request);
         pending.phase = Phase::Forwarded(delegate);
         cx.trace_request(|| CoordinatorNotice::Forwarded { request: pending.request, request_id: delegate.origin });
         self.send_to_delegate(cx, pending);
@@ -176,73 +196,101 @@ impl Coordinator {
             unreachable!("the request is a forwarded write")
         };
         let Delegate { replica, incarnation, boot, origin } = *delegate;
-        let message = ForwardMessage::Write {
-            request: pending.request,
-            request_id: origin,
-            incarnation,
-            boot,
-            within: pending.deadline.since(cx.instant()),
-            key: pending.key.clone(),
-            content: write.content.clone(),
-            ttl: match write.lifetime {
-                Lifetime::For(ttl) => Some(ttl),
-                Lifetime::Forever | Lifetime::AsBefore => None,
-            },
-            seen: Box::new(write.seen.clone()),
-            need: pending.scaling.to_forwarded(pending.need, cx.shared.cluster.version()),
-            is_sloppy: pending.is_sloppy,
+        let (request, request_id, key, is_sloppy) = (pending.request, origin, pending.key.clone(), pending.is_sloppy);
+        let within = pending.deadline.since(cx.instant());
+        let seen = Box::new(write.seen.clone());
+        let need = pending.scaling.to_forwarded(pending.need, cx.shared.cluster.version());
+        let message = match &write.purpose {
+            Purpose::Removal(removal) if removal.is_exact => {
+                ForwardMessage::Remove { request, incarnation, boot, within, key, seen, need, is_sloppy }
+            }
+            Purpose::Removal(_) | Purpose::Plain | Purpose::PutAt(_) => {
+                let content = write.content.clone();
+                let ttl = match write.lifetime {
+                    Lifetime::For(ttl) => Some(ttl),
+                    Lifetime::Forever | Lifetime::AsBefore => None,
+                };
+                ForwardMessage::Write {
+                    request,
+                    request_id,
+                    incarnation,
+                    boot,
+                    within,
+                    key,
+                    content,
+                    ttl,
+                    seen,
+                    need,
+                    is_sloppy,
+                }
+            }
         };
         queued_values::on_value_sent(cx, replica, pending.request, pending.write_bytes());
         cx.send(replica, Body::Forward(message));
     }
 
     pub(crate) fn on_forward(&mut self, cx: &mut Context<'_>, from: NodeId, message: ForwardMessage, is_serving: bool) {
-        match message {
+        let request_for = |key, within, consistency, command| KeyRequest {
+            id: None,
+            key,
+            timeout: Some(within),
+            consistency,
+            command,
+        };
+        let (request, origin, addressee, client_request) = match message {
             ForwardMessage::Write {
                 request,
-                request_id: origin,
+                request_id,
                 incarnation,
                 boot,
                 within,
                 key,
                 content,
-                ttl: lifetime,
+                ttl,
                 seen,
                 need,
                 is_sloppy,
             } => {
-                let Sender { incarnation: own_incarnation, boot: own_boot, .. } = cx.shared.sender;
-                if (incarnation, boot) != (own_incarnation, own_boot) {
-                    sometimes!(cx, "forward: a write is addressed to an earlier boot");
-                    let end = ForwardOutcome::Unknown { version: Version::ABSENT };
-                    return cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
-                }
-                match self.forwarded.register(from, origin, request) {
-                    ForwardStatus::New => {
-                        let context = Some(CausalContext::of(*seen));
-                        let command = match content {
-                            Content::Value(value) => {
-                                let lifetime = lifetime.map_or(Lifetime::Forever, Lifetime::For);
-                                Command::Put { value, ttl: lifetime, context, presented: None }
-                            }
-                            Content::Tombstone => Command::Delete { context, presented: None },
-                        };
-                        let consistency = need.consistency(is_sloppy);
-                        let timeout = Some(within);
-                        let client_request = KeyRequest { id: None, key, timeout, consistency, command };
-                        let allowed = is_serving.ok_or(Unavailable::Starting);
-                        self.on_client(cx, Caller::Node { node: from, origin }, client_request, allowed);
+                let context = Some(CausalContext::of(*seen));
+                let command = match content {
+                    Content::Value(value) => {
+                        let ttl = ttl.map_or(Lifetime::Forever, Lifetime::For);
+                        Command::Put { value, ttl, context, presented: None }
                     }
-                    ForwardStatus::InProgress => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
-                    ForwardStatus::Finished(end) => {
-                        sometimes!(cx, "forward: a duplicate arrives for a finished write");
-                        cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
-                    }
-                }
+                    Content::Tombstone => Command::Delete { context, presented: None },
+                };
+                (
+                    request,
+                    request_id,
+                    (incarnation, boot),
+                    request_for(key, within, need.consistency(is_sloppy), command),
+                )
+            }
+            ForwardMessage::Remove { request, incarnation, boot, within, key, seen, need, is_sloppy } => {
+                let command = Command::Remove { context: Some(CausalContext::of(*seen)) };
+                (request, request, (incarnation, boot), request_for(key, within, need.consistency(is_sloppy), command))
             }
             ForwardMessage::Ended { request, end } => {
                 // A late reply to a request that has finished needs no action.
                 self.with_request(request, |this, pending| this.on_forwarded_end(cx, from, pending, end));
+                return;
+            }
+        };
+
+        if addressee != (cx.shared.sender.incarnation, cx.shared.sender.boot) {
+            sometimes!(cx, "forward: a write is addressed to an earlier boot");
+            let end = ForwardOutcome::Unknown { version: Version::ABSENT };
+            return cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
+        }
+        match self.forwarded.register(from, origin, request) {
+            ForwardStatus::New => {
+                let allowed = is_serving.ok_or(Unavailable::Starting);
+                self.on_client(cx, Caller::Node { node: from, origin }, client_request, allowed);
+            }
+            ForwardStatus::InProgress => sometimes!(cx, "forward: a duplicate arrives for a write in progress"),
+            ForwardStatus::Finished(end) => {
+                sometimes!(cx, "forward: a duplicate arrives for a finished write");
+                cx.send(from, Body::Forward(ForwardMessage::Ended { request, end }));
             }
         }
     }
@@ -265,7 +313,17 @@ impl Coordinator {
                 sometimes!(cx, "forward: the delegate stores the write");
                 let version = stored.newest();
                 let context = CausalContext::of(stored);
-                ClientResponse { context, acks, hints, ..ClientResponse::of(Outcome::Stored, version) }
+                let outcome = pending.removal().map_or(Outcome::Stored, |removal| removal.outcome_of_stored_forward());
+                ClientResponse { context, acks, hints, ..ClientResponse::of(outcome, version) }
+            }
+            ForwardOutcome::NothingRemoved { held, acks, hints } => {
+                let version = held.newest();
+                ClientResponse {
+                    context: CausalContext::of(held),
+                    acks,
+                    hints,
+                    ..ClientResponse::of(Outcome::Missing, version)
+                }
             }
             ForwardOutcome::Unknown { version } => {
                 sometimes!(cx, "forward: the delegate reports an unknown outcome");
@@ -300,13 +358,13 @@ impl Coordinator {
             response;
         let end = match outcome {
             Outcome::Stored => ForwardOutcome::Stored { held: context.summary().clone(), acks, hints },
+            Outcome::Missing => ForwardOutcome::NothingRemoved { held: context.summary().clone(), acks, hints },
             Outcome::Unknown => ForwardOutcome::Unknown { version },
             Outcome::Refused(RequestRefusal::TooManySiblings { values }) => {
                 ForwardOutcome::TooManySiblings { values: values as u32 }
             }
             Outcome::Unavailable(_) | Outcome::Overloaded { .. } | Outcome::Refused(_) => ForwardOutcome::NotDone,
             Outcome::Values(_)
-            | Outcome::Missing
             | Outcome::Changed { .. }
             | Outcome::Page(_)
             | Outcome::Evaluated { .. }
@@ -319,4 +377,17 @@ impl Coordinator {
             cx.send(node, Body::Forward(ForwardMessage::Ended { request, end }));
         }
     }
+}
+
+/// Orders the candidates for a delegate. A responsive one with a fast disk and link comes first, since no other may be tried
+/// while it is silent; then one with space.
+fn delegate_rank(shared: &NodeState, replica: NodeId) -> impl Ord + use<> {
+    let NodeState { reachability, broken_disks, full_disks, one_way_peers, .. } = shared;
+    (
+        !reachability.is_reachable(replica) || broken_disks.contains(replica),
+        shared.is_degraded(replica),
+        reachability.suspicion(replica),
+        one_way_peers.contains(replica),
+        full_disks.contains(replica),
+    )
 }

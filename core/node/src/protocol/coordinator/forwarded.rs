@@ -115,7 +115,7 @@ mod tests {
         match writes.register(NODE, origin, origin) {
             ForwardStatus::New => "new",
             ForwardStatus::InProgress => "under way",
-            ForwardStatus::Finished(ForwardOutcome::Stored { .. }) => "stored",
+            ForwardStatus::Finished(ForwardOutcome::Stored { .. } | ForwardOutcome::NothingRemoved { .. }) => "stored",
             ForwardStatus::Finished(ForwardOutcome::NotDone | ForwardOutcome::TooManySiblings { .. }) => "not done",
             ForwardStatus::Finished(ForwardOutcome::Unknown { .. }) => "unknown",
         }

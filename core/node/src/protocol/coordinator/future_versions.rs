@@ -1,13 +1,11 @@
 //! Future versions: a per-key record of versions that are too far ahead of this node's clock.
 //!
-//! Suppose that a majority of clocks was wrong, timestamped a value an hour ahead, and was then corrected. An ordinary
-//! write to that key would get a lower timestamp, be acknowledged and never become visible. A replica's report of such
-//! a version therefore does not count as an acknowledgement, and the coordinator records the version here. The next
-//! write to the key queries a quorum first and takes the successor of the highest version known to the quorum or to
-//! this table.
+//! Suppose that a majority of clocks was wrong, timestamped a value an hour ahead, and was then corrected. For that hour,
+//! every write to the key would be stored twice (see `write`), and would miss the value if only a minority holds it. So
+//! the coordinator records such a version when a replica reports it. The next write to the key queries a quorum first,
+//! and takes the successor of the highest version known to the quorum or to this table.
 //!
-//! The table is not needed for safety. If a key is evicted, the next write discovers the version again and again has an
-//! indeterminate outcome.
+//! The table is not needed for safety.
 
 use crate::types::id::Key;
 use crate::types::limits::{Limit, Limits};

@@ -1,16 +1,17 @@
 //! Quorum coordinator: sends a client request to the key's replicas, counts their responses, replies once, and repairs
 //! lagging replicas.
 //!
-//! A request has at most two *phases*. Each sends a message to the replicas of the key and tallies their responses:
+//! A request usually has one or two *phases*. Each sends a message to the replicas of the key and tallies their responses:
 //!
 //! | request | first phase | second phase |
 //! |---|---|---|
 //! | get | query the records of a quorum (see `partial_reads`) | write back the result, unless enough replicas have it |
-//! | put, delete (`lww`) | store with a local timestamp | |
+//! | put, delete (`lww`) | store with a local timestamp | store above it, if a replica has reported a newer version |
 //! | put, delete (`register`) | query the highest version | store with a higher version |
 //! | put (`siblings`) | assign a dot on this replica alone | store the resulting record (see `dots`) |
 //! | retry with a version | store with that version | |
 //! | expire | query the current record | store it with a new expiry time |
+//! | remove | query the current record | store a deletion, and count the replicas' votes (see `removal`) |
 //!
 //! If this node cannot assign a version in time, it forwards the write to a replica, which coordinates it (see
 //! `forward`). A put or delete of an `lww` key that is known to have a version far ahead of the local clock also
@@ -48,12 +49,12 @@ mod phase;
 mod queued_values;
 mod quorum_check;
 mod read;
+mod removal;
 mod repair_budget;
 mod resends;
 mod sloppy;
 mod slots;
 mod write;
-mod write_order;
 
 use crate::cluster::PartitionConfig;
 use crate::cluster::quorum::{Tally, Verdict};
@@ -79,10 +80,10 @@ use hedging::LatencyEstimate;
 use operations::{Operations, PriorAttempt, RetryAction};
 use pending::{PendingRequest, Phase, Query, RequestKind, Write};
 use phase::Recipients;
+use removal::RemovalQueues;
 use repair_budget::RepairBudget;
 use serde::{Deserialize, Serialize};
 use slots::Slots;
-use write_order::WriteOrder;
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Coordinator {
@@ -103,7 +104,7 @@ pub(crate) struct Coordinator {
     future_versions: FutureVersions,
     hedging: LatencyEstimate,
     repair_budget: RepairBudget,
-    write_order: WriteOrder,
+    removals: RemovalQueues,
     partial_reads: PartialReads,
 }
 
@@ -228,7 +229,8 @@ impl Coordinator {
         match (&mut pending.kind, attempt) {
             (RequestKind::Get { .. }, _) => self.begin_read(cx, pending, needs_values),
             (RequestKind::Expire { .. }, _) => self.begin_query(cx, pending, QueryDetail::Record),
-            (RequestKind::Write(write), Some(PriorAttempt::Chosen(version))) => {
+            (RequestKind::Write(write), Some(PriorAttempt::Chosen(version) | PriorAttempt::Final(version))) => {
+                write.is_version_final = matches!(attempt, Some(PriorAttempt::Final(_)));
                 let is_far_future = write.future_bound.is_some_and(|bound| version.hlc > bound);
                 let keeps_expiry = write.lifetime == Lifetime::AsBefore;
                 write.presented = Some(version);
@@ -247,7 +249,7 @@ impl Coordinator {
                 self.answer(cx, pending, admission::rejection(Outcome::Unknown, None));
                 self.finish(cx, pending);
             }
-            (RequestKind::Write(_), None) => self.begin_write_in_order(cx, pending),
+            (RequestKind::Write(_), None) => self.begin_write(cx, pending),
         }
     }
 
@@ -260,7 +262,9 @@ impl Coordinator {
             | Command::GetMetadata { .. }
             | Command::Expire { .. }
             | Command::Attempt(_)
-            | Command::Transaction(_) => {
+            | Command::Transaction(_)
+            | Command::Remove { .. }
+            | Command::PutAt { .. } => {
                 return None;
             }
             Command::Put { presented, value, ttl, .. } => (*presented, Some(&value[..]), *ttl),
@@ -286,7 +290,7 @@ impl Coordinator {
             Ok(operations::OperationStatus::Attempted(attempt)) => {
                 sometimes!(
                     cx,
-                    matches!(attempt, PriorAttempt::Chosen(_)),
+                    matches!(attempt, PriorAttempt::Chosen(_) | PriorAttempt::Final(_)),
                     "coordinator: a retry repeats the store phase"
                 );
                 RetryAction::Attempted(attempt)
@@ -345,7 +349,8 @@ impl Coordinator {
         }
         match reply {
             ReplicaReply::Found { found, .. } => self.on_found(cx, pending, from, found),
-            ReplicaReply::Stored { held: stored, .. } => self.on_store_ack(cx, pending, from, stored),
+            ReplicaReply::Stored { held: stored, .. } => self.on_store_ack(cx, pending, from, stored, None),
+            ReplicaReply::Deleted { held, replaced, .. } => self.on_store_ack(cx, pending, from, held, Some(replaced)),
             ReplicaReply::Refused { refusal: ReplicaRefusal::Behind { .. }, .. } => {
                 sometimes!(cx, "coordinator: a replica has an older epoch");
                 self.ask_spares(cx, pending);
@@ -394,6 +399,8 @@ impl Coordinator {
                 let sent = pending.unverified.as_ref().expect("checked by the match guard").summary();
                 (Outcome::Unknown, kind.stored_version(sent).0, 0)
             }
+            // The write is between two store phases.
+            (RequestKind::Write(Write { sent: Some(version), .. }), _) => (Outcome::Unknown, *version, 0),
             // A retry: the earlier attempt may have taken effect, whatever happens to this one.
             (RequestKind::Write(Write { presented: Some(version), .. }), Phase::Query(_)) => {
                 sometimes!(cx, "coordinator: a retry fails before it stored anything");
@@ -436,8 +443,9 @@ impl Coordinator {
 
     /// Sends the response to every call that waits for the request.
     fn answer(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, response: ClientResponse) {
-        let stored = if response.outcome == Outcome::Stored { response.version } else { Version::ABSENT };
-        self.write_order.release(pending.request, stored);
+        if pending.removal().is_some() {
+            self.removals.remove(&pending.key, pending.request);
+        }
 
         if let Some(id) = &pending.id {
             let attempt = match (&response.outcome, &pending.phase) {
@@ -445,7 +453,8 @@ impl Coordinator {
                     Some(PriorAttempt::Forwarded(*delegate))
                 }
                 (Outcome::Unknown, _) if response.version.is_absent() => Some(PriorAttempt::Lost),
-                (Outcome::Stored | Outcome::Unknown, _) => Some(PriorAttempt::Chosen(response.version)),
+                (Outcome::Unknown, _) if pending.kind.may_be_hidden() => Some(PriorAttempt::Chosen(response.version)),
+                (Outcome::Stored | Outcome::Unknown, _) => Some(PriorAttempt::Final(response.version)),
                 _ => None,
             };
             let limit = cx.shared.config.remembered_operations_max;
@@ -506,6 +515,13 @@ impl Coordinator {
             }
             let retry_at = cx.instant() + cx.shared.config.resend_interval;
             return cx.shared.timers.set(CoordinatorTimer::Request(pending.request), retry_at);
+        }
+        if cx.instant() < pending.deadline
+            && matches!(&pending.phase, Phase::Store { tally, .. } if tally.verdict() == Verdict::Reached)
+            && pending.removal().is_some()
+        {
+            self.arm_timer(cx, pending);
+            return self.on_removal_stored(cx, pending, false);
         }
         if cx.instant() >= pending.deadline {
             if matches!(pending.kind, RequestKind::Get { is_behind: true, .. }) {

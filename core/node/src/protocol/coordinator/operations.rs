@@ -49,6 +49,8 @@ pub(super) enum PriorAttempt {
     Forwarded(Delegate),
     /// The outcome can no longer be determined.
     Lost,
+    /// Like `Chosen`, for a version that is known to be above every write that was acknowledged before the operation.
+    Final(Version),
 }
 
 /// The result of looking up an operation id.
@@ -104,7 +106,7 @@ impl Operations {
     pub(super) fn attempt_version(&self, id: &OperationId, key: &Key, content_hash: u64) -> Option<Version> {
         Some(match self.by_id.get(id).filter(|operation| operation.is(key, content_hash))?.state {
             State::InFlight { chosen, .. } => chosen.unwrap_or(Version::ABSENT),
-            State::Ended(PriorAttempt::Chosen(version)) => version,
+            State::Ended(PriorAttempt::Chosen(version) | PriorAttempt::Final(version)) => version,
             State::Ended(PriorAttempt::Forwarded(_) | PriorAttempt::Lost) => Version::ABSENT,
         })
     }
@@ -118,7 +120,7 @@ impl Operations {
         }
     }
 
-    /// Records the version chosen for an operation.
+    /// Records the version chosen for an operation. It must be the last, because a client may retry with it.
     pub(super) fn set_version(&mut self, id: &OperationId, version: Version) {
         let operation = self.by_id.get_mut(id).expect("an operation in flight is in the table");
         let State::InFlight { chosen, .. } = &mut operation.state else { unreachable!("the operation is in flight") };

@@ -1,5 +1,6 @@
 //! The state of one request in flight: its operation and its current phase.
 
+use super::removal::Removal;
 use crate::cluster::Scaling;
 use crate::cluster::quorum::{Tally, TargetSet};
 use crate::io::input::Lifetime;
@@ -88,7 +89,8 @@ pub(super) struct Write {
     pub(super) content: Content,
     /// The value's TTL. An inherited one is resolved before the version is chosen.
     pub(super) lifetime: Lifetime,
-    /// The writer's causal context. The new version is above it.
+    /// The writer's causal context, and for an `lww` key any newer version that a replica has reported since. A new
+    /// version is above it.
     pub(super) seen: Summary,
     /// The source of the write's version.
     pub(super) versions: Versions,
@@ -103,18 +105,34 @@ pub(super) struct Write {
     pub(super) presented: Option<Version>,
     /// Whether the client's context contains a future version.
     pub(super) has_future_context: bool,
-    /// Whether the query phase has completed.
+    /// Whether a quorum has reported its versions, in a query or in a first store phase.
     pub(super) has_queried: bool,
-    /// Set if a replica holds a version above `future_bound`, which hides this write.
+    /// Set if a replica holds a version above `future_bound`, or one that hides a retry.
     pub(super) superseded: Option<ClockAhead>,
     /// In a `siblings` keyspace, the write's version once its dot is assigned, and the writer's resulting context.
     pub(super) assigned: Option<Box<(Version, Summary)>>,
+    pub(super) purpose: Purpose,
+    /// Whether `presented` is known to be above every write that was acknowledged before the first attempt.
+    pub(super) is_version_final: bool,
+    /// The version of a store phase that has ended without an answer to the client. It may take effect.
+    pub(super) sent: Option<Version>,
+}
+
+/// The command behind a write.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Purpose {
+    /// A put or a delete.
+    Plain,
+    /// `Command::PutAt`, with its version.
+    PutAt(Box<Version>),
+    /// `Command::Remove`.
+    Removal(Box<Removal>),
 }
 
 /// The current phase of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// Waiting for a trusted wall clock, the end of the restart hold, or an earlier write's version. Nothing has been stored.
+    /// Waiting for a trusted wall clock, the end of the restart hold, or a removal's turn.
     AwaitTimestamp { floor: Version },
     /// Local storage is recording the put as an event of the key. No other node knows of it, and it cannot be
     /// cancelled.
@@ -130,7 +148,7 @@ pub(super) enum Phase {
     AwaitLateReads { read: Record, tally: Tally },
     /// An answered write, waiting for late acks. A replica that does not ack in time has missed it.
     AwaitLateAcks { sent: Summary, tally: Tally },
-    /// Waiting for a timestamp lease. Nothing has been stored. `earliest` is the timestamp that the write would have had
+    /// Waiting for a timestamp lease. `earliest` is the timestamp that the write would have had
     /// without the wait. From `forward_at` on, a replica is asked to take over.
     AwaitLease { floor: Version, earliest: Hlc, forward_at: Instant },
     /// The request is over, and loses its slot when the current handler returns.
@@ -225,6 +243,14 @@ impl RequestKind {
     /// Returns whether this is a read of the newest sibling only.
     pub(super) fn is_newest_only(&self) -> bool {
         matches!(self, Self::Get { newest_only: true, .. })
+    }
+
+    /// Returns whether this is an `lww` write whose version may be below that of a write acknowledged before it.
+    pub(super) fn may_be_hidden(&self) -> bool {
+        matches!(
+            self,
+            Self::Write(Write { versions: Versions::Clock, has_queried: false, is_version_final: false, .. })
+        )
     }
 
     pub(super) fn superseded(&self) -> Option<ClockAhead> {

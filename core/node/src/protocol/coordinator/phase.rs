@@ -57,7 +57,7 @@ impl Coordinator {
                 let write_back = *write_back;
                 self.store_or_verify(cx, pending, record, write_back);
             }
-            // Nothing has been sent yet; the next phase uses the epoch current at that time.
+            // No phase is open; the next phase uses the epoch current at that time.
             Phase::AwaitTimestamp { .. } | Phase::AwaitLease { .. } | Phase::AssignDot => {}
             // The delegate learns of the change too.
             Phase::Forwarded(_) => {}

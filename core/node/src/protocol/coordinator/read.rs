@@ -223,6 +223,9 @@ impl Coordinator {
         if let RequestKind::Write(Write { lifetime: Lifetime::AsBefore, .. }) = &pending.kind {
             self.inherit_lifetime(cx, pending);
         }
+        if pending.removal().is_some() && !self.on_removal_queried(cx, pending) {
+            return;
+        }
         let Phase::Query(query) = &pending.phase else { unreachable!("checked above") };
         match &mut pending.kind {
             RequestKind::Expire { after } => {
@@ -237,7 +240,7 @@ impl Coordinator {
                     "coordinator: a writer's context is newer than the quorum's result"
                 );
                 match write.versions {
-                    Versions::Clock => return self.supersede_future_version(cx, pending, newest),
+                    Versions::Clock => return self.supersede_reported(cx, pending, newest),
                     Versions::Quorum | Versions::Head => {}
                     Versions::Home if write.presented.is_some() => {
                         let version = write.presented.expect("checked by the match guard");

@@ -1,14 +1,22 @@
 //! Version assignment and the store phase.
 //!
-//! A write's version is chosen once. For `lww` it comes from the local clock. For a register it is the successor of the
-//! highest version that a majority reported, or of the local clock if that is higher. As soon as a store message has
-//! been sent the write may take effect, so its outcome is `Stored` or `Unknown`, never a failure.
+//! A register's version is the successor of the highest that a majority has reported, or of the local clock if that is
+//! higher. An `lww` version comes from the local clock, which may be behind that of an earlier write. The
+//! acknowledgements therefore serve as the query: if one of the quorum reports a newer version, the write takes a version
+//! above all of them, and is stored once more. Where write quorums meet, the first phase has met every write that was
+//! acknowledged before this one began, so the second phase always ends it.
+//!
+//! A retry keeps the version that it presents, because a client has been promised that both attempts count as one. If
+//! that version is hidden, the outcome stays unknown.
+//!
+//! As soon as a store message has been sent the write may take effect, so its outcome is `Stored` or `Unknown`, never a
+//! failure.
 
-use super::pending::PendingRequest;
+use super::pending::{PendingRequest, Purpose};
 use super::{Coordinator, Phase, RequestKind, Write, admission, queued_values, read};
 use crate::cluster::quorum::Verdict;
 use crate::io::effect::{ClientResponse, CoordinatorNotice, Notice, Outcome, PhaseKind, RequestRefusal, Unavailable};
-use crate::io::message::TimestampRule;
+use crate::io::message::{Replaced, TimestampRule};
 use crate::io::timers::CoordinatorTimer;
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
@@ -115,14 +123,8 @@ impl Coordinator {
         false
     }
 
-    /// Continues a write after querying a key that has, or is claimed to have, a future version. The write supersedes
-    /// the highest known version.
-    pub(super) fn supersede_future_version(
-        &mut self,
-        cx: &mut Context<'_>,
-        pending: &mut PendingRequest,
-        reported: Version,
-    ) {
+    /// Continues an `lww` write once a quorum has reported its versions. The write supersedes the highest known one.
+    pub(super) fn supersede_reported(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, reported: Version) {
         let key = pending.key.clone();
         let highest = self.future_versions.get(&key).map_or(reported, |recorded| recorded.max(reported));
         let bound = Hlc::of_wall_clock(cx.now.wall).later_by(cx.shared.config.clock_drift_max);
@@ -194,7 +196,6 @@ impl Coordinator {
 
     /// Starts the store phase of a write whose version has been chosen.
     pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
-        self.write_order.release(pending.request, Version::ABSENT);
         let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes choose versions") };
         if write.versions == Versions::Home {
             return self.begin_retry_lookup(cx, pending, version);
@@ -207,10 +208,26 @@ impl Coordinator {
         if record.is_deleted() {
             sometimes!(cx, "coordinator: a tombstone is stored");
         }
-        if let Some(id) = &pending.id {
+        if let Some(id) = &pending.id
+            && (write.presented.is_some() || !pending.kind.may_be_hidden())
+        {
             self.operations.set_version(id, version);
         }
         self.store_or_verify(cx, pending, record, false);
+    }
+
+    /// Starts a `Command::PutAt`, unless its version is too old to be stored.
+    pub(super) fn begin_put_at(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
+        let floor = Version { hlc: pending.gc_floor(cx), ..Version::ABSENT };
+        if version.hlc <= floor.hlc {
+            sometimes!(cx, "coordinator: a shared version is at or below the GC floor");
+            self.answer(cx, pending, ClientResponse::of(Outcome::Unmet { held: None }, floor));
+            return self.finish(cx, pending);
+        }
+
+        let RequestKind::Write(write) = &mut pending.kind else { unreachable!("the caller has checked the kind") };
+        write.timestamp_rule = TimestampRule::Existing;
+        self.store_chosen(cx, pending, version);
     }
 
     pub(super) fn on_store_ack(
@@ -219,6 +236,7 @@ impl Coordinator {
         pending: &mut PendingRequest,
         from: NodeId,
         stored: &Summary,
+        replaced: Option<&Replaced>,
     ) {
         queued_values::on_value_received(cx, from, pending.request);
 
@@ -232,54 +250,120 @@ impl Coordinator {
             // The replica's summary does not cover the write, so this is not an acknowledgement.
             return;
         }
-        let newest = stored.newest();
-        if let RequestKind::Write(write @ Write { future_bound: Some(_), .. }) = &mut pending.kind
-            && *stored != sent
-            && write.future_bound < Some(newest.hlc)
-            // Another write may have overtaken this one since it got its version.
-            && Hlc::of_wall_clock(cx.wall_clock_for_timestamps()).later_by(cx.shared.config.clock_drift_max) < newest.hlc
+        let verdict = tally.ack(from);
+
+        if let RequestKind::Write(Write { purpose: Purpose::Removal(removal), versions, .. }) = &mut pending.kind
+            // The replica that has assigned the dot has voted then.
+            && !(*versions == Versions::Home && from == cx.shared.me)
         {
-            // Readers would see the future version, so this write would not be the key's current value.
-            sometimes!(cx, "coordinator: a write is hidden by a future version");
-            write.superseded = Some(ClockAhead { by_micros: newest.hlc.ahead_of(cx.now.wall).as_micros() });
-            self.record_future_version(cx, pending, newest);
-            return self.on_refused(cx, pending, from);
+            removal.on_stored(from, replaced, *stored == sent);
         }
-        sometimes!(cx, *stored != sent, "coordinator: a replica with a newer record acks a write");
-        if tally.ack(from) == Verdict::Reached {
+        if stored.newest() > sent.newest() {
+            sometimes!(cx, "coordinator: a replica with a newer record acks a write");
+            self.on_newer_version(cx, pending, stored.newest());
+        }
+        if verdict == Verdict::Reached {
             self.on_store_quorum(cx, pending);
         }
     }
 
-    /// Answers a request whose store phase has reached its quorum.
+    /// Records that a replica holds a version above the one being stored.
+    fn on_newer_version(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, newer: Version) {
+        let RequestKind::Write(write @ Write { versions: Versions::Clock, .. }) = &mut pending.kind else { return };
+        write.seen.join(&newer.into());
+
+        if newer.hlc > Hlc::of_wall_clock(cx.wall_clock_for_timestamps()).later_by(cx.shared.config.clock_drift_max) {
+            write.superseded = Some(ClockAhead { by_micros: newer.hlc.ahead_of(cx.now.wall).as_micros() });
+            self.record_future_version(cx, pending, newer);
+        }
+    }
+
+    /// Continues a request whose store phase has reached its quorum.
     pub(super) fn on_store_quorum(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let Phase::Store { tally, record, write_back } = &pending.phase else {
             unreachable!("the request is in its store phase")
         };
-        let sent = record.summary();
-        let acks = tally.acks();
-        let hints = tally.hints();
-        let (kind, response) = if *write_back {
+        if *write_back {
             sometimes!(cx, "coordinator: a write-back completes");
-            let record = record.clone();
-            let hints = hints.max(pending.hints);
-            (
-                PhaseKind::WriteBack,
-                read::read_response(cx, Some(&record), pending.kind.is_newest_only(), (tally, hints)),
-            )
-        } else {
-            let (version, seen) = pending.kind.stored_version(sent.clone());
-            let context = CausalContext::of(seen);
-            let superseded = pending.kind.superseded();
-            let response = ClientResponse::of(Outcome::Stored, version);
-            (PhaseKind::Store, ClientResponse { context, acks, hints, superseded, ..response })
-        };
-        cx.shared.restart.on_write();
-        Self::emit_phase_done(cx, pending, tally, kind, &sent);
-        self.answer(cx, pending, response);
-        match kind {
-            PhaseKind::Store => self.await_late_acks(cx, pending, sent),
-            PhaseKind::Query | PhaseKind::WriteBack => self.finish(cx, pending),
+            let hints = tally.hints().max(pending.hints);
+            let response = read::read_response(cx, Some(record), pending.kind.is_newest_only(), (tally, hints));
+            cx.shared.restart.on_write();
+            Self::emit_phase_done(cx, pending, tally, PhaseKind::WriteBack, &record.summary());
+            self.answer(cx, pending, response);
+            return self.finish(cx, pending);
         }
+
+        let may_be_hidden = pending.kind.may_be_hidden();
+        if let RequestKind::Write(write) = &mut pending.kind {
+            let version = record.summary().newest();
+            match write.purpose {
+                Purpose::Plain if may_be_hidden && write.seen.newest() > version => {
+                    write.sent = Some(version);
+                    return self.on_hidden(cx, pending);
+                }
+                Purpose::Removal(_) => {
+                    write.sent = Some(version);
+                    return self.on_removal_stored(cx, pending, true);
+                }
+                Purpose::Plain | Purpose::PutAt(_) => {}
+            }
+        }
+        let response = Self::write_response(pending, Outcome::Stored);
+        self.acknowledge(cx, pending, response);
+    }
+
+    /// Continues an `lww` write whose quorum has reported a newer version, which may have been acknowledged before it.
+    fn on_hidden(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
+        let RequestKind::Write(write) = &mut pending.kind else { unreachable!("only a write can be hidden") };
+        let newest = write.seen.newest();
+        if write.presented.is_none() {
+            sometimes!(cx, "coordinator: a hidden write takes a second version");
+            write.superseded = None;
+            return self.supersede_reported(cx, pending, newest);
+        }
+
+        // The response has no version to retry with, because no retry with it can succeed.
+        sometimes!(cx, "coordinator: a retry is hidden by a newer version");
+        write.superseded = Some(ClockAhead { by_micros: newest.hlc.ahead_of(cx.now.wall).as_micros() });
+        let response = Self::write_response(pending, Outcome::Unknown);
+        self.answer(
+            cx,
+            pending,
+            ClientResponse { version: Version::ABSENT, context: CausalContext::EMPTY, ..response },
+        );
+        self.finish_with_hints(cx, pending);
+    }
+
+    /// Returns the response to a write whose store phase has reached its quorum.
+    #[inline]
+    pub(super) fn write_response(pending: &PendingRequest, outcome: Outcome) -> ClientResponse {
+        let Phase::Store { tally, record, .. } = &pending.phase else {
+            unreachable!("the request is in its store phase")
+        };
+        let (version, seen) = pending.kind.stored_version(record.summary());
+        let version = match &pending.kind {
+            RequestKind::Write(Write { purpose: Purpose::PutAt(_), seen, .. }) => version.max(seen.newest()),
+            RequestKind::Write(_) | RequestKind::Get { .. } | RequestKind::Expire { .. } => version,
+        };
+        ClientResponse {
+            context: CausalContext::of(seen),
+            acks: tally.acks(),
+            hints: tally.hints(),
+            superseded: pending.kind.superseded(),
+            ..ClientResponse::of(outcome, version)
+        }
+    }
+
+    /// Answers a write that is on its quorum, and waits for the other replicas.
+    #[inline]
+    pub(super) fn acknowledge(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, response: ClientResponse) {
+        let Phase::Store { tally, record, .. } = &pending.phase else {
+            unreachable!("the request is in its store phase")
+        };
+        let sent = record.summary();
+        cx.shared.restart.on_write();
+        Self::emit_phase_done(cx, pending, tally, PhaseKind::Store, &sent);
+        self.answer(cx, pending, response);
+        self.await_late_acks(cx, pending, sent);
     }
 }

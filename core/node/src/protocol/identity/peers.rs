@@ -106,7 +106,8 @@ impl Identity {
             }
             return is_admitted;
         }
-        let is_forwarded_write = matches!(message.body, Body::Forward(ForwardMessage::Write { .. }));
+        let is_forwarded_write =
+            matches!(message.body, Body::Forward(ForwardMessage::Write { .. } | ForwardMessage::Remove { .. }));
         match self.status {
             IdentityStatus::Starting => {
                 sometimes!(cx, "identity: message before the boot is durable");

@@ -601,8 +601,9 @@ fn merge<T: Tree + ?Sized>(
     {
         sometimes!(changes.reached, incoming.is_deleted(), "store: a deletion replaces a value");
         let new = incoming.summary();
+        let deletes_value = incoming.is_deleted() && before.has_value;
         changes.replace(tree, row, before, Some(incoming));
-        return Ok(StepOutcome::Merged { old, new });
+        return Ok(if deletes_value { StepOutcome::Deleted { old, new } } else { StepOutcome::Merged { old, new } });
     }
 
     if let Some(metadata) = stored.as_ref().filter(|stored| stored.has_empty_value()) {

@@ -1,11 +1,11 @@
-//! Golden bytes of the messages and rows of cluster version 3. Each also passes through the released types unchanged.
+//! Golden bytes of the messages and rows of cluster versions 3 and 4. Each also passes through the released types unchanged.
 
 use crate::Input;
-use crate::cluster::{Amendment, Change, ClusterVersion, Entry};
+use crate::cluster::{Amendment, Change, ClusterVersion, Entry, ForwardedLevel};
 use crate::io::input::{Command, KeyRequest};
 use crate::io::message::{
-    Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, DiskMessage, Found, JoinBase, LinkId, OverlapMessage,
-    QueryDetail, RegionalReply, ReplicaRequest, Round,
+    Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, DiskMessage, ForwardMessage, ForwardOutcome, Found,
+    JoinBase, LinkId, OverlapMessage, QueryDetail, RegionalReply, Replaced, ReplicaReply, ReplicaRequest, Round,
 };
 use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
 use crate::tests::*;
@@ -15,7 +15,7 @@ use crate::types::dedup::Clients;
 use crate::types::id::{Boot, CallId, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
 use crate::types::keyspace::Consistency;
 use crate::types::time::Duration;
-use crate::types::version::Content;
+use crate::types::version::{Content, Summary};
 use crate::v2::{cluster as old, storage};
 use crate::wire;
 use alloc::boxed::Box;
@@ -39,6 +39,31 @@ fn regional_replies_have_golden_bytes() {
         ("stored", RegionalReply::Stored { round: ROUND, held: record().summary() }),
     ];
     assert_golden("region", replies.map(|(name, reply)| (name, frame(Body::Region(reply)))));
+}
+
+#[test]
+fn messages_of_a_removal_have_golden_bytes() {
+    let (held, seen) = (Summary::of(version()), Box::new(record().summary()));
+    let replaced = Box::new(Replaced { summary: record().summary(), is_value: true });
+    let remove = ForwardMessage::Remove {
+        request: REQUEST,
+        incarnation: Incarnation(0x2222),
+        boot: Boot(3),
+        within: Duration::from_millis(700),
+        key: key(),
+        seen,
+        need: ForwardedLevel::Default,
+        is_sloppy: true,
+    };
+    let end = ForwardOutcome::NothingRemoved { held: held.clone(), acks: 2, hints: 1 };
+    let deleted = ReplicaReply::Deleted { round: ROUND, held, replaced };
+    let messages = [
+        ("remove", Body::Forward(remove)),
+        ("nothing_removed", Body::Forward(ForwardMessage::Ended { request: REQUEST, end })),
+        ("regional_deleted", Body::regional(deleted.clone())),
+        ("deleted", Body::ReplicaReply(deleted)),
+    ];
+    assert_golden("removal", messages.map(|(name, body)| (name, frame(body))));
 }
 
 #[test]

@@ -255,7 +255,7 @@ metrics! {
         "Offset of a member's clock from this node's clock; positive if the member is ahead";
     clock_trusted: Gauge, "quorate_clock_trusted", "1 while this node's clock is trusted to timestamp new writes";
     pub superseded_writes: Counter, "quorate_superseded_writes",
-        "Writes that a replica did not acknowledge because it holds a version far ahead of this node's clock";
+        "Writes that may be hidden: retries that met a newer version, and writes that met one far ahead of this node's clock";
     pub wal_sync_seconds: Histogram = histogram_with_bounds(&SYNC_SECONDS),
         "quorate_wal_fsync_duration_seconds", "Duration of write-ahead log syncs";
     pub wal_bytes: Counter, "quorate_wal_bytes", "Bytes appended to the write-ahead log";

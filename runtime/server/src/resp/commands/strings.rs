@@ -24,6 +24,9 @@ use quorate_node::types::time::Duration;
 
 const NEEDS_CHAIN: &str = "it needs a key in a keyspace with mode \"chain\"; see config new --default-mode";
 
+const CONDITIONAL_EXPIRE: &str = "ERR NX, XX, GT and LT need a key in a keyspace with mode \"chain\", because elsewhere two \
+    clients could both meet the condition; nothing was written: use such a key, or set redis.non_atomic_expire = true";
+
 /// Handles `SET`.
 pub(super) fn set(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request<'_>) -> Result<(), String> {
     let (key, value) = request.own_two(1);
@@ -123,6 +126,9 @@ fn send(
             return exchange.send_multi_key(turn, JoinKind::Delete, request, &[1]);
         }
         (Operation::Expire { when, ttl }, reply) if !exchange.is_chain(key.bytes()) => {
+            if when != TtlCondition::default() && !exchange.endpoint.cluster.allows_non_atomic_expire.get() {
+                return Err(exchange.refuse(CONDITIONAL_EXPIRE));
+            }
             let after = if let Lifetime::For(after) = lifetime(exchange, ttl, now)? { Some(after) } else { None };
             let returns_value = reply != StepReply::Flag;
             if returns_value || when != TtlCondition::default() {

@@ -38,7 +38,7 @@ use quorate_node::io::input;
 use quorate_node::io::input::{Command, KeyRequest};
 use quorate_node::types::config::Config;
 use quorate_node::types::id::{Incarnation, Key, NodeId};
-use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Versions};
+use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode};
 use quorate_node::types::time::Now;
 use quorate_node::types::version::CausalContext;
 use read_order::ReadOrder;
@@ -310,12 +310,9 @@ impl Exchange {
             if access == Access::ReadThenWrite {
                 self.new_marks.push(KeyMarks::mark(key, false));
             }
+            // Even an `lww` write has its final version only when it is answered.
             if is_write && !self.marks.is_empty() && self.marks.has_write(KeyMarks::mark(key, true)) {
-                // The coordinator orders a connection's `lww` writes to a key. In other modes they are serialized here.
-                let view = self.endpoint.cluster.view();
-                if view.keyspace(key).is_some_and(|(_, keyspace)| keyspace.rules().versions != Versions::Clock) {
-                    return false;
-                }
+                return false;
             }
         }
         if self.new_marks.iter().any(|&mark| self.marks.has_read_write_conflict(mark)) {
@@ -419,7 +416,12 @@ impl Exchange {
     fn attach_session_context(&self, request: &mut KeyRequest) {
         let has_siblings = self.endpoint.cluster.has_siblings(&request.key);
         match &mut request.command {
-            Command::Put { context, .. } | Command::Delete { context, .. } if context.is_none() && !has_siblings => {
+            Command::Put { context, .. }
+            | Command::PutAt { context, .. }
+            | Command::Delete { context, .. }
+            | Command::Remove { context }
+                if context.is_none() && !has_siblings =>
+            {
                 *context = self.contexts.get(&request.key);
             }
             Command::Get { context, .. } | Command::GetMetadata { context, .. } if context.is_none() => {
@@ -428,7 +430,9 @@ impl Exchange {
             Command::Get { .. }
             | Command::GetMetadata { .. }
             | Command::Put { .. }
+            | Command::PutAt { .. }
             | Command::Delete { .. }
+            | Command::Remove { .. }
             | Command::Expire { .. }
             | Command::Attempt(_)
             | Command::Transaction(_) => {}
@@ -542,11 +546,7 @@ impl Exchange {
             State::Waiting | State::Answered(..) | State::Joining(_) | State::Encoded(_) => 0,
         };
         (slot.charge, self.in_flight_bytes) = (slot.charge - freed, self.in_flight_bytes - freed);
-        if let Some((key, mut command)) = next {
-            if let Command::Delete { context: context @ None, .. } = &mut command {
-                // Delete exactly the versions that the read found.
-                *context = seen.as_ref().map(|(_, context)| context.clone());
-            }
+        if let Some((key, command)) = next {
             let consistency = slot.request_context.consistency;
             let request = KeyRequest { id: None, key, timeout: None, consistency, command };
             self.call(number, part + SECOND_STEP, request, turn.calls);

@@ -9,14 +9,17 @@ use crate::resp::decode::Request;
 use crate::resp::join::{Join, JoinKind};
 use crate::resp::output::Output;
 use crate::resp::pipeline::{ReplyShape, SECOND_STEP, Slot, State};
+use crate::resp::shared_version::SharedVersion;
 use crate::service::checks;
 use crate::service::memory::SMALL_BYTES;
 use crate::service::outcome::RequestContext;
 use bytes::Bytes;
 use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::types::chain_update::{Attempt, Condition, Edit};
 use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Consistency;
+use quorate_node::types::keyspace::{Consistency, Mode};
+
+const MIXED_MSET: &str = "ERR MSET of several keys needs keyspaces with mode lww, because elsewhere two commands could leave \
+    a mixture of their values; nothing was written: use SET for each key, or set redis.non_atomic_multi = true";
 
 impl Exchange {
     /// Opens one slot for the keys at these positions of a request, and sends the first of them.
@@ -32,8 +35,15 @@ impl Exchange {
         let place = |at: usize| request.range(at).start as u32..request.range(at).end as u32;
         let places =
             positions.iter().map(|&at| [place(at), if kind == JoinKind::Store { place(at + 1) } else { 0..0 }]);
-        let join = Join::new(kind, self.client.protocol, bytes, places.collect());
-        let op = if kind == JoinKind::Store { Op::Put } else { Op::Get };
+        let mut join = Join::new(kind, self.client.protocol, bytes, places.collect());
+        if kind == JoinKind::Store && positions.len() > 1 {
+            join.shared_version = self.shared_version(positions.iter().map(|&at| request.arg(at)))?;
+        }
+        let op = match kind {
+            JoinKind::Store => Op::Put,
+            JoinKind::Delete => Op::Del,
+            JoinKind::Values | JoinKind::Count | JoinKind::Expire(_) => Op::Get,
+        };
         // Each key's error reports its own quorum sizes. This context is used only to count the command in the metrics.
         let request_context = RequestContext::new(None, Consistency::Keyspace, op == Op::Get);
         let mut reply = self.pending(op, ReplyShape::Joined, request_context, request);
@@ -41,6 +51,19 @@ impl Exchange {
         self.open_slot(turn.now, State::Joining(Box::new(join)), reply);
         self.advance_multi_key(turn.calls);
         Ok(())
+    }
+
+    /// Decides how an `MSET` of several keys is written. Without a shared version, each key has a winner of its own.
+    fn shared_version<'a>(&self, mut keys: impl Iterator<Item = &'a [u8]>) -> Result<Option<SharedVersion>, String> {
+        let view = self.endpoint.cluster.view();
+        // The node refuses a key without a keyspace, with a better reason.
+        if keys.all(|key| view.keyspace(key).is_none_or(|(_, keyspace)| keyspace.mode == Mode::Lww)) {
+            return Ok(Some(SharedVersion::default()));
+        }
+        match self.endpoint.cluster.allows_non_atomic_multi.get() {
+            true => Ok(None),
+            false => Err(self.refuse(MIXED_MSET)),
+        }
     }
 
     /// Returns the request that has unsent keys.
@@ -54,17 +77,18 @@ impl Exchange {
     /// Sends as many unsent keys as the limits allow. Returns whether none is left.
     pub(in crate::resp) fn advance_multi_key(&mut self, calls: &mut Vec<HostCall>) -> bool {
         while let Some(join) = self.unsent_join() {
-            let (kind, window) = (join.kind, join.window_len());
+            let (kind, window, can_send) = (join.kind, join.window_len(), join.can_send());
             let part_bytes = if kind == JoinKind::Store { join.bytes_per_key() } else { self.read_charge() };
             self.stream_values();
-            if window >= self.limits().in_flight_max || !self.can_send_part(part_bytes) {
+            if !can_send || window >= self.limits().in_flight_max || !self.can_send_part(part_bytes) {
                 return false;
             }
             let (key, value) = self.last_join().0.take_unsent().expect("the join has unsent keys");
-            let command = self.first_step(kind, &key, value);
+            let (command, is_second_step) = match &self.last_join().0.shared_version {
+                Some(shared) => (shared.command(value), shared.is_second_pass()),
+                None => (self.first_step(kind, &key, value), false),
+            };
             let (join, charge) = self.last_join();
-            // On a chain, the delete itself finds out whether the key existed.
-            let is_second_step = matches!(command, Command::Attempt(_));
             let part = join.on_sent(key.clone(), is_second_step) + if is_second_step { SECOND_STEP } else { 0 };
             *charge += part_bytes;
             self.in_flight_bytes += part_bytes;
@@ -87,10 +111,7 @@ impl Exchange {
             JoinKind::Store => {
                 Command::Put { value, ttl: Lifetime::Forever, context: self.contexts.get(key), presented: None }
             }
-            JoinKind::Delete if self.is_chain(key.bytes()) => {
-                Command::Attempt(Attempt { when: Condition::Present, then: Edit::Delete, tells: false })
-            }
-            JoinKind::Delete => Command::GetMetadata { context: None, newest_only: false },
+            JoinKind::Delete => Command::Remove { context: None },
             JoinKind::Count => Command::GetMetadata { context: None, newest_only: !self.endpoint.buries_siblings },
             JoinKind::Values | JoinKind::Expire(_) => {
                 Command::Get { context: None, newest_only: !self.endpoint.buries_siblings }

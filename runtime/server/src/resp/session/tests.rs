@@ -26,6 +26,7 @@ mod memory;
 mod multi_key;
 mod order;
 mod read_order;
+mod shared_version;
 mod siblings;
 
 pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
@@ -133,7 +134,8 @@ impl TestSession {
                 .get(key.bytes())
                 .cloned()
                 .map_or(Outcome::Missing, |value| Outcome::Values(Values::one(value))),
-            NodeCommand::Put { value, .. } => {
+            NodeCommand::Remove { .. } => self.store.remove(key.bytes()).map_or(Outcome::Missing, |_| Outcome::Stored),
+            NodeCommand::Put { value, .. } | NodeCommand::PutAt { value, .. } => {
                 self.store.insert(key.bytes().clone(), value);
                 Outcome::Stored
             }
@@ -338,6 +340,7 @@ fn q_epoch_next_proposes_a_no_op() {
 #[test]
 fn set_in_siblings_keyspace_uses_connection_context() {
     let mut test = TestSession::new();
+    test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(true);
     for (line, seen) in [
         ("set k a", None),
         ("set k b", None),
@@ -351,13 +354,6 @@ fn set_in_siblings_keyspace_uses_connection_context() {
         test.feed(format!("{line}\r\n").as_bytes());
         let NodeCommand::Put { context, .. } = &test.in_flight[0].node_request().command else { panic!("{line}") };
         assert_eq!(*context, seen, "{line}");
-        test.answer_all();
-    }
-    for (line, seen) in [("del k", None), ("del sib/new", Some(context()))] {
-        test.feed(format!("{line}\r\n").as_bytes());
-        test.answer_one(0);
-        let NodeCommand::Delete { context, .. } = &test.in_flight[0].node_request().command else { panic!("{line}") };
-        assert_eq!(*context, seen, "{line}: the delete uses the context of the preceding read");
         test.answer_all();
     }
 }
@@ -551,9 +547,8 @@ fn request_never_overtakes_earlier_one_on_same_key() {
         // A read must see the write before it, and must not see the write after it.
         ("set k 1\r\nget k\r\n", 1),
         ("get k\r\nset k 1\r\n", 1),
-        ("mset j 0 k 1\r\nmget k\r\n", 2),
-        // One coordinator's timestamps order lww writes, but not writes to a register.
-        ("set k 1\r\nset k 2\r\n", 2),
+        ("mset j 0 k 1\r\nmget k\r\n", 1),
+        ("set k 1\r\nset k 2\r\n", 1),
         ("set reg/k 1\r\nset reg/k 2\r\n", 1),
         ("watch cas/k\r\nget cas/k\r\n", 1),
         ("get k\r\nget k\r\n", 1),
@@ -575,19 +570,13 @@ fn request_never_overtakes_earlier_one_on_same_key() {
 }
 
 #[test]
-fn del_reads_then_deletes_and_reports_partial_progress() {
+fn del_reports_partial_progress() {
     let mut test = TestSession::new();
     test.store.insert(Bytes::from_static(b"a"), Bytes::from_static(b"1"));
     test.feed(b"del a b\r\n");
     test.answer_one(0);
     let commands: Vec<_> = test.in_flight.iter().map(|call| call.node_request().command.clone()).collect();
-    assert_eq!(
-        commands,
-        [
-            NodeCommand::GetMetadata { context: None, newest_only: false },
-            NodeCommand::Delete { context: None, presented: None }
-        ]
-    );
+    assert_eq!(commands, [NodeCommand::Remove { context: None }]);
     let mut waiting = test.session.waiting_calls();
     waiting.sort_unstable();
     let mut open: Vec<_> = test.in_flight.iter().map(|call| call.sequence).collect();
@@ -598,7 +587,7 @@ fn del_reads_then_deletes_and_reports_partial_progress() {
     test.answer_all();
     assert_eq!(
         test.written(),
-        "-QUORUM have 1 need 2 (timed out); other keys may have changed (indeterminate) (key 2 of 2; 1 deleted)\r\n"
+        "-QUORUM have 1 need 2 (timed out; this key is unchanged); other keys may have changed (indeterminate) (key 2 of 2; 1 deleted)\r\n"
     );
 }
 

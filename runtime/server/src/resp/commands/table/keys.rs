@@ -29,8 +29,7 @@ pub(super) const ROWS: &[Command] = &[
         ReadThenWrite(data::del),
         ALL_KEYS,
         "generic",
-        "Deletes keys one by one and returns how many existed: exactly for chain keys, otherwise by a read before \
-         each delete.",
+        "Deletes keys one by one and returns how many values it has removed. At a majority, only one client counts each.",
     ),
     row("unlink", -2, ReadThenWrite(data::del), ALL_KEYS, "generic", "Alias of DEL."),
     row("exists", -2, Read(data::exists), ALL_KEYS, "generic", "Returns how many of the keys exist."),
@@ -48,7 +47,7 @@ pub(super) const ROWS: &[Command] = &[
         Write(data::mset),
         KEY_VALUE_PAIRS,
         "string",
-        "Sets multiple values. Each is written independently, so the command is not atomic.",
+        "Sets multiple values of lww keys. Of two such commands, one wins every key. A reader may see it half done.",
     ),
     row("strlen", 2, Read(strings::step), ONE_KEY, "string", "Returns the length of a value."),
     row("type", 2, Read(strings::step), ONE_KEY, "generic", "Returns 'string', or 'none' for a missing key."),
@@ -112,7 +111,7 @@ pub(super) const ROWS: &[Command] = &[
         ReadThenWrite(strings::step),
         ONE_KEY,
         "generic",
-        "Sets a key's TTL in seconds, or deletes the key if the TTL is not positive: [NX | XX | GT | LT]. Rejected \
+        "Sets a key's TTL in seconds, or deletes the key if the TTL is not positive: in chain keyspaces [NX | XX | GT | LT]. Rejected \
          while the key has siblings.",
     ),
     row("pexpire", -3, ReadThenWrite(strings::step), ONE_KEY, "generic", "Like EXPIRE, in milliseconds."),

@@ -49,7 +49,7 @@ fn only_writes_that_fail_alike_share_a_call() {
         ("client reply skip; incr K; incr K", &[1]),
         ("multi; incr K; incr K; exec; incr K", &[2]),
         (&large, &[1]),
-        ("set lww 1; set lww 2", &[1, 1]),
+        ("set lww 1; set lww 2", &[1]),
     ] {
         assert_eq!(send(&mut session(2), pipeline), expected, "{pipeline}");
     }
