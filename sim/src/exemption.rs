@@ -84,7 +84,7 @@ macro_rules! exemptions {
 }
 
 exemptions! {
-    /// A disk has lost durable data without any sign. That excuses its node, the keys that it has held or that have moved, its chains (all chains if there are read leases), and findings without a key.
+    /// A disk has lost durable data, and the members that confirm it had no time to save a later position. That excuses its node, the quorum keys that it has held or that have moved, and findings without a key. Chains are excused only if it is their last serving member or one of two old ones, if Raft has forked, if the disk lies about syncs, with read leases, or before cluster version 4.
     UndetectedLoss "undetected-loss" Impossible counted,
     /// An operator has given up a majority with `recover`, which may lose any earlier write.
     ForcedRecovery "forced-recovery" Impossible counted,
@@ -139,7 +139,7 @@ exemptions! {
     SingleDiskChain "single-disk-chain" Stated fixed,
     /// A chain keeps out a member that was slow or full for up to 100 election timeouts.
     RejoinDelay "rejoin-delay" Stated fixed,
-    /// Runs with read leases have clock rates within 1%. The scenario `slow-clock` shows what happens otherwise.
+    /// Runs that ask for read leases, which are off by default, have clock rates within 1% and suspend no machine. The scenario `slow-clock` shows what happens otherwise.
     LeaseClocks "lease-clocks" Stated fixed,
     /// A value may expire early or late by the error of the clocks.
     TtlError "ttl-error" Stated fixed,

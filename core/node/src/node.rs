@@ -357,6 +357,11 @@ impl Node {
         }
     }
 
+    /// Returns whether a write of the peers' log positions is in progress. See [`crate::Input::Stopping`].
+    pub fn is_saving_positions(&self) -> bool {
+        matches!(&self.role, Role::Initialized(node) if node.protocols.identity.is_saving_positions())
+    }
+
     /// Returns the members that are known to have a full disk, including this node.
     pub fn full_disks(&self) -> Vec<NodeId> {
         match &self.role {

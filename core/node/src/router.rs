@@ -4,6 +4,7 @@
 //! read is in `state/`.
 
 use crate::cluster::{Change, ClusterState, ClusterVersion};
+use crate::io::effect::FenceReason;
 use crate::io::input::{Input, Request};
 use crate::io::message::scan::RowsReply;
 use crate::io::message::{
@@ -159,6 +160,7 @@ impl Protocols {
                 self.chain.on_peer_measured(cx, peer);
             }
             Input::HandOver => drop(self.config_log.transfer_leadership(cx)),
+            Input::Stopping => self.identity.on_stopping(cx),
             Input::Compare => {
                 let is_serving = self.identity.status() == IdentityStatus::Member;
                 self.repair.compare_now(cx, is_serving);
@@ -281,7 +283,7 @@ impl Protocols {
                 let learned = self.configuration.latest_learned(cx.shared);
                 let may_handle = is_later && self.version_gate.admits(&answer);
                 if may_handle && self.config_log.on_later_history(cx, answer, learned) {
-                    self.identity.fence_durably(cx);
+                    self.identity.fence_durably(cx, FenceReason::Replaced);
                 }
                 self.apply_committed(cx);
             }
@@ -404,7 +406,11 @@ impl Protocols {
                 }
             }
             Body::Disk(DiskMessage::Discard { of, key }) => self.chain.on_discard(cx, of, key),
-            Body::Overlap(message) => self.chain.on_overlap_message(cx, from, message),
+            Body::Overlap(message) => {
+                if let Some(reason) = self.chain.on_overlap_message(cx, from, message) {
+                    self.identity.fence_durably(cx, reason);
+                }
+            }
             Body::Chain(message) if !self.version_gate.admits_chain(&message) => {}
             Body::Chain(message) => self.chain.on_message(cx, from, message),
             Body::ConfigLog(message) if !self.version_gate.admits(&message) => {}
@@ -629,7 +635,7 @@ impl Protocols {
             Timer::Membership(timer) => {
                 self.membership.on_timeout(cx, timer, is_serving);
                 self.chain.on_member_states(cx);
-                self.identity.save_positions(cx);
+                self.identity.save_positions_if_due(cx);
                 disk_space::refresh(cx, is_serving);
             }
             Timer::ConfigLog(timer) => {

@@ -1,4 +1,4 @@
-//! Example values for the golden bytes of the messages and rows of cluster versions 2 and 3.
+//! Example values for the golden bytes of the messages and rows of cluster versions 2 to 4.
 //!
 //! The files in `tests/golden` have a name and its bytes on each line. The word before the first dot is the section. Each
 //! section has one test, next to its types if they are private. If a test fails, restore the encoding: never edit a line.
@@ -30,7 +30,7 @@ pub(crate) const VALUE: Bytes = Bytes::from_static(b"red");
 pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item = (&'a str, Bytes)>) {
     let read =
         |name| std::fs::read_to_string(format!("{}/../tests/golden/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let file = ["8616ce8.txt", "753466d5.txt", "c465294b.txt"].map(read).concat();
+    let file = ["8616ce8.txt", "753466d5.txt", "c465294b.txt", "version4.txt"].map(read).concat();
     let is_in_section = |line: &&str| line.split('.').next() == Some(section);
     let golden: String = file.split_inclusive('\n').filter(is_in_section).collect();
     let encoded: String = examples.into_iter().map(|(name, bytes)| format!("{section}.{name} {bytes:x}\n")).collect();

@@ -22,6 +22,7 @@ mod leases;
 mod lost_rows;
 mod metadata_reads;
 mod moves;
+mod old_disks;
 mod one_partition;
 mod online_changes;
 mod partial_reads;

@@ -36,6 +36,11 @@ impl ChainOracle {
         }
     }
 
+    /// Returns a chain's serving members in the latest epoch that any node has applied.
+    pub(super) fn serving(&self, chain: PartitionRef) -> &[usize] {
+        self.serving.get(&chain).map_or(&[], |(_, serving)| serving)
+    }
+
     /// Returns whether no node has applied a later epoch.
     pub(crate) fn is_latest(&self, chain: PartitionRef, epoch: Epoch) -> bool {
         self.serving.get(&chain).is_none_or(|(latest, _)| epoch >= *latest)

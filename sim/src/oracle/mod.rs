@@ -56,6 +56,7 @@ mod chain_routing;
 mod chains;
 mod checked;
 mod clocks;
+mod compared_chains;
 pub(crate) mod detection;
 mod dots;
 mod durable;
@@ -474,6 +475,7 @@ impl Oracles {
 
     fn on_config_applied(&mut self, keys: &Keys, node: usize, cluster: &ClusterState, violations: &mut ViolationSink) {
         self.chains.on_config_applied(cluster);
+        self.rollbacks.chains.on_members(keys, &self.chains);
         self.chain_log.on_config_applied(cluster);
         for (key, info) in keys.iter().enumerate() {
             let floor = cluster.gc_floor(info.partition.group, info.partition.id);
@@ -495,6 +497,9 @@ impl Oracles {
         // Equal epochs mean equal metadata even after a forced recovery.
         let relies_on_disks = self.rollbacks.has_lying_disk;
         let is_same_state = self.order.check_applied_state(node, cluster);
+        if is_same_state.is_err() {
+            self.rollbacks.chains.on_conflicting_metadata();
+        }
         violations.record(None, None, is_same_state.map_err(|found| PendingViolation { relies_on_disks, ..found }));
         self.forget_skipped_sources(keys, cluster);
         if !self.copies.advance_epoch(cluster.epoch()) {

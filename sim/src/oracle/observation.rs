@@ -208,7 +208,7 @@ pub(crate) enum Observation<'a> {
     /// state of it.
     ServingFromStaleDisk { node: usize, vouchers: usize },
     /// A node starts on a disk that lied: data reported as durable may be gone, with no sign of the loss.
-    UndetectedDiskLoss { node: usize, has_leases: bool },
+    UndetectedDiskLoss { node: usize, has_leases: bool, compares_chains: bool },
     /// An operator has told `node` to continue without a majority, accepting that acknowledged writes may be lost.
     DataLossAccepted { node: usize },
     /// A node's disk is replaced by an empty one or by an earlier copy.

@@ -312,8 +312,8 @@ guarantees! {
     FailFast "fail-fast" Available ["H02", "W06"],
     /// A level that spans the cluster counts no replica that only its region has confirmed.
     ConfirmedReplicas "confirmed-replicas" QuorumsMeet ["H14"],
-    /// A region that has lost power still detects an old disk, if it has stored a write since the copy was taken.
-    SavedPositions "saved-positions" NothingVanishes ["H13"],
+    /// A member that has lost power still refuses an old disk, if it had time to save a later position after a write.
+    SavedPositions "saved-positions" NothingVanishes ["H13", "OD01"],
     /// Hints reach a reachable target in a time that follows from their size, the bandwidth and the round trip.
     HintDeadline "hint-deadline" HintsArrive ["HT01"],
     /// Lost and dead replicas are restored in such a time, and those of a leaving member move.

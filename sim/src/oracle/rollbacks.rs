@@ -2,6 +2,7 @@
 //! that rely on disks, and only from then on.
 
 use super::OpState;
+use super::compared_chains::ComparedChains;
 use crate::keys::Keys;
 use crate::table::Table;
 use quorate_traces::OpKind;
@@ -15,6 +16,8 @@ pub(super) struct Rollbacks {
     /// The keys that are exempt if a disk has lied.
     keys: BTreeSet<usize>,
     pub(super) has_lying_disk: bool,
+    /// The chain keys that are not exempt even so.
+    pub(super) chains: ComparedChains,
     /// The keys that were written before the last forced recovery.
     given_up: BTreeSet<usize>,
     /// The number of operations that had begun by then.
@@ -72,7 +75,7 @@ impl Rollbacks {
 
     /// Returns whether a write of a key may be lost. Without `op`, that may be any of its writes.
     pub(super) fn affects_write(&self, key: usize, op: Option<u32>) -> bool {
-        self.has_lying_disk && self.keys.contains(&key)
+        self.has_lying_disk && self.keys.contains(&key) && !self.chains.is_protected(key)
             || self.given_up.contains(&key) && op.is_none_or(|op| op < self.earlier_ops)
     }
 }

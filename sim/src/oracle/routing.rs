@@ -404,8 +404,9 @@ impl Oracles {
                 violations.record(key, None, self.durable.check_recovered(node, key, held, may_be_older));
                 violations.record(key, None, self.values.check_reported(node, key, held));
             }
-            Observation::UndetectedDiskLoss { node, has_leases } => {
+            Observation::UndetectedDiskLoss { node, has_leases, compares_chains } => {
                 if self.exemptions.apply(Exemption::UndetectedLoss) {
+                    self.rollbacks.chains.on_old_disk(keys, &self.chains, node, compares_chains && !has_leases);
                     self.rollbacks.on_rolled_back(keys, node, has_leases, |key| self.durable.has_ever_held(node, key));
                 }
             }
@@ -447,6 +448,8 @@ impl Oracles {
             Observation::ChainUpdateMissing { node, member, place } => {
                 violations.record(None, None, self.chains.report_missing_update(node, member, place))
             }
+            // It is listed as serving while it compares its log. What clients see shows whether it answers them.
+            Observation::ServingChain { node, .. } if self.rollbacks.chains.has_old_disk(node) => {}
             Observation::ServingChain { node, key, held } => {
                 let (result, op) = self.chains.check_serving(node, key, held);
                 violations.record(key, op, result);

@@ -142,9 +142,8 @@ impl WalLossOracle {
 
     pub(crate) fn check_fenced(&self, node: usize, reason: FenceReason) -> CheckResult {
         let is_excused = match reason {
-            FenceReason::Refused { reason: IdentityRefusal::StateLost { .. } | IdentityRefusal::SeenTwice, .. } => {
-                self.nodes[node].is_current_disk_damaged
-            }
+            FenceReason::Refused { reason: IdentityRefusal::StateLost { .. } | IdentityRefusal::SeenTwice, .. }
+            | FenceReason::LacksUpdates { .. } => self.nodes[node].is_current_disk_damaged,
             // A node is removed only when the run requests it.
             FenceReason::Removed => true,
             _ => self.is_wal_damaged(node) || node >= self.bootstrap_nodes,

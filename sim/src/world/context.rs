@@ -191,12 +191,14 @@ impl Context {
         self.oracles.exemptions.apply(exemption)
     }
 
-    /// Records that `node` relies on a disk that has lost durable data without detection.
-    pub(crate) fn on_undetected_disk_loss(&mut self, node: usize) {
+    /// Records that `node` relies on a disk that has lost durable data without detection. `compares_chains` says whether
+    /// it must find out what its chains lack.
+    pub(crate) fn on_undetected_disk_loss(&mut self, node: usize, compares_chains: bool) {
         if !self.oracles.has_undetected_rollback() {
             self.hit_coverage_point(UNDETECTED_DISK_LOSS);
         }
-        self.observe(Observation::UndetectedDiskLoss { node, has_leases: self.plan.shape.patience.lease > 0 });
+        let has_leases = self.plan.shape.patience.lease > 0;
+        self.observe(Observation::UndetectedDiskLoss { node, has_leases, compares_chains });
     }
 
     fn record_violations(&mut self, found: Vec<PendingViolation>) {

@@ -45,11 +45,14 @@ impl Hosts {
         }
         match (&mut self.rollback_detection, &message.body) {
             (Some(detection), Body::Identity(IdentityMessage::Introduce { nonce, .. })) => {
-                detection.introduced(sender.incarnation, *nonce);
+                detection.introduced(node, sender.incarnation, *nonce);
             }
             (Some(detection), Body::Identity(IdentityMessage::Known { boot, nonce })) => {
                 let applied_epoch = self.all[node].cluster().map_or(Epoch(0), ClusterState::epoch);
                 detection.on_boot_accepted((node, applied_epoch), to as usize, (*boot, *nonce));
+                if let Some(copy) = detection.copy(to as usize, *nonce).filter(|_| cx.oracles.has_service_level()) {
+                    cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::AcceptsOldDisk { node, copy } });
+                }
             }
             (Some(detection), Body::ReplicaReply(ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. }))
                 if cx.oracles.has_service_level() =>

@@ -162,13 +162,14 @@ impl Hosts {
         // Members that have left are not consulted, whatever they remember.
         let has_left = |id: &u32| cluster.member_row(NodeId(*id)).is_some_and(|row| !row.is_member());
         let members = self.all.len() - (1..=self.all.len() as u32).filter(has_left).count();
+        let compares_chains = self.rollback_detection.as_ref().is_some_and(|it| it.compares_chains(node));
         let rollback =
             self.rollback_detection.as_mut().and_then(|detection| detection.on_became_member(node, sender.incarnation));
         if let Some((vouchers, known_epoch)) = rollback {
             // Nor is a member that is unknown both to this node and to all peers that accepted it.
             let members = if cluster.epoch() >= known_epoch { members.min(cluster.members_len()) } else { members };
             if 2 * (vouchers + 1) > members {
-                cx.on_undetected_disk_loss(node);
+                cx.on_undetected_disk_loss(node, compares_chains);
             } else {
                 cx.observe(Observation::ServingFromStaleDisk { node, vouchers });
             }

@@ -6,13 +6,16 @@
 //! if that many nodes may have forgotten the later state, or never knew it. In that case the properties that rely on
 //! disks are waived; in every other case they all apply.
 //!
-//! A node that serves only its region needs every other member of that region instead. Those members also save its log
-//! position from time to time. Here a peer that has restarted may have forgotten it; realistic runs check more.
+//! A node that serves only its region needs every other member of that region instead.
+//!
+//! Peers also save the log position from time to time. Here a peer that has restarted may have forgotten it. In realistic
+//! runs, whose timing is known, one that had time to save it must not accept the copy (`service_level/positions.rs`).
 //!
 //! A WAL whose newest batch has rotted, with no intact commit marker after it, counts as such a copy too.
 //!
 //! What a peer remembers is derived from the messages delivered to it, not from what it reports.
 
+use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::message::Sender;
 use quorate_node::types::id::{Boot, Epoch, Incarnation, LogPosition};
 use serde::{Deserialize, Serialize};
@@ -51,6 +54,12 @@ struct RolledBackNode {
     vouchers: BTreeSet<usize>,
     /// The highest epoch known to any peer that has accepted the node since.
     known_epoch: Epoch,
+    /// The cluster version on the copy.
+    version: Option<ClusterVersion>,
+    /// The nonce with which its latest boot has introduced itself.
+    nonce: Option<u64>,
+    /// Whether it has served its region, whose members have seen later positions since.
+    has_served: bool,
 }
 
 impl RollbackDetection {
@@ -67,7 +76,7 @@ impl RollbackDetection {
     }
 
     /// Records that a process has started.
-    pub(crate) fn on_started(&mut self, node: usize, nodes: usize, sender: Option<Sender>) {
+    pub(crate) fn on_started(&mut self, node: usize, nodes: usize, sender: Option<Sender>, version: ClusterVersion) {
         for ((observer, _), known) in &mut self.known {
             if *observer == node {
                 (known.accepted, known.durable_position) = (None, LogPosition(0));
@@ -88,6 +97,7 @@ impl RollbackDetection {
             let recovered = candidate.start.map_or(sender.position, |(recovered, _)| recovered);
             let start = (recovered, sender.boot);
             (candidate.incarnation, candidate.start) = (sender.incarnation, Some(start));
+            candidate.version.get_or_insert(version);
             let incarnation = candidate.incarnation;
             candidate
                 .vouchers
@@ -101,8 +111,18 @@ impl RollbackDetection {
     }
 
     /// Records that a boot introduces itself to a peer.
-    pub(crate) fn introduced(&mut self, incarnation: Incarnation, nonce: u64) {
+    pub(crate) fn introduced(&mut self, node: usize, incarnation: Incarnation, nonce: u64) {
         self.introduced.insert(nonce, incarnation);
+        if let Some(candidate) = self.rolled_back.get_mut(&node) {
+            candidate.nonce = Some(nonce);
+        }
+    }
+
+    /// Records that a node starts to serve its region.
+    pub(crate) fn on_serves_region(&mut self, node: usize) {
+        if let Some(candidate) = self.rolled_back.get_mut(&node) {
+            candidate.has_served = true;
+        }
     }
 
     /// Records that `node`, which has applied the changes up to `applied_epoch`, accepts a boot of `peer`. The peer may
@@ -140,10 +160,16 @@ impl RollbackDetection {
         known.map(|(&(_, peer), known)| (peer, known.incarnation, known.durable_position)).collect()
     }
 
-    /// Returns the incarnation and the log position of the copy that `node` runs on, if its disk was rolled back.
-    pub(crate) fn copy(&self, node: usize) -> Option<(usize, Incarnation, LogPosition)> {
-        let candidate = self.rolled_back.get(&node)?;
+    /// Returns the incarnation and the log position of the copy on which the boot with `nonce` runs, if the disk of `node`
+    /// was rolled back and has not served since.
+    pub(crate) fn copy(&self, node: usize, nonce: u64) -> Option<(usize, Incarnation, LogPosition)> {
+        let candidate = self.rolled_back.get(&node).filter(|it| it.nonce == Some(nonce) && !it.has_served)?;
         Some((node, candidate.incarnation, candidate.start?.0))
+    }
+
+    /// Returns whether `node` runs on a copy from a cluster version in which chain members compare their logs.
+    pub(crate) fn compares_chains(&self, node: usize) -> bool {
+        self.rolled_back.get(&node).is_some_and(|candidate| candidate.version >= Some(ClusterVersion(4)))
     }
 
     /// Returns the peers that may not remember the state that `node` has lost, if its disk was rolled back.

@@ -211,15 +211,11 @@ impl Hosts {
         if is_regional || cluster.admitted_incarnation(id).is_some() {
             cx.observe(Observation::TrustsRegion { node, peers: peers.iter().map(index).collect() });
         }
-        let detection = self.rollback_detection.as_ref().filter(|_| is_regional);
-        let Some(vouchers) = detection.and_then(|detection| detection.vouchers(node)) else { return };
+        let Some(detection) = self.rollback_detection.as_mut().filter(|_| is_regional) else { return };
+        detection.on_serves_region(node);
+        let Some(vouchers) = detection.vouchers(node) else { return };
         match peers.iter().all(|peer| cluster.is_lost(*peer) || vouchers.contains(&index(peer))) {
-            true => {
-                if let Some(copy) = detection.and_then(|detection| detection.copy(node)) {
-                    cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::ServesFromOldDisk(copy) });
-                }
-                cx.on_undetected_disk_loss(node);
-            }
+            true => cx.on_undetected_disk_loss(node, detection.compares_chains(node)),
             false => cx.observe(Observation::ServingFromStaleDisk { node, vouchers: vouchers.len() }),
         }
     }

@@ -105,6 +105,8 @@ pub enum Input {
     },
     /// The store has given up unreadable rows. Report each loss once, and only when a restart would report it too.
     RowsLost(Vec<LostRows>),
+    /// The host has answered its last request, and stops once [`crate::Node::is_saving_positions`] is false.
+    Stopping,
 }
 
 // See the same limit of `Effect`.

@@ -379,7 +379,7 @@ pub enum Fact {
     },
     /// The oldest lineage that has served its region and that no majority has confirmed since.
     UnconfirmedLineage(Option<Lineage>),
-    /// The durable log positions that the other members of this node's region have advertised.
+    /// The durable log positions that the other members have advertised.
     PeerPositions(Vec<PeerPosition>),
 }
 

@@ -60,7 +60,7 @@ pub(super) fn is_later_change(change: &new::Change) -> bool {
 /// then not replay exactly.
 pub(super) fn is_later_input(input: &Input) -> bool {
     match input {
-        Input::ValueDamaged { .. } | Input::RowsLost(_) => true,
+        Input::ValueDamaged { .. } | Input::RowsLost(_) | Input::Stopping => true,
         Input::Client { request, .. } => request.as_key().is_some_and(|request| {
             matches!(request.command, Command::GetMetadata { .. } | Command::Remove { .. } | Command::PutAt { .. })
         }),

@@ -110,7 +110,7 @@ mirror! {
     }
     to_released {
         input if carrier::is_later_input(&input) => Old::Propose { change: Extension::Input(carrier::seal(&input)).seal() },
-        New::ValueDamaged { .. } | New::RowsLost(_) => unreachable!("the carrier takes these inputs"),
+        New::ValueDamaged { .. } | New::RowsLost(_) | New::Stopping => unreachable!("the carrier takes these inputs"),
         New::Propose { change } => Old::Propose { change: change.into() },
         New::DiskVersionRaised(version) => Old::disk_version_raised(version),
         New::DiskFull(is_full) => Old::Propose { change: Extension::DiskFull(is_full).seal() },

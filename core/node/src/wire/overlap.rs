@@ -20,7 +20,13 @@ pub(super) fn decode(kind: OverlapKind, payload: Payload) -> Result<Message, Fra
         OverlapMessage::Verify { first, .. } if *first == 0 || Hlc::from_ticks(*first).is_none() => {
             return Err(malformed("first", Fault::OutOfRange));
         }
-        OverlapMessage::Verify { .. } | OverlapMessage::Verified { .. } => {}
+        OverlapMessage::Compared { committed, stored, .. } if committed > stored => {
+            return Err(malformed("committed", Fault::OutOfRange));
+        }
+        OverlapMessage::Verify { .. }
+        | OverlapMessage::Verified { .. }
+        | OverlapMessage::Compare { .. }
+        | OverlapMessage::Compared { .. } => {}
     }
     build_message(head, Body::Overlap(message))
 }

@@ -77,7 +77,8 @@ fn opened_input(recorded: &Value) -> Option<Value> {
         | Input::DiskFull(_)
         | Input::DiskFailed
         | Input::ValueDamaged { .. }
-        | Input::RowsLost(_) => serde_json::to_value(&input).ok(),
+        | Input::RowsLost(_)
+        | Input::Stopping => serde_json::to_value(&input).ok(),
         Input::Propose { change } if change.min_version() > ClusterVersion::INITIAL => {
             Some(json!({"Propose": format!("{change:?}")}))
         }

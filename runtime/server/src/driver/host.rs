@@ -46,6 +46,8 @@ use crate::view::{ClusterView, MemberView};
 /// How long a leader that is shutting down waits for leadership transfer. It allows for a few round trips and disk
 /// writes.
 const LEADERSHIP_TRANSFER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+/// How long a node that is shutting down waits for its last write. Its disk may hang.
+const LAST_WRITE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The shared handle through which all tasks of one node access the driver.
 pub struct Host {
@@ -307,6 +309,24 @@ impl Host {
             || self.driver.borrow().node.can_transfer_leadership() && std::time::Instant::now() < deadline
         {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        self.save_positions().await;
+    }
+
+    /// Lets the node save its peers' log positions, by which it detects an old disk after a restart of all members.
+    async fn save_positions(&self) {
+        {
+            let driver = &mut *self.driver.borrow_mut();
+            if driver.failed {
+                return;
+            }
+            driver.begin_iteration(&self.wakeup);
+            driver.feed(quorate_node::Input::Stopping);
+        }
+
+        let deadline = std::time::Instant::now() + LAST_WRITE_TIMEOUT;
+        while self.driver.borrow().node.is_saving_positions() && std::time::Instant::now() < deadline {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }
     }
 

@@ -322,10 +322,15 @@ fn fenced_reason(reason: FenceReason, view: &ClusterView) -> String {
         }
         FenceReason::Replaced => {
             format!(
-                "its data directory is from before the member was replaced, or has configuration changes that \
-                 quorate cluster recover has given up. {remedy}"
+                "its data directory is from before the member was replaced, was found to be an old copy, or has \
+                 configuration changes that quorate cluster recover has given up. {remedy}"
             )
         }
+        FenceReason::LacksUpdates { witness } => format!(
+            "it lacks chain writes that {} knows to be committed: its disk lost state, or an old copy was restored. \
+             To set this data directory aside and rebuild from the other replicas, run quorate cluster replace {name}",
+            view.name_of(witness)
+        ),
         FenceReason::Refused { by, reason } => {
             let why = match reason {
                 Refusal::OtherIncarnation { .. } => {

@@ -14,7 +14,7 @@
 //! | progress.rs, slow_members.rs | deadlines for hints, rebuilds and voter changes |
 //! | layout_changes.rs | the changes of replicas and voters that need a cause |
 //! | domain_claims.rs | the failure domains that the status names as critical |
-//! | positions.rs | the log positions that a region must remember after a power failure |
+//! | positions.rs | the log positions that members must remember after a power failure |
 //! | status.rs | readiness, the status and `can-stop` |
 //! | costs.rs | copies between regions and the latency of local requests, without faults |
 //! | transfers.rs | the pace of streams, hint replay and anti-entropy, and their queues |
@@ -92,8 +92,8 @@ pub(crate) enum ServiceEvent<'a> {
     Sent(SentMessage<'a>),
     /// A node has stored a write, in a run with old disks. It knows these positions of its peers.
     Stored { node: usize, known: Vec<NodePosition> },
-    /// A node starts to serve its region from an old disk, which no running peer could have detected from memory.
-    ServesFromOldDisk(NodePosition),
+    /// A node accepts a peer that runs on this old copy of its disk.
+    AcceptsOldDisk { node: usize, copy: NodePosition },
 }
 
 #[derive(Clone, Copy)]
@@ -182,10 +182,10 @@ impl Oracles {
                 found.record(None, None, oracle.on_configured(at, cluster));
             }
             ServiceEvent::Stored { node, known } => oracle.positions.on_stored(at, &oracle.conditions, node, known),
-            ServiceEvent::ServesFromOldDisk(_) if !oracle.conditions.is_exact() => {}
-            ServiceEvent::ServesFromOldDisk(start) => {
+            ServiceEvent::AcceptsOldDisk { .. } if !oracle.conditions.is_exact() => {}
+            ServiceEvent::AcceptsOldDisk { node, copy } => {
                 found.checked.insert(Guarantee::SavedPositions);
-                found.record(None, None, oracle.positions.check_old_disk(&oracle.conditions, start));
+                found.record(None, None, oracle.positions.check_accepted(&oracle.conditions, node, copy));
             }
             ServiceEvent::Sent(sent) => oracle.on_sent(at, sent, found),
         }

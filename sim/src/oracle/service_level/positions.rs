@@ -1,4 +1,4 @@
-//! The log positions that the members of a region must have saved, and so remember after a power failure.
+//! The log positions that members must have saved, and so remember after a power failure.
 
 use super::conditions::{Conditions, QUORUM_SETTLE_TIME};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
@@ -19,9 +19,9 @@ pub(super) struct SavedPositions {
 
 impl SavedPositions {
     pub(super) fn on_stored(&mut self, at: u64, conditions: &Conditions, node: usize, known: Vec<NodePosition>) {
-        let is_saved =
-            |(peer, ..): &NodePosition| conditions.is_fast(node) && conditions.region(*peer) == conditions.region(node);
-        self.unsaved.extend(known.into_iter().filter(is_saved).map(|position| (at, node, position)));
+        if conditions.is_fast(node) {
+            self.unsaved.extend(known.into_iter().map(|position| (at, node, position)));
+        }
     }
 
     /// Ends a stable period. The positions that it left no time to save may be lost.
@@ -34,20 +34,21 @@ impl SavedPositions {
         }
     }
 
-    /// Checks that no peer must remember more than the old disk with which a node starts to serve its region.
-    pub(super) fn check_old_disk(
+    /// Checks that `witness`, which accepts a node on an old disk, need not remember more than that disk holds.
+    pub(super) fn check_accepted(
         &self,
         conditions: &Conditions,
+        witness: usize,
         (node, incarnation, recovered): NodePosition,
     ) -> CheckResult {
-        let mut saved = self.saved.range((node, incarnation, 0)..=(node, incarnation, usize::MAX));
-        let witness =
-            saved.find(|&(&(.., peer), &position)| position > recovered && conditions.machines[peer].has_original_disk);
-        let Some((&(.., peer), _)) = witness else { return Ok(()) };
-        let (node, peer) = (node_id_at(node), node_id_at(peer));
+        let knows_more = self.saved.get(&(node, incarnation, witness)).is_some_and(|saved| *saved > recovered);
+        if !knows_more || !conditions.machines[witness].has_original_disk {
+            return Ok(());
+        }
+        let (node, witness) = (node_id_at(node), node_id_at(witness));
         fail_check(
             Guarantee::SavedPositions,
-            format!("{node} serves from an old disk, although {peer} had time to save a later position"),
+            format!("{witness} accepts {node} on an old disk, although it had time to save a later position"),
         )
     }
 }

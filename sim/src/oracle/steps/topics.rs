@@ -68,7 +68,8 @@ fn of_input(input: &Input) -> Topics {
         | Input::DiskFull(_)
         | Input::DiskFailed
         | Input::ValueDamaged { .. }
-        | Input::RowsLost(_) => DISK,
+        | Input::RowsLost(_)
+        | Input::Stopping => DISK,
     }
 }
 

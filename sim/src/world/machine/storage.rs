@@ -381,7 +381,8 @@ impl Hosts {
             self.on_replay_losses(cx, node, flushed);
         }
         if self.all[node].disk.has_undetected_loss() {
-            cx.on_undetected_disk_loss(node);
+            // A disk that lies can lose an update from the middle of a log.
+            cx.on_undetected_disk_loss(node, false);
         } else if start == Start::Recovered {
             self.check_recovered_wal(cx, node);
             check_stale_batches(cx, node, &self.all[node]);
@@ -390,7 +391,8 @@ impl Hosts {
         }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(detection) = &mut self.rollback_detection {
-            detection.on_started(node, self.all.len(), sender);
+            let version = crate::world::notices::version_of(self.all[node].cluster());
+            detection.on_started(node, self.all.len(), sender, version);
         }
         cx.observe(Observation::Started { node, lost, recovered: start == Start::Recovered });
         if start == Start::Recovered {

@@ -394,6 +394,12 @@ pub enum FenceReason {
     },
     /// It was removed from the cluster, and other nodes hold its data.
     Removed,
-    /// Its incarnation has ended: it was replaced, or it holds changes that a forced recovery has given up.
+    /// Its incarnation has ended: it was replaced, it holds changes that a forced recovery has given up, or an
+    /// earlier boot was found to lack updates.
     Replaced,
+    /// It lacks an update that one of its chains has committed, so its disk has lost acknowledged data.
+    LacksUpdates {
+        /// The member that knows of the commit.
+        witness: NodeId,
+    },
 }

@@ -108,7 +108,7 @@ protocols! {
     Region(RegionalReply, RegionalReplyKind),
     /// Full and faulty disks: see [`DiskMessage`].
     Disk(DiskMessage, DiskKind),
-    /// Overlapped syncs in a chain: see [`OverlapMessage`].
+    /// Overlapped syncs in a chain, and the checks of a restarted member's log: see [`OverlapMessage`].
     Overlap(OverlapMessage, OverlapKind),
 }
 
@@ -123,7 +123,8 @@ impl Body {
                 ClusterVersion(4)
             }
             Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
-            Self::Region(_) | Self::Disk(_) | Self::Overlap(_) => ClusterVersion(3),
+            Self::Region(_) | Self::Disk(_) => ClusterVersion(3),
+            Self::Overlap(message) => message.min_version(),
             Self::Chain(message) => message.min_version(),
             Self::ConfigLog(message) => message.min_version(),
             Self::Configuration(ConfigurationMessage::Newer { config })

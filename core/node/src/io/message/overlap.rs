@@ -1,14 +1,15 @@
-//! Messages that let the members of a chain sync an update at the same time.
+//! Messages that let the members of a chain sync an update at the same time, and check their logs after a restart.
 
 use super::chain::ChainId;
 use super::kind::kinds;
+use crate::cluster::ClusterVersion;
 use crate::types::chain_update::Update;
 use crate::types::id::Boot;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// A message about early updates: those that a member stores before its predecessors have.
+/// A message about the end of a member's log: early updates, which it stores before its predecessors have, or missing ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OverlapMessage {
     /// Lets a member store an update that the head is still writing. It is sent once, and not answered.
@@ -42,6 +43,34 @@ pub enum OverlapMessage {
         /// The updates up to this sequence number belong to the chain. The later ones have not been committed.
         up_to: u64,
     },
+    /// Asks a serving member how far its log reaches. A restarted member sends it to all others before it serves.
+    Compare {
+        /// The chain.
+        of: ChainId,
+        /// The sender's replica.
+        member: LinkId,
+    },
+    /// The reply to `Compare`.
+    Compared {
+        /// The chain.
+        of: ChainId,
+        /// Echoed from the request.
+        member: LinkId,
+        /// The sender knows that all members have stored the updates up to this sequence number.
+        committed: u64,
+        /// The updates up to this sequence number are durable on the sender.
+        stored: u64,
+    },
+}
+
+impl OverlapMessage {
+    /// Returns the lowest cluster version that understands this message.
+    pub fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Prepare { .. } | Self::Verify { .. } | Self::Verified { .. } => ClusterVersion(3),
+            Self::Compare { .. } | Self::Compared { .. } => ClusterVersion(4),
+        }
+    }
 }
 
 kinds! {
@@ -50,6 +79,8 @@ kinds! {
     138 Prepare "PrepareUpdate" Data,
     139 Verify "VerifyUpdates" Data,
     140 Verified "UpdatesVerified" Data,
+    141 Compare "CompareLogs" Data,
+    142 Compared "LogsCompared" Data,
 }
 
 /// Identifies a node's replica of a chain from one load from disk to the next.

@@ -130,6 +130,7 @@ impl Chain {
         if link.failing_since.is_some_and(|since| now >= since + timeout || is_full(cx))
             || cx.shared.damaged_partitions.contains_key(&partition)
             || has_wrong_head_clock(cx, partition, link)
+            || link.is_head_behind(me)
         {
             return (serving.len() > 1).then_some(ClusterStep::Out { node: me });
         }
@@ -189,7 +190,8 @@ impl Chain {
             return Some(failed);
         }
         // The successor does not respond, although it may be connected.
-        let is_waiting = link.stored > link.committed && link.stage != LinkState::Verifying;
+        let is_waiting =
+            link.stored > link.committed && !matches!(link.stage, LinkState::Verifying | LinkState::Comparing(_));
         let next = link.members.successor(me).filter(|_| is_waiting);
         next.filter(|_| is_silent(cx, link) || is_slow(cx, link) && can_spare_member(cx, partition))
     }

@@ -76,7 +76,11 @@ impl Chain {
                     LinkState::Joining(_) if serves && link.is_join_durable() => link.stage = LinkState::Open,
                     // Catch-up progress from an earlier epoch is no longer valid.
                     LinkState::Joining(_) => self.reload(partition, now),
-                    LinkState::Opening | LinkState::Verifying | LinkState::Open | LinkState::Damaged => {}
+                    LinkState::Opening
+                    | LinkState::Verifying
+                    | LinkState::Comparing(_)
+                    | LinkState::Open
+                    | LinkState::Damaged => {}
                 }
             }
             (_, Some(replica)) => {
@@ -120,6 +124,7 @@ impl Chain {
             LinkState::Opening if self.in_flight.values().any(|(issuer, _)| issuer.instance == link.instance) => {}
             LinkState::Opening => self.open(cx, partition, None),
             LinkState::Verifying => self.finish_opening(cx, partition),
+            LinkState::Comparing(_) => self.compare_or_serve(cx, partition),
             LinkState::Open => {
                 link.pending_reads.restart_confirmation();
                 Self::start_confirmation(cx, link);
@@ -242,7 +247,7 @@ impl Chain {
         if link.members.serving.contains(&me) {
             match Self::request_verification(cx, link) {
                 true => link.stage = LinkState::Verifying,
-                false => self.start_serving(cx, partition),
+                false => self.compare_or_serve(cx, partition),
             }
             return;
         }
@@ -262,7 +267,7 @@ impl Chain {
         self.clear(cx, partition, 0);
     }
 
-    /// Opens a serving member's link, whose loaded updates all belong to the chain.
+    /// Opens a serving member's link, whose log is known to be that of the chain.
     pub(super) fn start_serving(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
         (link.stage, link.failing_since) = (LinkState::Open, None);
@@ -279,7 +284,7 @@ impl Chain {
         self.resume(cx, partition);
     }
 
-    fn send_ready(&self, cx: &mut Context<'_>, partition: PartitionRef) {
+    pub(super) fn send_ready(&self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = &self.links[&partition];
         if let Some(predecessor) = link.members.predecessor(cx.shared.me) {
             cx.send(
@@ -435,6 +440,10 @@ impl Chain {
                 self.open(cx, partition, None);
             }
             LinkState::Verifying => return self.repeat_verification(cx, partition),
+            LinkState::Comparing(_) => {
+                link.take_failed().into_iter().for_each(|at| self.write(cx, partition, at));
+                return self.continue_comparison(cx, partition);
+            }
             LinkState::Joining(joining)
                 if joining.is_cleared
                     && !joining.has_all_rows

@@ -1,5 +1,6 @@
 //! A chain link: one member's replica of a partition, with the updates that it has accepted but not yet applied.
 
+use super::comparison::Comparison;
 use super::early::EarlyUpdates;
 use super::pending::{PendingUpdate, WriteState};
 use super::read_queue::PendingReads;
@@ -89,6 +90,8 @@ pub(super) enum LinkState {
     Damaged,
     /// The log is loaded, and the predecessor has yet to say which of the last updates belong to the chain.
     Verifying,
+    /// The replica takes updates, but serves nothing until it is known to have lost none.
+    Comparing(Comparison),
 }
 
 /// The progress of a joining replica.
@@ -200,7 +203,7 @@ impl Link {
     /// Returns whether the replica takes updates from its predecessor.
     pub(super) fn accepts_updates(&self) -> bool {
         match &self.stage {
-            LinkState::Open => true,
+            LinkState::Open | LinkState::Comparing(_) => true,
             LinkState::Joining(joining) => joining.has_base,
             LinkState::Opening | LinkState::Verifying | LinkState::Damaged => false,
         }

@@ -16,6 +16,7 @@
 //! | propagation | updates on their way to the tail, and their commit |
 //! | checkpoint | application of committed updates to the data rows |
 //! | overlap, early | updates that members store while the head's own write is running |
+//! | comparison | a restarted member's check that it has lost no update |
 //! | retries | recognition of retries and of reused request ids |
 //! | expiry | TTLs: deletion of overdue values by the head |
 //! | watch | watches of a missing key across a purge |
@@ -51,6 +52,7 @@
 //! Terrace and Freedman, *Object Storage on CRAQ* (USENIX ATC 2009), for reads at every member.
 
 mod checkpoint;
+mod comparison;
 mod early;
 mod eviction;
 mod expiry;

@@ -18,7 +18,7 @@
 //! 2. A restarted member cannot tell its last updates from early ones. Before it serves, it keeps those that its
 //!    predecessor has and deletes the rest, which cannot have been committed.
 //! 3. A member that restarts as the head keeps all. They may have been acknowledged, and are otherwise safe to apply,
-//!    like any update of a failed head.
+//!    like any update of a failed head. One that has fewer than its successor leaves the chain (`comparison.rs`).
 //!
 //! It needs cluster version 3. State: each link's early updates (`early.rs`).
 
@@ -28,6 +28,7 @@ use super::link::{Link, LinkState};
 use super::pending::{PendingUpdate, WriteState};
 use super::timing::{has_version_3, is_remote};
 use super::{Chain, StorePurpose, chain_id};
+use crate::io::effect::FenceReason;
 use crate::io::message::{Body, ChainId, LinkId, OverlapMessage};
 use crate::io::storage_op::{Step, StoreError, StoreOp};
 use crate::state::context::Context;
@@ -44,7 +45,14 @@ use alloc::vec::Vec;
 pub(super) const OVERLAPPED_WRITE_TIME_MIN: Duration = Duration::from_micros(50);
 
 impl Chain {
-    pub(crate) fn on_overlap_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: OverlapMessage) {
+    /// Returns the reason to fence this node, if the message proves that its disk is old.
+    pub(crate) fn on_overlap_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        message: OverlapMessage,
+    ) -> Option<FenceReason> {
+        let mut fence = None;
         match message {
             OverlapMessage::Prepare { of, head, follows_durable, update } => {
                 self.on_prepare(cx, of, (from, head), follows_durable, *update)
@@ -53,8 +61,13 @@ impl Chain {
                 self.on_verify(cx, of, (from, member), first, &digests)
             }
             OverlapMessage::Verified { of, member, up_to } => self.on_verified(cx, of, (from, member), up_to),
+            OverlapMessage::Compare { of, member } => self.on_compare(cx, of, (from, member)),
+            OverlapMessage::Compared { of, member, committed, stored } => {
+                fence = self.on_compared(cx, of, (from, member), (committed, stored))
+            }
         }
         self.schedule_check_if_needed(cx);
+        fence
     }
 
     /// On the head, sends the update that it has just sequenced to the members that can store it early.
@@ -218,7 +231,7 @@ impl Chain {
         let Some(link) = self.links.get(&partition).filter(is_awaited) else { return };
         let (last, failing_since) = (link.last_sequence(), link.failing_since);
         if up_to >= last {
-            return self.start_serving(cx, partition);
+            return self.compare_or_serve(cx, partition);
         }
         sometimes!(cx, "chain: a restarted member is ahead of its predecessor");
         let first = (up_to + 1).max(last + 1 - link.unverified(&cx.shared.limits).count() as u64);
@@ -238,6 +251,6 @@ impl Link {
     }
 }
 
-fn id_of(cx: &Context<'_>, link: &Link) -> LinkId {
+pub(super) fn id_of(cx: &Context<'_>, link: &Link) -> LinkId {
     LinkId { boot: cx.shared.sender.boot, instance: link.instance }
 }

@@ -110,6 +110,7 @@ impl Chain {
             steps.more = apply_steps(link, &cx.shared.limits).unwrap_or_default();
         }
         let has_checkpoint = !steps.more.is_empty();
+        cx.shared.restart.on_write();
         let token = cx.store(Owner::Chain, StoreOp::Apply { steps });
         self.in_flight.insert(
             token,

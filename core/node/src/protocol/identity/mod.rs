@@ -20,21 +20,18 @@
 //! enough to reject it before it serves. A node that is rejected, or has no identity, is fenced (`Blank`): it answers
 //! no replica requests and reports the reason. Members that were declared lost are left out of the majority.
 //!
-//! Limit: a member saves only the log positions of its own region, and only if the cluster has several (see `regional`).
-//! Any other member detects an old copy of a disk only if it has been running since the disk's owner last sent it a
-//! message. A copy taken during the same boot and restored while the whole cluster is down can thus go undetected. An
-//! operator who restores a node must remove the identity from the copy.
-//!
 //! | file | contents |
 //! |---|---|
 //! | mod | this node's status, and which peers have accepted it |
 //! | peers | which boots of its peers this node accepts or rejects |
+//! | positions | the peers' log positions that survive a restart, and their limit |
 //! | regional | what a restarted node serves without a majority |
 //!
 //! State: this node's status; the accepted boot of each peer (volatile: a restart asks again); each peer's recorded
-//! identity (durable); each peer's advertised durable position (volatile); and the peers that have accepted this boot.
+//! identity (durable); each peer's advertised durable position (saved at intervals); and the peers that have accepted this boot.
 
 mod peers;
+mod positions;
 mod regional;
 
 use crate::cluster::{ClusterRow, ClusterState, Voter};
@@ -115,7 +112,7 @@ enum PendingWrite {
     Fence,
     /// The confirmation by this node's region. Once it is durable, the node serves that region.
     RegionalReturn,
-    /// The log positions of the region's other members.
+    /// The log positions of the other members.
     Positions,
     /// The boot counter once more, to measure the disk.
     Probe,
@@ -624,13 +621,14 @@ impl Identity {
         self.persist_membership(cx);
     }
 
-    /// Ends this incarnation for good, because it has acted on changes that a forced recovery gave up. Otherwise the
-    /// lost members could restart, confirm one another and serve as a second cluster.
-    pub(crate) fn fence_durably(&mut self, cx: &mut Context<'_>) {
+    /// Ends this incarnation for good, where a later boot would not be rejected again. The members that a forced recovery
+    /// has given up could confirm one another and serve as a second cluster. An old disk would by then be excluded from
+    /// the chain that has exposed it.
+    pub(crate) fn fence_durably(&mut self, cx: &mut Context<'_>, reason: FenceReason) {
         let row = ClusterRow::Replaced(cx.shared.me, cx.shared.sender.incarnation);
         let token = cx.persist(Owner::Identity, Fact::Cluster(row));
         self.pending.insert(token, PendingWrite::Fence);
-        self.fence(cx, FenceReason::Replaced);
+        self.fence(cx, reason);
     }
 
     fn fence(&mut self, cx: &mut Context<'_>, reason: FenceReason) {

@@ -13,9 +13,6 @@
 //!
 //! Its log grows meanwhile, which would hide a rollback from a member of another region that knows of it. Other regions
 //! are therefore shown the lineage and the position from before, across further restarts, until a majority confirms it.
-//!
-//! After writes, each member saves its region's log positions, so that the evidence survives a power failure there.
-//! Limit: an old disk is not detected in its region if it is newer than those records, or they are restored with it.
 
 use super::{Identity, IdentityStatus, PendingWrite};
 use crate::cluster::ClusterVersion;
@@ -28,8 +25,6 @@ use crate::types::id::{NodeId, Owner};
 
 /// How many request timeouts a restarted node waits before it answers reads alone.
 const LOCAL_READS_REQUEST_TIMEOUTS: u64 = 5;
-/// The interval between saves of the peers' log positions, in request timeouts.
-const SAVE_REQUEST_TIMEOUTS: u64 = 2;
 
 impl Identity {
     /// Returns whether this node serves its region while it waits for a majority.
@@ -104,19 +99,5 @@ impl Identity {
                 | Body::Disk(DiskMessage::Discard { .. })
                 | Body::Overlap(_) => false,
             }
-    }
-
-    /// Saves the log positions of the region's other members, if there have been writes and a save is due.
-    pub(crate) fn save_positions(&mut self, cx: &mut Context<'_>) {
-        let cluster = &cx.shared.cluster;
-        let is_due = cx.shared.restart.saves_due > 0 && cx.instant() >= cx.shared.restart.next_save_at;
-        if !is_due || !cluster.has_regions() || cluster.version() < ClusterVersion(3) {
-            return;
-        }
-        cx.shared.restart.saves_due -= 1;
-        cx.shared.restart.next_save_at = cx.instant() + cx.shared.config.request_timeout.times(SAVE_REQUEST_TIMEOUTS);
-        let positions = self.peer_positions().filter(|known| cx.shared.is_in_region(known.peer)).collect();
-        let token = cx.persist(Owner::Identity, Fact::PeerPositions(positions));
-        self.pending.insert(token, PendingWrite::Positions);
     }
 }

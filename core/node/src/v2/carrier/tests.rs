@@ -101,6 +101,17 @@ fn overlap_messages_have_golden_bytes() {
 }
 
 #[test]
+fn comparison_messages_have_golden_bytes() {
+    let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
+    let member = LinkId { boot: Boot(3), instance: 300 };
+    let messages = [
+        ("compare", OverlapMessage::Compare { of, member }),
+        ("compared", OverlapMessage::Compared { of, member, committed: 300, stored: 301 }),
+    ];
+    assert_golden("comparison", messages.map(|(name, message)| (name, frame(Body::Overlap(message)))));
+}
+
+#[test]
 fn fingerprints_and_a_reused_id_have_golden_bytes() {
     let client = ClientId { incarnation: Incarnation(0x2222), boot: Boot(3), number: 9 };
     let (named, content) = (Some(NamedRequest { client, sequence: 4 }), Some(Content::Value(VALUE)));
