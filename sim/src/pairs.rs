@@ -118,7 +118,7 @@ impl From<FaultKind> for PairEvent {
         match kind {
             _ if kind.can_lose_durable_data() => Self::DataLoss,
             K::Crash | K::PowerLoss | K::LeaderCrash => Self::Crash,
-            K::Pause | K::SlowNode => Self::Pause,
+            K::Pause | K::Suspend | K::SlowNode => Self::Pause,
             K::SyncFails | K::WriteFails | K::DiskFull | K::SlowDisk | K::Lying | K::ReadFails | K::CreateFails => {
                 Self::DiskFault
             }

@@ -400,6 +400,15 @@ pub enum Fault {
         /// The time until the node restarts.
         down: u64,
     },
+    /// A machine is paused together with all its clocks, as a hypervisor can do. Its monotonic clock never makes up for
+    /// that time. Its wall clock does, [`Fault::WALL_CLOCK_CORRECTION`] after the end.
+    Suspend {
+        /// The target.
+        #[serde(with = "names::node")]
+        n: NodeId,
+        /// The end time.
+        until: u64,
+    },
 }
 
 /// Extracts a fault's end time through a shared or mutable reference, so that both accessors use one list of variants.
@@ -417,6 +426,7 @@ macro_rules! end_of {
             | Fault::Corrupt { until, .. }
             | Fault::SlowLink { until, .. }
             | Fault::Pause { until, .. }
+            | Fault::Suspend { until, .. }
             | Fault::DiskFull { until, .. }
             | Fault::SlowDisk { until, .. }
             | Fault::Lying { until, .. }
@@ -453,6 +463,8 @@ impl Fault {
     pub const FROM_THE_NEWEST: u64 = 1 << 32;
     /// Selects the key with the node's most recent version.
     pub const NEWEST_KEY: u32 = u32::MAX;
+    /// How long the time service takes to correct the wall clock after a [`Fault::Suspend`].
+    pub const WALL_CLOCK_CORRECTION: u64 = 200_000;
 
     /// Returns the end time, or `None` for an instantaneous fault.
     pub fn until(&self) -> Option<u64> {
@@ -488,6 +500,7 @@ impl Fault {
             | Self::Corrupt { .. }
             | Self::SlowLink { .. }
             | Self::Pause { .. }
+            | Self::Suspend { .. }
             | Self::DiskFull { .. }
             | Self::SlowDisk { .. }
             | Self::Rot { .. }
@@ -515,6 +528,7 @@ impl Fault {
             Self::OneWay { from, to, .. } | Self::SlowLink { from, to, .. } => from.iter().chain(to).copied().collect(),
             Self::Crash { n, .. }
             | Self::Pause { n, .. }
+            | Self::Suspend { n, .. }
             | Self::SyncFails { n, .. }
             | Self::WriteFails { n, .. }
             | Self::DiskFull { n, .. }

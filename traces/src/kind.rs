@@ -109,6 +109,8 @@ kinds! {
     LeaderCut = "leader-cut",
     /// See [`Fault::LeaderCrash`].
     LeaderCrash = "leader-crash",
+    /// See [`Fault::Suspend`].
+    Suspend = "suspend",
 }
 
 impl FaultKind {
@@ -165,6 +167,7 @@ impl Fault {
             Self::TreeRot { .. } => FaultKind::TreeRot,
             Self::LeaderCut { .. } => FaultKind::LeaderCut,
             Self::LeaderCrash { .. } => FaultKind::LeaderCrash,
+            Self::Suspend { .. } => FaultKind::Suspend,
         }
     }
 }

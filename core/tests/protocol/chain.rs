@@ -178,8 +178,23 @@ fn isolated_member_serves_no_stale_reads() {
 }
 
 #[test]
-fn lease_allows_local_reads_and_blocks_writes_until_it_expires() {
+fn member_that_is_cut_off_answers_no_read_by_default_even_if_its_clock_stands_still() {
     let mut cluster = TestCluster::with_raft(3);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.put(1, KEY, "old");
+    cluster.get(1, KEY);
+    cluster.run_for(Duration::from_millis(100));
+    assert_eq!(value(&cluster.get(1, KEY)), "old");
+
+    cluster.partition(&[1], &[2, 3]);
+    let read = cluster.submit(1, get(KEY));
+    cluster.deliver();
+    assert!(!cluster.responses.contains_key(&read));
+}
+
+#[test]
+fn lease_allows_local_reads_and_blocks_writes_until_it_expires() {
+    let mut cluster = TestCluster::with(3, Config { lease: Duration::from_millis(250), ..Config::default() });
     cluster.run_for(Duration::from_secs(1));
     cluster.put(1, KEY, "old");
     for isolated in 1..=3 {

@@ -19,6 +19,10 @@ fn settings(lease_millis: u64, election_millis: u64) -> Config {
     Config { lease: millis(lease_millis), election_timeout: millis(election_millis), ..Config::default() }
 }
 
+fn leased() -> Config {
+    settings(250, 300)
+}
+
 /// Starts three nodes with equal settings and writes `KEY`. Returns the cluster and the node IDs, leader first.
 fn started(config: Config) -> (TestCluster, [u32; 3]) {
     let mut cluster = TestCluster::with(3, config);
@@ -89,7 +93,7 @@ fn rebalances_under_reads(config: Config, reads_start_after: [u64; 3]) -> bool {
 #[ignore = "slow"]
 fn moves_complete_whenever_the_old_members_begin_to_read() {
     for start in (0..3_000).step_by(200) {
-        assert!(rebalances_under_reads(Config::default(), [0, start, start]), "reads from {start} ms");
+        assert!(rebalances_under_reads(leased(), [0, start, start]), "reads from {start} ms");
     }
 }
 
@@ -120,7 +124,7 @@ fn waiting_exclusion_also_keeps_a_member_without_a_lease_from_getting_one() {
 
 #[test]
 fn longer_lease_on_a_reader_gives_no_stale_read() {
-    let (mut cluster, [leader, reader, _]) = started(Config::default());
+    let (mut cluster, [leader, reader, _]) = started(leased());
     reconfigure(&mut cluster, reader, settings(30_000, 300));
     reads_under_lease(&mut cluster, reader);
     assert_no_stale_read(&mut cluster, reader, leader);
@@ -172,7 +176,7 @@ fn candidate_with_a_shorter_lease_is_not_elected_while_a_lease_is_valid() {
 fn leadership_moves_to_a_voter_with_other_settings_only_after_leases_expire() {
     let (mut cluster, [first, second, third]) = started(settings(5_000, 300));
     assert!(reads_under_lease(&mut cluster, first));
-    [second, third].into_iter().for_each(|id| reconfigure(&mut cluster, id, Config::default()));
+    [second, third].into_iter().for_each(|id| reconfigure(&mut cluster, id, leased()));
     let mut hand_over = |after| {
         cluster.run_for(after);
         cluster.handle(first, Input::HandOver);
@@ -187,7 +191,7 @@ fn leadership_moves_to_a_voter_with_other_settings_only_after_leases_expire() {
 fn voter_set_with_other_settings_changes_only_after_leases_expire() {
     let (mut cluster, [leader, second, _]) = started(settings(5_000, 300));
     assert!(reads_under_lease(&mut cluster, leader));
-    reconfigure(&mut cluster, second, Config::default());
+    reconfigure(&mut cluster, second, leased());
     for id in [4, 5] {
         cluster.add(id, 900 + u64::from(id));
         let incarnation = cluster.hosts[&id].node.sender().unwrap().incarnation;
@@ -204,7 +208,7 @@ fn voter_set_with_other_settings_changes_only_after_leases_expire() {
 
 #[test]
 fn lease_from_a_leader_that_does_not_compare_settings_is_ignored() {
-    let (mut cluster, [leader, reader, _]) = started(Config::default());
+    let (mut cluster, [leader, reader, _]) = started(leased());
     reconfigure(&mut cluster, reader, settings(30_000, 300));
     cluster.pause(leader);
     cluster.submit(reader, get(KEY));
@@ -224,20 +228,20 @@ fn lease_from_a_leader_that_does_not_compare_settings_is_ignored() {
 
 #[test]
 fn leases_stop_while_a_voter_differs_and_resume_when_it_is_equal_again() {
-    let (mut cluster, [leader, reader, other]) = started(Config::default());
+    let (mut cluster, [leader, reader, other]) = started(leased());
     for different in [settings(1_000, 300), settings(250, 400)] {
         assert!(reads_under_lease(&mut cluster, reader));
         reconfigure(&mut cluster, other, different);
         assert!(!reads_under_lease(&mut cluster, reader));
         assert_eq!(cluster.hosts[&leader].node.members_with_other_lease_settings(), [NodeId(other)]);
-        reconfigure(&mut cluster, other, Config::default());
+        reconfigure(&mut cluster, other, leased());
     }
     assert!(reads_under_lease(&mut cluster, reader));
 }
 
 /// Starts five nodes, of which three are voters. Returns a key that holds "old", and a non-voter replica of it.
 fn with_non_voter_replica() -> (TestCluster, String, u32) {
-    let mut cluster = TestCluster::with(5, Config { voters_max: 3, ..Config::default() });
+    let mut cluster = TestCluster::with(5, Config { voters_max: 3, ..leased() });
     cluster.run_for(millis(10_000));
     let state = cluster.hosts[&1].node.cluster().unwrap();
     let reader = (1..=5).find(|&id| state.voters().iter().all(|voter| voter.node != NodeId(id))).unwrap();
@@ -271,7 +275,7 @@ fn non_voter_reads_under_a_lease() {
 
 #[test]
 fn grants_that_arrive_after_the_next_request_keep_reads_local() {
-    let (mut cluster, [_, reader, _]) = started(Config::default());
+    let (mut cluster, [_, reader, _]) = started(leased());
     let is_grant = |_, body: &Body| matches!(body, Body::ConfigLog(ConfigLogMessage::Lease { .. }));
     cluster.hold(is_grant);
     let mut delayed = VecDeque::new();

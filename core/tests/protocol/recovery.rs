@@ -415,7 +415,7 @@ fn chain_replica_drops_the_updates_that_a_forced_recovery_lost() {
         let mut cluster = TestCluster::one_partition(Mode::Chain, false);
         let [a, b, c, _] = cluster.roles();
         recover_chain_from_older_replica(&mut cluster, [a, b, c], first);
-        // A member cannot be excluded until its read lease has expired.
+        // The other members rejoin the chain meanwhile.
         cluster.run_for(Duration::from_secs(5));
         recover_chain_from_older_replica(&mut cluster, [a, c, b], second);
     }

@@ -63,9 +63,9 @@ fn joined_member_with_a_damaged_member_list_starts_without_a_seed() {
 #[test]
 fn changed_lease_waits_although_the_record_of_the_last_run_is_damaged() {
     let fixture = Fixture::unpack("8616ce8", "single");
-    run_until_intact(&fixture, "n1", &["lease-settings.copy"]);
+    let mut leased = fixture.spawn("n1", fixture.command("serve --config n1.toml --set timeouts.lease=250ms"));
+    leased.wait_for_log("\"serving\"");
+    leased.stop();
     corrupt(&fixture.path("n1.data/lease-settings"), 16);
-    fixture
-        .spawn("n1", fixture.command("serve --config n1.toml --set timeouts.lease=100ms"))
-        .wait_for_log("lease.wait");
+    fixture.start("n1").wait_for_log("this node starts in 5");
 }

@@ -82,6 +82,7 @@ fn describe(fault: &Fault, until: Seconds) -> String {
         }
         Fault::PowerLoss { .. } => format!("all nodes lose power until {until}"),
         Fault::Pause { n, .. } => format!("{n} is paused until {until}"),
+        Fault::Suspend { n, .. } => format!("{n} is paused with all its clocks until {until}"),
         Fault::Wipe { n, .. } => format!("{n} loses its disk, and starts with an empty one at {until}"),
         Fault::SyncFails { n, .. } | Fault::WriteFails { n, .. } => {
             format!("the disk of {n} fails until about {until}")

@@ -1,7 +1,7 @@
 //! Generates chain workloads: in some runs with a Raft configuration log, the linearizable keys use chain replication
 //! and clients run compare-and-set.
 //!
-//! Chains meet every fault but a disk that loses data unnoticed, which would excuse all their keys. Members serve local
+//! Chains meet every fault here but a disk that loses data unnoticed; realistic runs have old disks. Members serve local
 //! reads only if the clocks are accurate enough for leases.
 
 use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
@@ -24,7 +24,7 @@ pub(super) fn is_permanent_damage(kind: FaultKind) -> bool {
 
 /// Returns whether a fault rules out read leases.
 pub(super) fn changes_clock_rate(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze)
+    matches!(kind, FaultKind::ClockDrift | FaultKind::ClockFreeze | FaultKind::Suspend)
 }
 
 /// The maximum clock drift. Leases assume that no two clocks differ in rate by more than 1%.

@@ -271,6 +271,7 @@ fn fault(
         FaultKind::Crash => Fault::Crash { n, point: crash_point(rng), disk: disk_fate(rng), down },
         FaultKind::PowerLoss => Fault::PowerLoss { disk: disk_fate(rng), down },
         FaultKind::Pause => Fault::Pause { n, until },
+        FaultKind::Suspend => Fault::Suspend { n, until },
         FaultKind::SyncFails => Fault::SyncFails { n, persisted: rng.next_u64(), visible: rng.one_in(2), down },
         FaultKind::WriteFails => Fault::WriteFails { n, sectors: rng.below(4) as u32, down },
         FaultKind::DiskFull => Fault::DiskFull { n, until },

@@ -97,7 +97,7 @@ impl ChainLogOracle {
         let is_close = |clock: &ClockPlan| {
             clock.drift_ppm == 0 && clock.skew.unsigned_abs().saturating_add(clock.tick) <= timeouts.drift_max / 8
         };
-        let clock_faults = [FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift];
+        let clock_faults = [FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift, FaultKind::Suspend];
         Self {
             drift_max: Duration::from_micros(timeouts.drift_max),
             value_bytes_max: timeouts.value_bytes_max as usize,

@@ -122,6 +122,11 @@ impl Faults {
                 cx.fault_had_effect(kind);
             }
             Fault::Pause { n, until } => hosts.pause(cx, index(n), until),
+            Fault::Suspend { n, until } => {
+                hosts.pause(cx, index(n), until);
+                hosts.all[index(n)].clock.suspend(now, until);
+                cx.fault_had_effect(kind);
+            }
             Fault::SyncFails { n, persisted, visible, down } => {
                 arm_disk_fault(hosts, index(n), super::machine::disk::Fault::SyncFails { persisted, visible }, down);
             }
@@ -250,6 +255,7 @@ impl Faults {
             // A flap and a pause end through their own events, and the other faults are instantaneous.
             Fault::Flap { .. }
             | Fault::Pause { .. }
+            | Fault::Suspend { .. }
             | Fault::Crash { .. }
             | Fault::LeaderCrash { .. }
             | Fault::PowerLoss { .. }

@@ -69,8 +69,9 @@ pub struct Config {
     /// disk write. 0 if the host delivers committed changes itself. At most 60 s; default 300 ms.
     pub election_timeout: Duration,
     /// Duration of a read lease: how long a chain member may serve reads locally after requesting a lease from the Raft
-    /// leader. A failed member blocks the rest of its chain for the same time. With 0, every read is confirmed with all
-    /// other members. At most 60 s; default 250 ms. The clocks of two nodes may drift apart by 1% over this time.
+    /// leader. A failed member blocks the rest of its chain for the same time. With 0, the default, every read is confirmed
+    /// with all other members, and needs no clock. At most 60 s. A lease assumes that the monotonic clocks of two nodes
+    /// drift apart by at most 1%, and that none stops while its machine is paused.
     ///
     /// Leases are used only among nodes with equal `lease` and `election_timeout`. Before a host restarts a node with
     /// other values for these, it must wait for [`Self::lease_horizon`] of the old ones.
@@ -115,7 +116,7 @@ impl Default for Config {
             refill_share: 25,
             repair_interval: Duration::from_secs(10),
             election_timeout: Duration::from_millis(300),
-            lease: Duration::from_millis(250),
+            lease: Duration::ZERO,
             voters_max: 5,
             moves_max: 32,
             probe_interval: Duration::from_secs(1),
@@ -234,11 +235,11 @@ impl Config {
 }
 
 /// Returns the settings of a server whose configuration names none. A cluster that is bootstrapped in several regions
-/// gets an election timeout and a read lease that cover round trips of 300 ms.
+/// gets an election timeout that covers round trips of 300 ms.
 pub fn server_defaults(has_regions: bool) -> Config {
     let config = Config { request_timeout: Duration::from_secs(2), ..Config::default() };
     match has_regions {
-        true => Config { election_timeout: Duration::from_millis(1_500), lease: Duration::from_secs(1), ..config },
+        true => Config { election_timeout: Duration::from_millis(1_500), ..config },
         false => config,
     }
 }

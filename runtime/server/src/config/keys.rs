@@ -231,8 +231,8 @@ sections! {
         election: Span = Span(server_defaults(false).election_timeout), Span::millis(50)..=Span::millis(60_000);
         /// Read lease duration: how long a chain member may serve reads locally after requesting a lease, and how long
         /// the others wait before continuing without that member; 0 to 60 s. With 0, every read consults all other
-        /// chain members and does not depend on clocks. Leases are used only between members with equal values of this
-        /// key and of timeouts.election. The default is 1 s if the cluster was bootstrapped in several regions.
+        /// chain members and does not depend on clocks. With a lease, a machine that is paused together with its clocks can
+        /// return an old value. Leases are used only between members with equal values of this key and of timeouts.election.
         lease: Span = Span(server_defaults(false).lease), Span::millis(0)..=Span::millis(60_000);
         /// Failure detector interval: how often this node probes another member. 0s disables probing; at most 60s.
         probe: Span = Span::millis(1_000), Span::millis(0)..=Span::millis(60_000);
@@ -431,11 +431,7 @@ pub(super) const RESERVED_KEYS: &[(&str, &str)] = &[
     ("keyspace.siblings_warn", "Q.GET META reports the number of siblings of a key"),
     ("keyspace.siblings_max", "a key keeps at most 64 unmerged siblings"),
     ("keyspace.ttl", "the TTL is set per write, with SET key value EX seconds"),
-    (
-        "keyspace.read_mode",
-        "chain members serve reads locally while they hold a lease, and timeouts.lease = \"0ms\" makes them consult \
-         all other members",
-    ),
+    ("keyspace.read_mode", "a chain member consults all others for a read, unless timeouts.lease lets it answer alone"),
 ];
 
 /// Keys allowed in a `[[member]]` entry.
@@ -447,7 +443,6 @@ pub(super) const KEYSPACE_KEYS: &[&str] = &["prefix", "mode", "n", "r", "w", "sl
 #[derive(Clone, Copy, Debug, Default, Eq)]
 pub(super) struct ExplicitKeys {
     pub(super) election: bool,
-    pub(super) lease: bool,
 }
 
 /// Sections with the same values are equal, wherever the values come from.

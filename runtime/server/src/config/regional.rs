@@ -1,6 +1,6 @@
 //! The defaults that depend on whether the cluster was bootstrapped in several regions.
 //!
-//! Read leases need equal values on all members. The bootstrap configuration is the same on all of them and never
+//! The election timeout should be equal on all members. The bootstrap configuration is the same on all of them and never
 //! changes, so it decides, and not the current members.
 
 use super::check::Settings;
@@ -11,27 +11,20 @@ use quorate_node::types::config::{Member, server_defaults};
 impl Sections {
     pub(super) fn mark_explicit(&mut self, section: &str, key: &str) {
         self.timeouts.explicit.election |= (section, key) == ("timeouts", "election");
-        self.timeouts.explicit.lease |= (section, key) == ("timeouts", "lease");
     }
 
     /// Returns whether a key has a regional default, and if so, whether that applies. A program may also have assigned
     /// the field.
     pub(super) fn follows_regions(&self, section: &str, key: &str) -> Option<bool> {
         let (timeouts, defaults) = (&self.timeouts, TimeoutsSection::default());
-        match (section, key) {
-            ("timeouts", "election") => Some(!timeouts.explicit.election && timeouts.election == defaults.election),
-            ("timeouts", "lease") => Some(!timeouts.explicit.lease && timeouts.lease == defaults.lease),
-            _ => None,
-        }
+        let is_regional = (section, key) == ("timeouts", "election");
+        is_regional.then(|| !timeouts.explicit.election && timeouts.election == defaults.election)
     }
 
     pub(super) fn apply_regional_defaults(&mut self, has_regions: bool) {
         let defaults = server_defaults(has_regions);
         if self.follows_regions("timeouts", "election") == Some(true) {
             self.timeouts.election = Span(defaults.election_timeout);
-        }
-        if self.follows_regions("timeouts", "lease") == Some(true) {
-            self.timeouts.lease = Span(defaults.lease);
         }
     }
 }
@@ -42,7 +35,6 @@ impl Settings {
         let regions = self.founding.members().iter().map(|member| member.region.as_str());
         self.sections.apply_regional_defaults(are_several(regions));
         self.node.election_timeout = self.sections.timeouts.election.0;
-        self.node.lease = self.sections.timeouts.lease.0;
         self
     }
 }
@@ -76,10 +68,10 @@ mod tests {
 
     #[test]
     fn unset_timeouts_follow_the_regions_of_the_bootstrap_members() {
-        assert_eq!(millis(&config("eu", &[]).check().unwrap()), [300, 250]);
-        assert_eq!(millis(&config("us", &[]).check().unwrap()), [1_500, 1_000]);
-        assert_eq!(millis(&config("us", &["timeouts.election=300ms"]).check().unwrap()), [300, 1_000]);
-        assert!(config("us", &[]).print().contains("# lease = \"1s\""));
+        assert_eq!(millis(&config("eu", &[]).check().unwrap()), [300, 0]);
+        assert_eq!(millis(&config("us", &[]).check().unwrap()), [1_500, 0]);
+        assert_eq!(millis(&config("us", &["timeouts.election=300ms"]).check().unwrap()), [300, 0]);
+        assert!(config("us", &[]).print().contains("# election = "));
     }
 
     #[test]

@@ -11,7 +11,7 @@ fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
     let output = cluster.wait_for_status("the status names the differing setting", |_, output| {
         output.contains("timeouts.lease differs")
     });
-    assert!(output.contains("250ms on n1, n2") && output.contains("2s on n3"), "{output}");
+    assert!(output.contains("0s on n1, n2") && output.contains("2s on n3"), "{output}");
     assert!(output.contains("storage.max_value differs") && !output.contains("timeouts.election differs"), "{output}");
     wait_until("n1 logs the difference", || cluster[0].log().contains("or on release 0.1.0: n3"));
 

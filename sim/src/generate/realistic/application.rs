@@ -71,6 +71,7 @@ pub fn add_application_faults(plan: &mut Plan, options: &GenerateOptions, target
     }
 
     plan.faults.sort_by_key(|record| record.at);
+    super::suspend::stop_clocks(options, plan);
     outages::add_hang_step(plan);
     sockets::generate(options, plan);
 }

@@ -175,6 +175,7 @@ impl Deployment {
             add_swarm_faults(options, &mut plan, rng);
         }
         plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
+        super::suspend::stop_clocks(options, &mut plan);
         // The exemption `lease-clocks`: the manual promises nothing for leases with such clocks.
         if plan.faults.iter().any(|record| chains::changes_clock_rate(record.fault.kind())) {
             plan.shape.patience.lease = 0;

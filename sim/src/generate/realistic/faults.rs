@@ -98,12 +98,10 @@ pub(super) fn generate(theme: Theme, settings: RealisticPlan, plan: &mut Plan, r
     let loses_disk = |incident: &Incident| {
         matches!(incident, Incident::LostDisk | Incident::OldDisk | Incident::OldDiskWithoutWitness)
     };
-    // An old disk may go unnoticed, which would excuse all chain keys. An operator's own cluster may allow chains of one.
-    let has_old_disk = incidents.iter().any(|incident| loses_disk(incident) && *incident != Incident::LostDisk);
+    // An operator's own cluster may allow chains of one.
     let has_minimum = plan.scenario == REALISTIC || steps.chain_members_min > Some(1);
-    let survives = |keyspace: &KeyspacePlan| {
-        survives_lost_disk(keyspace) && (keyspace.mode != Mode::Chain || has_minimum && !has_old_disk)
-    };
+    let survives =
+        |keyspace: &KeyspacePlan| survives_lost_disk(keyspace) && (keyspace.mode != Mode::Chain || has_minimum);
     incidents.retain(|incident| cluster.keyspaces.iter().any(survives) || !loses_disk(incident));
     if incidents.iter().any(loses_disk) {
         plan.shape.cluster.keyspaces.retain(survives);

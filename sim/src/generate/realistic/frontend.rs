@@ -1,7 +1,7 @@
 //! Generates the faults of a run whose requests come from the server's front end.
 //!
 //! Its clients cannot tell which losses the manual allows, so the store keeps all its promises under these faults: at most
-//! one disk is lost, clocks keep their rate, and at most one clock is wrong.
+//! one disk is lost, clocks keep their rate while their machine runs, and at most one clock is wrong.
 
 use super::faults::{START, bad_disk, crash};
 use super::{MS, SECOND};
@@ -44,6 +44,7 @@ pub(super) fn add_faults(span: u64, options: &GenerateOptions, plan: &mut Plan, 
     }
     plan.faults.sort_by_key(|record| record.at);
     plan.shape.phases.heal_at = heal_at + 1;
+    super::suspend::stop_clocks(options, plan);
 }
 
 /// Adds what a cluster meets over its life to a plan of `add_faults`: GC, a lost disk, a new member, moves, a removal,

@@ -86,6 +86,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let transitions = add_faults(pattern, &nodes, &mut plan, rng);
     plan.faults.sort_by_key(|record| record.at);
     add_ops(&transitions, &nodes, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 18));
+    super::suspend::stop_clocks(options, &mut plan);
     sockets::generate(options, &mut plan);
     outages::add_steps(options, &mut plan);
     plan

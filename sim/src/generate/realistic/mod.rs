@@ -12,7 +12,9 @@ mod domains;
 mod faults;
 pub(crate) mod frontend;
 pub(super) mod half_failed;
+mod old_disk;
 mod restore;
+mod suspend;
 mod workload;
 
 pub(super) use domains::add_layout;
@@ -21,14 +23,17 @@ pub(super) use workload::put;
 use super::GenerateOptions;
 use crate::rng::{Purpose, Stream};
 use churn::has_churn;
+use old_disk::has_old_disk;
 use quorate_node::types::config::{Config, server_defaults};
 use quorate_node::types::keyspace::Mode;
+use quorate_node::types::time::Duration;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
     Shape, Timeouts, WorkloadStep,
 };
 use restore::has_restore;
+use suspend::has_suspended_reader;
 
 /// The name that selects only these runs on the command line.
 pub const REALISTIC: &str = "realistic";
@@ -46,6 +51,10 @@ const LAN_BANDWIDTH: u64 = 125_000_000;
 const THIN_BANDWIDTH: u64 = 250_000;
 /// The transfer window of a run that needs data for many windows. With the default, that would be 40 MB.
 const SMALL_WINDOW_BYTES: u32 = 1 << 10;
+
+/// The read leases that the manual suggests for one region, and for several.
+const NEAR_LEASE: Duration = Duration::from_millis(250);
+const DISTANT_LEASE: Duration = Duration::from_secs(1);
 
 /// The subject of a run: its long fault, if it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,15 +124,27 @@ const THEMES: [(Theme, usize, &[u32]); 21] = [
     (Theme::Pair, 1, &[1, 2]),
 ];
 
-/// Returns whether a default seed has one of the themes, or churn.
+/// Returns whether a default seed has one of the themes, or a run with a generator of its own.
 pub(super) fn has_theme(seed: u64) -> bool {
-    Stream::new(seed, Purpose::Realistic, 0).one_in(ONE_IN) || has_restore(seed) || has_churn(seed)
+    Stream::new(seed, Purpose::Realistic, 0).one_in(ONE_IN)
+        || has_restore(seed)
+        || has_churn(seed)
+        || has_old_disk(seed)
+        || has_suspended_reader(seed)
 }
 
 /// Generates a realistic plan, whether or not [`super::generate`] would give one to `seed`.
 pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
     if has_churn(seed) && options.is_unrestricted() {
         return churn::generate(seed, options);
+    }
+
+    if has_old_disk(seed) && options.is_unrestricted() {
+        return old_disk::generate(seed, options);
+    }
+
+    if has_suspended_reader(seed) && options.is_unrestricted() {
+        return suspend::generate(seed, options);
     }
 
     if half_failed::is_half_failed(seed) && !has_theme(seed) && options.is_unrestricted() {
@@ -177,12 +198,30 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         domains::add_layout(&mut plan, rng);
     }
     plan.faults.retain(|record| options.faults.contains(&record.fault.kind()));
+    suspend::stop_clocks(options, &mut plan);
     workload::generate(theme, settings, &focus, &mut plan, &mut Stream::new(seed, Purpose::Realistic, 3));
     super::sockets::generate(options, &mut plan);
     plan.ops.truncate(options.ops.map_or(usize::MAX, |ops| ops as usize));
     super::outages::add_steps(options, &mut plan);
     super::limits::generate(&mut plan);
     plan
+}
+
+/// Returns a plan without faults or requests, of one region with `lww` and chain keys, whose timeouts are all defaults.
+fn default_cluster_plan(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> Plan {
+    let keyspace = |(prefix, mode): (&str, Mode)| {
+        let (prefix, linearizable) = (prefix.to_owned(), mode == Mode::Chain);
+        KeyspacePlan { prefix, mode, n: 3, r: 2, w: 2, sloppy: false, regions: Vec::new(), linearizable }
+    };
+    let (nodes, keyspaces) = (rng.pick(&[3, 3, 3, 5]), [("lww/", Mode::Lww), ("cas/", Mode::Chain)].map(keyspace));
+    let cluster =
+        Cluster { nodes, rf: 3, partitions: 4, racks: 1, regions: 1, keyspaces: keyspaces.into(), joins: Vec::new() };
+    let mut shape = shape(seed, Theme::RegionCut, cluster, options, rng);
+    shape.patience = timeouts(&server_defaults(false), options);
+
+    let settings = RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 };
+    let directives = vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()];
+    Plan { scenario: REALISTIC.to_owned(), shape, ops: Vec::new(), faults: Vec::new(), directives }
 }
 
 fn cluster(theme: Theme, regions: u32, options: &GenerateOptions, rng: &mut Stream) -> Cluster {
@@ -275,9 +314,10 @@ fn shape(seed: u64, theme: Theme, cluster: Cluster, options: &GenerateOptions, r
         _ => &[20, 70, 120, 200, 300, 300],
     };
     let round_trip = rng.pick(round_trips) * MS;
-    // The lease of a single region must also work up to the round trip that the manual gives for it.
-    if round_trip <= 120 * MS && (theme == Theme::Quiet || rng.one_in(3)) {
-        config.lease = server_defaults(false).lease;
+    // Some users ask for leases. The shorter one must work up to the round trip that the manual gives for it.
+    if rng.below(4) < if theme == Theme::Quiet { 3 } else { 1 } {
+        let is_near = cluster.regions == 1 || round_trip <= 120 * MS && (theme == Theme::Quiet || rng.one_in(3));
+        config.lease = if is_near { NEAR_LEASE } else { DISTANT_LEASE };
     }
     let (lan, sync) = (rng.pick(&[100, 500]), rng.pick(&[200, MS, 5 * MS]));
     let net = NetworkPlan {

@@ -156,7 +156,7 @@ fn series(prefix: &str, via: NodeId, (from, interval): (u64, u64), count: u64, v
     (0..count).map(|number| put(from + number * interval, via, &format!("{prefix}{number}"), value.clone())).collect()
 }
 
-fn without_value(what: OpKind, at: u64, via: NodeId, key: &str) -> Op {
+pub(super) fn without_value(what: OpKind, at: u64, via: NodeId, key: &str) -> Op {
     Op { what, value: None, ..put(at, via, key, Blob::text("")) }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! Real time is the simulator's own time. The *monotonic* clock may drift but never goes back, and keeps running while
 //! the node is down, as on a real machine. The *wall clock* shows calendar time. It is subject to drift, skew, steps in
-//! either direction, coarse ticks, and freezes during which the monotonic clock keeps running.
+//! either direction, coarse ticks, and freezes during which the monotonic clock keeps running. Both stop while
+//! the machine is suspended.
 
 use quorate_node::types::time::{Instant, Now, WallTime};
 use quorate_node::types::version::Hlc;
-use quorate_traces::ClockPlan;
+use quorate_traces::{ClockPlan, Fault};
 use serde::{Deserialize, Serialize};
 
 /// The correct wall-clock time at the start of a run, in microseconds since 1970.
@@ -27,19 +28,33 @@ pub(crate) struct HostClock {
     drift_ppm: i64,
     tick: u64,
     frozen: bool,
+    /// The real time until which neither clock runs.
+    suspended_until: u64,
+    /// The time that the wall clock has lost to that, until the time service corrects it.
+    lost: u64,
 }
 
 impl HostClock {
     /// Creates the clocks as they are at the start of the run.
     pub(crate) fn new(plan: &ClockPlan) -> Self {
         let wall_clock = WALL_CLOCK_START.saturating_add_signed(plan.skew);
-        Self { since: 0, monotonic: 0, wall_clock, drift_ppm: plan.drift_ppm, tick: plan.tick.max(1), frozen: false }
+        Self {
+            since: 0,
+            monotonic: 0,
+            wall_clock,
+            drift_ppm: plan.drift_ppm,
+            tick: plan.tick.max(1),
+            frozen: false,
+            suspended_until: 0,
+            lost: 0,
+        }
     }
 
     /// Returns both readings at real time `at`.
     pub(crate) fn read(&self, at: u64) -> Now {
         let local_elapsed = self.local_elapsed(at);
         let wall_clock = if self.frozen { self.wall_clock } else { self.wall_clock.saturating_add(local_elapsed) };
+        let wall_clock = wall_clock.saturating_add(self.correction(at));
         Now {
             monotonic: Instant::from_micros(self.monotonic.saturating_add(local_elapsed)),
             wall: WallTime::from_micros(wall_clock - wall_clock % self.tick),
@@ -51,8 +66,13 @@ impl HostClock {
         self.read(at).wall.as_micros() as i64 - (WALL_CLOCK_START + at) as i64
     }
 
+    /// Returns what the time service has added to the wall clock since the last change.
+    fn correction(&self, at: u64) -> u64 {
+        if at >= self.suspended_until + Fault::WALL_CLOCK_CORRECTION { self.lost } else { 0 }
+    }
+
     fn local_elapsed(&self, at: u64) -> u64 {
-        let elapsed = at.saturating_sub(self.since);
+        let elapsed = at.saturating_sub(self.since.max(self.suspended_until));
         if self.drift_ppm == 0 {
             return elapsed;
         }
@@ -69,7 +89,8 @@ impl HostClock {
                 u64::try_from((u128::from(ahead) * 1_000_000).div_ceil(rate)).unwrap_or(u64::MAX)
             }
         };
-        self.since.saturating_add(elapsed).max(at)
+        let from = if ahead == 0 { self.since } else { self.since.max(self.suspended_until) };
+        from.saturating_add(elapsed).max(at)
     }
 
     /// Changes the rate of both clocks.
@@ -90,10 +111,18 @@ impl HostClock {
         self.frozen = frozen;
     }
 
-    /// Sets the wall clock to the correct time, and removes any drift, freeze and coarse ticks.
+    /// Stops both clocks from `at` to `until`.
+    pub(crate) fn suspend(&mut self, at: u64, until: u64) {
+        self.rebase(at);
+        self.lost += until.saturating_sub(at.max(self.suspended_until));
+        self.suspended_until = self.suspended_until.max(until);
+    }
+
+    /// Sets the wall clock to the correct time, and removes any drift, freeze, suspension and coarse ticks.
     pub(crate) fn correct(&mut self, at: u64) {
         self.rebase(at);
         (self.wall_clock, self.drift_ppm, self.tick, self.frozen) = (WALL_CLOCK_START.saturating_add(at), 0, 1, false);
+        (self.suspended_until, self.lost) = (0, 0);
     }
 
     fn rebase(&mut self, at: u64) {
@@ -102,6 +131,8 @@ impl HostClock {
         if !self.frozen {
             self.wall_clock = self.wall_clock.saturating_add(local_elapsed);
         }
+        let correction = self.correction(at);
+        (self.wall_clock, self.lost) = (self.wall_clock.saturating_add(correction), self.lost - correction);
         self.since = at;
     }
 }
@@ -122,6 +153,18 @@ mod tests {
                 assert!(at == 1_003 || clock.read(at - 1).monotonic < deadline, "{drift_ppm}");
             }
         }
+    }
+
+    #[test]
+    fn suspension_stops_both_clocks_and_only_the_wall_clock_catches_up() {
+        let mut clock = HostClock::new(&ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
+        clock.suspend(1_000, 5_000);
+        assert_eq!((clock.read(5_500).monotonic.as_micros(), clock.lead(5_500)), (1_500, -4_000));
+        assert_eq!(clock.real_time_of(Instant::from_micros(1_500), 2_000), 5_500);
+
+        let later = 5_000 + Fault::WALL_CLOCK_CORRECTION;
+        clock.step(later, 0);
+        assert_eq!((clock.read(later).monotonic.as_micros(), clock.lead(later)), (later - 4_000, 0));
     }
 
     #[test]

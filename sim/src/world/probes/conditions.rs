@@ -114,6 +114,7 @@ fn charge_of(FaultRecord { at, fault }: &FaultRecord) -> (u128, u64) {
         | Fault::LargeLost { until, .. } => (u128::MAX, until),
         Fault::Reset { a, b } => (bit(a) | bit(b), at + 1),
         Fault::SlowNode { n, until, .. } | Fault::ClockFreeze { n, until } => (bit(n), until),
+        Fault::Suspend { n, until } => (bit(n), until + Fault::WALL_CLOCK_CORRECTION),
         Fault::ClockDrift { n, .. }
         | Fault::Rot { n, .. }
         | Fault::TreeRot { n, .. }

@@ -37,7 +37,10 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
     let has_accurate_clock = |node: usize| {
         let clock = &cx.plan.shape.clocks[node];
         (clock.skew, clock.drift_ppm) == (0, 0)
-            && !has_had(node, &[FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift])
+            && !has_had(
+                node,
+                &[FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift, FaultKind::Suspend],
+            )
     };
     let (wall_clock, is_cleanup_fast) = (
         Hlc::of_wall_clock(WallTime::from_micros(WALL_CLOCK_START + since)),

@@ -4,9 +4,9 @@
 //!
 //! 1. The key's latest local update must be committed. If it is not, the read waits for the commit, because another
 //!    member may already have returned that value, or it may never commit.
-//! 2. The node must still be a member: the chain may have continued without it. It answers under a read lease, or after
-//!    every other member has confirmed, later than the read, that it knows of no newer epoch. The chain cannot continue
-//!    without this node unless one of them does.
+//! 2. The node must still be a member: the chain may have continued without it. It answers after every other member has
+//!    confirmed, later than the read, that it knows of no newer epoch. The chain cannot continue without this node
+//!    unless one of them does. A read lease saves that round, but trusts the clock, so it is off by default.
 //!
 //! Reads that arrive during a confirmation round are batched into the next round.
 //!

@@ -118,7 +118,16 @@ pub(crate) const GROUPS: [(&str, &[FaultKind]); 4] = [
             FaultKind::Lying,
         ],
     ),
-    ("skew", &[FaultKind::ClockSkew, FaultKind::ClockStep, FaultKind::ClockFreeze, FaultKind::ClockDrift]),
+    (
+        "skew",
+        &[
+            FaultKind::ClockSkew,
+            FaultKind::ClockStep,
+            FaultKind::ClockFreeze,
+            FaultKind::ClockDrift,
+            FaultKind::Suspend,
+        ],
+    ),
     ("client", &[FaultKind::ClientGone, FaultKind::ClientRetry]),
 ];
 
