@@ -68,6 +68,8 @@ pub struct PlanSteps {
     pub send_queue_bytes: Option<u64>,
     /// See [`WorkloadStep::ChainMembersMin`].
     pub chain_members_min: Option<u8>,
+    /// See [`WorkloadStep::OwnChainMembersMin`].
+    pub own_chain_minimums: Vec<(NodeId, u8)>,
     /// See [`WorkloadStep::ChainClientsMax`].
     pub chain_clients_max: Option<u16>,
     /// See [`WorkloadStep::ValueLimit`].
@@ -125,6 +127,12 @@ impl PlanSteps {
         Limits::parse(self.limits.iter().map(|(name, value)| (name.as_str(), *value as usize)).chain(clients))
     }
 
+    /// Returns a node's `cluster.chain_members_min`.
+    pub fn chain_minimum(&self, node: NodeId) -> u8 {
+        let own = self.own_chain_minimums.iter().find(|(n, _)| *n == node).map(|(_, members)| *members);
+        own.or(self.chain_members_min).unwrap_or(1)
+    }
+
     /// Returns a node's own `storage.max_value`, if it has one.
     pub fn value_limit(&self, node: NodeId) -> Option<usize> {
         self.value_limits.iter().find(|(n, _)| *n == node).map(|(_, bytes)| *bytes as usize)
@@ -138,6 +146,7 @@ impl PlanSteps {
     fn add_workload_step(&mut self, step: WorkloadStep) {
         match step {
             WorkloadStep::ChainMembersMin(members) => self.chain_members_min = self.chain_members_min.or(Some(members)),
+            WorkloadStep::OwnChainMembersMin { n, members } => self.own_chain_minimums.push((n, members)),
             WorkloadStep::ChainClientsMax(clients) => self.chain_clients_max = self.chain_clients_max.or(Some(clients)),
             WorkloadStep::ValueLimit { n, bytes } => self.value_limits.push((n, bytes)),
             WorkloadStep::Limit { name, value } => self.limits.push((name, value)),

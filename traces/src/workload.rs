@@ -138,6 +138,15 @@ pub enum WorkloadStep {
     /// A record of the application's side of such a test.
     #[doc(hidden)]
     Application(ApplicationEvent),
+    /// One node has another `cluster.chain_members_min` than the rest.
+    #[doc(hidden)]
+    OwnChainMembersMin {
+        /// The node.
+        #[serde(with = "names::node")]
+        n: NodeId,
+        /// Its setting.
+        members: u8,
+    },
 }
 
 /// A failure that never heals.
@@ -298,7 +307,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 31] = [
+    pub(crate) const FIELDS: [&str; 32] = [
         "finalize",
         "scan",
         "transaction",
@@ -330,6 +339,7 @@ impl WorkloadStep {
         "node-oracles",
         "task-fault",
         "application",
+        "own-chain-members-min",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -354,6 +364,7 @@ impl WorkloadStep {
             | Self::ClosingSockets {}
             | Self::SendQueue { .. }
             | Self::ChainMembersMin(_)
+            | Self::OwnChainMembersMin { .. }
             | Self::ChainClientsMax(_)
             | Self::ValueLimit { .. }
             | Self::Limit { .. }
@@ -406,6 +417,7 @@ impl std::fmt::Display for WorkloadStep {
             }
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
             Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
+            Self::OwnChainMembersMin { n, members } => write!(f, "{n} has chain_members_min = {members}"),
             Self::ChainClientsMax(clients) => write!(f, "a chain tracks {clients} client ids"),
             Self::ValueLimit { n, bytes } => write!(f, "{n} limits values to {bytes} bytes"),
             Self::Limit { name, value } => write!(f, "the limit {} is lowered to {value}", name.escape_debug()),

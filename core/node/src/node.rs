@@ -207,7 +207,7 @@ impl Node {
             one_way_peers: OneWayPeers::default(),
             link_queues: LinkQueues::default(),
             unstored_chains: BTreeMap::new(),
-            chain_members_min: 1,
+            chain_members_min: crate::cluster::CHAIN_MEMBERS_MIN_DEFAULT,
             limits: Limits::default(),
             straggler_deadlines: BTreeMap::new(),
             damaged_values: Default::default(),
@@ -383,7 +383,7 @@ impl Node {
             useless_links: slow_links.iter().copied().filter(|peer| shared.is_link_too_slow(*peer)).collect(),
             slow_links,
             is_disk_avoided: shared.is_disk_avoided,
-            chain_members_min: shared.chain_members_min,
+            chain_members_min: crate::cluster::chain_members_min(&shared.cluster, shared.chain_members_min),
         }
     }
 
@@ -520,7 +520,8 @@ impl Node {
         }
     }
 
-    /// Sets the fewest members with which a chain acknowledges a write, unless it has fewer replicas. The default is one.
+    /// Sets the fewest members with which a chain acknowledges a write, unless it has fewer replicas. The default is two.
+    /// From cluster version 4 on, the highest setting of any member applies.
     pub fn set_chain_members_min(&mut self, members: u8) {
         if let Role::Initialized(node) = &mut self.role {
             node.shared.chain_members_min = members;

@@ -3,6 +3,7 @@
 use super::GenerateOptions;
 use super::chains::is_permanent_damage;
 use crate::rng::{Purpose, Stream};
+use quorate_node::cluster::CHAIN_MEMBERS_MIN_DEFAULT;
 use quorate_node::types::id::NodeId;
 use quorate_node::types::keyspace::Mode;
 use quorate_traces::internal::{OutageKind, OutagePlan};
@@ -57,13 +58,22 @@ pub(super) fn add_steps(options: &GenerateOptions, plan: &mut Plan) {
     }
 }
 
+/// Most runs have the default. In some, one or two members ask for less, which must change nothing, and in a few all do.
 fn choose_chain_minimum(plan: &mut Plan, rng: &mut Stream) {
     if plan.shape.cluster.keyspaces.iter().all(|keyspace| keyspace.mode != Mode::Chain) {
         return;
     }
     // With a minimum of one, a damaged disk may hold the only copy of a write.
     let has_damage = plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind()));
-    if has_damage || rng.one_in(2) {
-        plan.directives.push(WorkloadStep::ChainMembersMin(2).into());
+    let members = if !has_damage && rng.one_in(8) { 1 } else { CHAIN_MEMBERS_MIN_DEFAULT };
+    plan.directives.push(WorkloadStep::ChainMembersMin(members).into());
+
+    // Until version 4, each head follows its own setting.
+    let is_new = plan.workload_steps().any(|step| step == WorkloadStep::Version4 { at: 0 });
+    if members > 1 && !has_damage && is_new && rng.one_in(2) {
+        let mut nodes: Vec<NodeId> = (1..=plan.shape.cluster.nodes).map(NodeId).collect();
+        rng.shuffle(&mut nodes);
+        let differing = nodes.into_iter().skip(1).take(rng.pick(&[1, 2]));
+        plan.directives.extend(differing.map(|n| WorkloadStep::OwnChainMembersMin { n, members: 1 }.into()));
     }
 }

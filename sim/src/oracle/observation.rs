@@ -59,6 +59,8 @@ pub(crate) struct NodeView<'a> {
     pub(crate) has_disk_failed: bool,
     /// The node's GC delay in microseconds.
     pub(crate) gc_delay: u64,
+    /// The `chain_members_min` that the plan gives each machine.
+    pub(crate) chain_minimums: &'a [u8],
 }
 
 /// A step of a running node.

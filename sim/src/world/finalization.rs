@@ -9,7 +9,7 @@ use super::machine::hosts::Hosts;
 use super::service::ConfigService;
 use quorate_node::Input;
 use quorate_node::cluster::Change;
-use quorate_node::cluster::{Amendment, ClusterVersion};
+use quorate_node::cluster::{Amendment, CHAIN_MEMBERS_MIN_DEFAULT, ClusterVersion};
 use quorate_traces::internal::PlanSteps;
 
 /// The minimum interval between attempts.
@@ -31,20 +31,40 @@ pub(super) fn prepare(cx: &mut Context, hosts: &mut Hosts, steps: &PlanSteps) {
     }
 }
 
-/// Commits or proposes the finalization, and schedules another attempt unless it has taken effect.
+/// Commits or proposes the finalization, and then the settings that the version records. Schedules another attempt
+/// while one may be needed.
 pub(super) fn attempt(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigService, version: ClusterVersion) {
+    let is_finalized = service.cluster.version() >= version;
+    // A machine that joins later must record its settings too.
+    let has_settings = version == ClusterVersion(4)
+        && service.cluster.has_chains()
+        && hosts.all.iter().any(|host| host.chain_members_min != CHAIN_MEMBERS_MIN_DEFAULT);
     // A later change could disturb the final checks.
-    if service.cluster.version() >= version || cx.now >= cx.plan.shape.phases.heal_at {
+    if is_finalized && !has_settings || cx.now >= cx.plan.shape.phases.heal_at {
         return;
     }
     cx.schedule_at(cx.now + RETRY_INTERVAL_MIN.max(cx.plan.shape.patience.election / 4), 0, Event::Finalize(version));
     if !hosts.is_bootstrapped() {
         return;
     }
+    if is_finalized {
+        return record_settings(cx, hosts, service);
+    }
     let change = Change::amend(Amendment::Finalize { version }, service.cluster.epoch());
     if !service.is_committed_by_cluster() {
         service.commit(cx, change);
     } else if let Some(leader) = hosts.leader().filter(|&leader| hosts.all[leader as usize].paused_until.is_none()) {
         hosts.feed_input(cx, leader as usize, Input::Propose { change });
+    }
+}
+
+fn record_settings(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigService) {
+    for at in 0..hosts.len() {
+        let Some(change) = hosts.settings_change(at, &service.cluster) else { continue };
+        if !service.is_committed_by_cluster() {
+            service.commit(cx, change);
+        } else if hosts.is_member(at) && hosts.all[at].paused_until.is_none() {
+            hosts.feed_input(cx, at, Input::Propose { change });
+        }
     }
 }

@@ -35,6 +35,7 @@
 //! | operator.rs | the simulated operator, who repairs members with damaged disks |
 //! | operations/ | the operator of a plan with operator steps, who gives `quorate cluster` commands |
 //! | service.rs | the configuration service: admits nodes, replaces replicas and notifies nodes |
+//! | recorded_settings.rs | the settings of a machine that the Raft log keeps |
 //! | finalization.rs | the steps to later cluster versions, in plans without operator steps |
 //! | probes/ | inspections of the nodes' state, such as data that an idle cluster must clean up |
 //! | phases/ | the phases of a run: faults, then healing, then quiescence |
@@ -62,6 +63,7 @@ mod operator;
 mod phases;
 mod probes;
 mod queue;
+mod recorded_settings;
 mod rollback_detection;
 mod service;
 mod step;

@@ -2,8 +2,7 @@
 
 use super::amendment::{Amendment, AmendmentError};
 use super::layout::{ClusterVersion, GroupShape, Layout, NEWEST_VERSION, Reservation, has_valid_quorums};
-use super::{ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig};
-use crate::types::codec;
+use super::{Change, ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig};
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{Epoch, Key, NodeId};
 use crate::types::keyspace::{Keyspace, Levels};
@@ -66,10 +65,13 @@ impl ClusterState {
     }
 
     /// Returns the row that voids planned amendments and collected confirmations, for a change of the members.
-    pub(super) fn members_changed_row(&self, epoch: Epoch) -> Option<ClusterRow> {
+    pub(super) fn members_changed_row(&self, epoch: Epoch, change: &Change) -> Option<ClusterRow> {
         (self.version() > ClusterVersion::INITIAL).then(|| {
             let mut layout = Layout { changed_at: epoch, ..self.layout().clone() };
             layout.weights.retain(|node, _| self.is_member(*node));
+            if let Change::Remove { node } = change {
+                layout.chain_minimums.remove(node);
+            }
             layout.reservation.iter_mut().for_each(|reservation| reservation.start_round(epoch));
             layout.into_row(epoch)
         })
@@ -183,7 +185,7 @@ impl ClusterState {
 
     fn metadata_bytes(&self, layout: &Layout) -> usize {
         let row_bytes = layout.shapes().map(|shape| PARTITION_BYTES + REPLICA_BYTES * usize::from(shape.n));
-        row_bytes.sum::<usize>() * usize::from(self.partitions()) + 2 * codec::encoded_size(layout)
+        row_bytes.sum::<usize>() * usize::from(self.partitions()) + 2 * layout.encode().len()
     }
 
     /// Checks a layout that may have more replicas than the current one.

@@ -117,6 +117,7 @@ impl ClusterState {
             | Change::ConfirmPrefix { .. }
             | Change::RaiseFloors(_)
             | Change::CountInRegion { .. }
+            | Change::SetChainMinimum { .. }
             | Change::Nothing
             | Change::Remove { .. }
             | Change::Voters(_)

@@ -79,6 +79,13 @@ pub enum Change {
         /// The partitions, each with the generation of the replica.
         generations: Vec<(PartitionRef, Epoch)>,
     },
+    /// Records a member's `chain_members_min`; see `chain_minimum.rs`.
+    SetChainMinimum {
+        /// The member.
+        node: NodeId,
+        /// Its setting.
+        members: u8,
+    },
 }
 
 impl Change {
@@ -101,6 +108,7 @@ impl Change {
             Self::Amend { amendment: Amendment::Finalize { version: ClusterVersion(3) }, .. } => ClusterVersion(3),
             Self::Amend { .. } | Self::ConfirmPrefix { .. } | Self::RaiseFloors(_) => ClusterVersion(2),
             Self::CountInRegion { .. } => ClusterVersion(3),
+            Self::SetChainMinimum { .. } => ClusterVersion(4),
         }
     }
 }
@@ -226,7 +234,7 @@ impl ClusterState {
             Err(error) => (Vec::new(), Some(error)),
         };
         if error.is_none() && matches!(change, Change::Admit { .. } | Change::Leave { .. } | Change::Remove { .. }) {
-            rows.extend(self.members_changed_row(entry.epoch));
+            rows.extend(self.members_changed_row(entry.epoch, change));
         }
         self.record_chain_recoveries(&mut rows);
         rows.push(ClusterRow::Applied(entry));
@@ -250,7 +258,7 @@ impl ClusterState {
             Change::Amend { .. } | Change::ConfirmPrefix { .. } | Change::RaiseFloors(_) => false,
             // The proposer has checked the node's build against the cluster version that it knew.
             Change::Admit { member, .. } => was_admitted_since(member.id) || self.layout().finalized_at > known,
-            Change::Remove { node } | Change::Leave { node, .. } => was_admitted_since(*node),
+            Change::Remove { node } | Change::Leave { node, .. } | Change::SetChainMinimum { node, .. } => was_admitted_since(*node),
             Change::Partitions(steps) => {
                 steps.iter().any(|step| has_changed(&PartitionRef::new(step.group, step.partition)))
             }
@@ -272,6 +280,9 @@ impl ClusterState {
             }
             Change::RaiseFloors(fences) => self.fence_rows(epoch, fences).ok_or(ChangeError::Stale),
             Change::CountInRegion { node, generations } => self.region_sync_rows(epoch, *node, generations),
+            Change::SetChainMinimum { node, members } => {
+                self.chain_minimum_rows(epoch, *node, *members).map(Vec::from).ok_or(ChangeError::Stale)
+            }
             Change::Nothing => Ok(Vec::new()),
             Change::Admit { member, address, incarnation } => self.admit_rows(epoch, member, address, *incarnation),
             Change::Remove { node } => self.remove_rows(*node),

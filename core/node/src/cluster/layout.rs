@@ -74,10 +74,13 @@ pub(crate) struct Layout {
     /// The GC floor with which each added chain group started.
     #[serde(skip_deserializing)]
     pub(super) initial_floors: BTreeMap<GroupId, Hlc>,
-    /// The generation of each replica that is in sync for its region. It is last, and left out while it is empty, because
-    /// the layout of version 2 ends before it.
-    #[serde(skip_deserializing, skip_serializing_if = "BTreeMap::is_empty")]
+    /// The generation of each replica that is in sync for its region. [`Self::encode`] appends this field and the
+    /// following ones, because the layout of version 2 ends before them.
+    #[serde(skip)]
     pub(super) region_synced: BTreeMap<(PartitionRef, NodeId), Epoch>,
+    /// The `chain_members_min` of each member that has another than the default.
+    #[serde(skip)]
+    pub(super) chain_minimums: BTreeMap<NodeId, u8>,
 }
 
 /// A layout, and the epoch of the change that produced it.
@@ -92,10 +95,11 @@ impl LayoutRow {
     pub(crate) fn decode(epoch: Epoch, bytes: &[u8]) -> Option<Self> {
         let (head, rest): (Layout, _) = postcard::take_from_bytes(bytes).ok()?;
         let (initial_floors, rest) = codec::take_if_present(rest)?;
+        let (region_synced, rest) = codec::take_if_present(rest)?;
         // What follows was appended by a later version.
-        let (region_synced, _) = codec::take_if_present(rest)?;
+        let (chain_minimums, _) = codec::take_if_present(rest)?;
 
-        let layout = Layout { initial_floors, region_synced, ..head };
+        let layout = Layout { initial_floors, region_synced, chain_minimums, ..head };
         layout.is_well_formed().then(|| Self { epoch, layout: Box::new(layout) })
     }
 
@@ -107,7 +111,12 @@ impl LayoutRow {
     #[must_use]
     pub fn as_version_2(&self) -> Self {
         let version = self.layout.version.min(ClusterVersion(2));
-        let layout = Layout { version, region_synced: BTreeMap::new(), ..(*self.layout).clone() };
+        let layout = Layout {
+            version,
+            region_synced: BTreeMap::new(),
+            chain_minimums: BTreeMap::new(),
+            ..(*self.layout).clone()
+        };
         Self { epoch: self.epoch, layout: Box::new(layout) }
     }
 }
@@ -183,9 +192,21 @@ impl Layout {
             is_paused: false,
             was_resized: false,
             region_synced: BTreeMap::new(),
+            chain_minimums: BTreeMap::new(),
             reservation: None,
             occupied_prefix: None,
             initial_floors: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the bytes that [`LayoutRow::decode`] reads.
+    pub(crate) fn encode(&self) -> Bytes {
+        if self.version >= ClusterVersion(4) {
+            codec::encode(&(self, &self.region_synced, &self.chain_minimums))
+        } else if self.region_synced.is_empty() {
+            codec::encode(self)
+        } else {
+            codec::encode(&(self, &self.region_synced))
         }
     }
 

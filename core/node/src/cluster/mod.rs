@@ -22,6 +22,7 @@ pub mod availability;
 mod balance;
 mod census;
 mod chain;
+mod chain_minimum;
 mod chain_order;
 mod change;
 mod critical_domains;
@@ -47,6 +48,7 @@ pub use amend::finalization_up_to;
 pub use amendment::{Amendment, AmendmentError};
 pub(crate) use balance::{Impaired, sources_needed};
 pub use chain::ChainMembers;
+pub use chain_minimum::{CHAIN_MEMBERS_MIN_DEFAULT, chain_members_min, chain_minimum_change};
 pub use change::{Change, ChangeError, PartitionChange, Step};
 pub use critical_domains::{CriticalDomain, DomainKind, critical_domains};
 pub use floor::Fence;
@@ -697,6 +699,8 @@ fn merge_sorted<'a>(
     })
 }
 
+#[cfg(test)]
+mod defaults_tests;
 #[cfg(test)]
 mod layout_tests;
 #[cfg(test)]

@@ -83,7 +83,8 @@ mirror! {
         New::Amend { planned_at, amendment } => Extension::Amend { planned_at, amendment }.seal(),
         New::ConfirmPrefix { node, round, is_empty } => Extension::Confirm { node, round, is_empty }.seal(),
         New::RaiseFloors(fences) => Extension::Fence(fences).seal(),
-        New::CountInRegion { .. } => unreachable!("the carrier takes the changes of later versions"),
+        New::CountInRegion { .. } | New::SetChainMinimum { .. } =>
+            unreachable!("the carrier takes the changes of later versions"),
     }
 }
 
@@ -366,7 +367,7 @@ fn open_layout(row: &MemberRow) -> Option<LayoutRow> {
 fn seal_layout(row: &LayoutRow) -> MemberRow {
     MemberRow {
         member: Member::new(ClusterState::RESERVED_NODE, "", ""),
-        address: alloc::format!("{:x}", codec::encode(&*row.layout)),
+        address: alloc::format!("{:x}", row.layout.encode()),
         life: AdmittedIncarnation { admitted: row.epoch, incarnation: Incarnation(0) },
         stage: MemberStage::Left,
     }

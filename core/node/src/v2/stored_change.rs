@@ -21,6 +21,7 @@ enum StoredChange {
     Leave { node: NodeId, is_lost: bool },
     Alone(Voter),
     CountInRegion { node: NodeId, generations: Vec<(PartitionRef, Epoch)> },
+    SetChainMinimum { node: NodeId, members: u8 },
 }
 
 mirror! {
@@ -34,7 +35,8 @@ mirror! {
         Alone(inner),
     }
     to_released {
-        New::CountInRegion { .. } => unreachable!("the caller converts the changes of later versions"),
+        New::CountInRegion { .. } | New::SetChainMinimum { .. } =>
+            unreachable!("the caller converts the changes of later versions"),
     }
 }
 
@@ -42,6 +44,7 @@ impl From<new::Change> for StoredChange {
     fn from(change: new::Change) -> Self {
         match change {
             new::Change::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
+            new::Change::SetChainMinimum { node, members } => Self::SetChainMinimum { node, members },
             released => {
                 assert!(!carrier::is_later_change(&released), "a change of a later version needs its own stored form");
                 Change::from(released).into()
@@ -54,6 +57,7 @@ impl From<StoredChange> for new::Change {
     fn from(change: StoredChange) -> Self {
         match change {
             StoredChange::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
+            StoredChange::SetChainMinimum { node, members } => Self::SetChainMinimum { node, members },
             // Stored bytes never hold a carrier, so none is opened.
             StoredChange::Partitions(steps) => open_steps(steps),
             released => Change::from(released).into(),

@@ -205,7 +205,7 @@ sections! {
         /// disables this; otherwise 5 s to 30 days.
         down_after: Span = Span::millis(0), OffOr(Span::millis(5_000)..=Span::millis(30 * 24 * 3_600_000));
         /// Fewest members with which a chain acknowledges a write, unless it has fewer replicas; 1 to 15. With 1, the loss
-        /// of one disk can lose acknowledged writes. Set the same value on all members.
+        /// of one disk can lose acknowledged writes. From cluster version 4 on, the highest value of any member applies.
         chain_members_min: u8 = 2, 1..=15;
         /// Highest cluster version that this node supports: 2 to 4, or 0 for the newest. With 3, the cluster stays open
         /// to release 0.5.0, and with 2 to hosts built on `quorate-core`. It cannot lower the version of a data directory.

@@ -268,8 +268,6 @@ name = {cluster}
 # allow 16 or more for each node that the cluster may grow to.
 partitions = {partitions}
 rf = {rf}
-# A chain takes no writes with fewer members, so that an acknowledged write is never on one disk alone.
-chain_members_min = 2
 
 # The initial members and their advertised addresses. Do not edit this list: change the membership with
 # quorate cluster add and quorate cluster remove.

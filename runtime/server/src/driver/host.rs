@@ -30,6 +30,7 @@ use super::replica_requests::ReplicaRequestTracker;
 use super::script_threads::{Pool, random_seed};
 use super::service_calls::ServiceCalls;
 use super::stalls::StallMonitor;
+use super::recorded_settings::RecordedSettings;
 use super::upgrade::Upgrade;
 use super::{Driver, LoopProgress, NodeFigures, OwnAddress};
 use crate::cluster_identity::ClusterIdentity;
@@ -136,6 +137,7 @@ impl Host {
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
             upgrade: Upgrade::default(),
+            recorded_settings: RecordedSettings::default(),
             known_admissions: Default::default(),
             own_address: None,
             notice_logger: NoticeLogger::default(),
@@ -218,7 +220,8 @@ impl Host {
     /// Sets `cluster.down_after`, `cluster.chain_members_min` and `timeouts.slow_write`. A node recording that has
     /// already begun would no longer replay.
     pub(crate) fn configure_outages(&self, down_after: Duration, chain_members_min: u8, slow_write: Duration) {
-        let node = &mut self.driver.borrow_mut().node;
+        let Driver { node, recorded_settings, .. } = &mut *self.driver.borrow_mut();
+        recorded_settings.chain_members_min = chain_members_min;
         node.set_down_after(down_after);
         node.set_slow_write(slow_write);
         node.set_chain_members_min(chain_members_min);

@@ -142,6 +142,7 @@ impl Driver {
             facts.expiring_keys = self.engine.expiring_keys();
         });
         self.retry_upgrade();
+        self.propose_settings();
         self.engine.abandon_reads(&self.node.expired_reads(), &mut self.completions);
         self.publish_own_address();
         self.publish_cluster_identity();

@@ -34,6 +34,7 @@ mod members;
 mod notices;
 mod own_address;
 mod rebuild_progress;
+mod recorded_settings;
 mod replica_requests;
 mod script_threads;
 mod service_calls;
@@ -137,6 +138,7 @@ struct Driver {
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
     upgrade: Upgrade,
+    recorded_settings: recorded_settings::RecordedSettings,
     known_admissions: KnownAdmissions,
     /// `None` for a node that does not announce address changes, such as one that keeps no data across restarts.
     own_address: Option<OwnAddress>,

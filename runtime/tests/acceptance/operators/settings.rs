@@ -1,7 +1,7 @@
 //! Tests that settings which differ between members are reported.
 
 use super::start;
-use crate::support::{Cluster, Reply, wait_until};
+use crate::support::{Node, Reply, wait_until};
 
 #[test]
 fn differing_settings_are_reported_and_a_changed_lease_delays_the_start() {
@@ -43,27 +43,25 @@ fn reload_reports_as_changed_only_what_it_applies() {
 }
 
 #[test]
-fn chain_minimum_refuses_writes_to_one_disk_and_its_absence_is_reported() {
+fn chain_writes_to_one_disk_only_if_every_member_allows_it() {
+    const WEAK: &[&str] = &["cluster.chain_members_min=1"];
     let mut cluster = start(2);
-    let restart = |cluster: &mut Cluster, node: usize, minimum: u8| {
-        cluster[node].kill();
-        cluster[node].spawn_with(&[&format!("cluster.chain_members_min={minimum}")]);
-    };
-    restart(&mut cluster, 0, 1);
-    cluster.wait_for_status("the status warns", |_, output| output.contains("chain_members_min is 1"));
-
-    (0..2).for_each(|node| restart(&mut cluster, node, 2));
-    cluster.wait_for_status("the warning is gone", |_, output| {
-        output.starts_with("OK") && !output.contains("chain_members_min")
+    cluster.iter().for_each(Node::wait_until_finalized);
+    cluster[0].kill();
+    cluster[0].spawn_with(WEAK);
+    cluster.wait_for_status("the status names the difference, and no risk", |_, output| {
+        output.starts_with("OK") && output.contains("the highest value applies") && !output.contains("min is 1")
     });
     cluster[0].wait_for_reply(&["SET", "cas:key", "two disks"], &Reply::ok());
 
     // The first of two members is the only voter, so it can exclude the other.
     cluster[1].kill();
-    cluster[0]
-        .wait_for_reply_containing(&["SET", "cas:{key}other", "one disk"], &["have 1 need 2", "nothing was done"]);
+    let refusal = ["have 1 need 2", "nothing was done", "cluster.chain_members_min"];
+    cluster[0].wait_for_reply_containing(&["SET", "cas:{key}other", "one disk"], &refusal);
     cluster[0].wait_for_reply(&["GET", "cas:key"], &Reply::bulk("two disks"));
 
-    cluster[1].spawn_with(&["cluster.chain_members_min=2"]);
-    cluster[0].wait_for_reply(&["SET", "cas:key", "two again"], &Reply::ok());
+    cluster[1].spawn_with(WEAK);
+    cluster.wait_for_status("the status warns", |_, output| output.contains("chain_members_min is 1"));
+    cluster[1].kill();
+    cluster[0].wait_for_reply(&["SET", "cas:key", "one disk"], &Reply::ok());
 }

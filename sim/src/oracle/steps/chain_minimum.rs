@@ -3,6 +3,7 @@
 use super::topics::{CHAIN, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::ChainMinimum;
+use quorate_node::cluster::ClusterVersion;
 use quorate_node::io::message::{Body, ChainAnswer, ChainId, ChainMessage};
 use quorate_node::types::chain_update::Edit;
 use quorate_node::types::id::RequestId;
@@ -36,7 +37,7 @@ impl ChainMinimumOracle {
             let Body::Chain(ChainMessage::Answer { request, answer }) = body else { continue };
             let (Some(chain), ChainAnswer::Done { .. }) = (self.writes.remove(request), answer) else { continue };
             let replicas = check.cluster.replicas(chain.group, chain.partition);
-            let (serving, setting) = (replicas.chain().serving.len(), check.view.node.write_limits().chain_members_min);
+            let (serving, setting) = (replicas.chain().serving.len(), required_members(check));
             // While the number of replicas changes, the smaller one counts.
             let sizes = [replicas.old_replicas().count(), replicas.new_replicas().count(), setting.into()];
             if let Some(minimum @ 2..) = sizes.into_iter().filter(|size| *size > 0).min() {
@@ -46,4 +47,11 @@ impl ChainMinimumOracle {
             }
         }
     }
+}
+
+/// Returns the node's own setting. From cluster version 4 on, it is below two only if that of every member is.
+fn required_members(check: &Check<'_>) -> u8 {
+    let settings = check.view.chain_minimums;
+    let members = check.cluster.members().filter(|_| check.cluster.version() >= ClusterVersion(4));
+    members.map(|member| settings[member.id.0 as usize - 1].min(2)).fold(settings[check.view.index], u8::max)
 }

@@ -66,6 +66,8 @@ pub(crate) struct Hosts {
     pub(in crate::world) value_damage: u32,
     /// Whether the plan has operator steps, which decide the disks that are lost.
     pub(in crate::world) has_operator: bool,
+    /// The `chain_members_min` of each machine.
+    chain_minimums: Vec<u8>,
     /// The GC delay in microseconds, if the plan has tombstone GC.
     pub(crate) gc_delay: Option<u64>,
     /// The triggers that have not fired.
@@ -109,14 +111,14 @@ impl Hosts {
         let down_after = Duration::from_micros(steps.down_after());
         // A node measures a slow disk until it recovers, so a run whose disks are always slow would never become idle.
         let slow_write = SLOW_WRITE_DEFAULT.max(Duration::from_micros(2 * longest_batch(shape)));
-        let chain_members_min = steps.chain_members_min.unwrap_or(1);
+        let chain_minimums: Vec<u8> = (1..=nodes).map(|id| steps.chain_minimum(NodeId(id))).collect();
 
         Self {
             all: (0..nodes)
                 .map(|node| Host {
                     down_after,
                     slow_write: steps.realistic.map(|_| slow_write),
-                    chain_members_min,
+                    chain_members_min: chain_minimums[node as usize],
                     limits: steps.fixed_limits().expect("the plan has been checked"),
                     value_bytes_max: steps.value_limit(NodeId(node + 1)),
                     has_partial_reads,
@@ -150,6 +152,7 @@ impl Hosts {
             read_errors: steps.read_errors_per_million.unwrap_or(0),
             value_damage: steps.value_damage_per_million.unwrap_or(0),
             has_operator: !steps.operator.is_empty(),
+            chain_minimums,
             gc_delay,
             triggers: steps.triggers.clone(),
             recording: None,
@@ -182,6 +185,7 @@ impl Hosts {
             now: host.clock.read(cx.now),
             at: cx.now,
             gc_delay: host.gc_delay.as_micros(),
+            chain_minimums: &self.chain_minimums,
             is_disk_damaged: host.is_disk_damaged,
             has_lost_rows: host.tree().has_lost_rows(),
             has_disk_failed: running.has_disk_failed,

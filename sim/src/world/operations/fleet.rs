@@ -164,7 +164,7 @@ impl Fleet {
     }
 
     /// Does what hosts do by themselves: raises disk formats, connects joining and isolated nodes to the members that a
-    /// seed names, and finalizes a new cluster.
+    /// seed names, finalizes a new cluster, and records their settings.
     pub(super) fn run_housekeeping(&mut self, cx: &mut Context, hosts: &mut Hosts) {
         for at in 0..hosts.len() {
             let Some(node) = reach(hosts, at, at) else { continue };
@@ -183,6 +183,7 @@ impl Fleet {
                 let change = finalization.map(|amendment| Change::amend(amendment, state.epoch()));
                 inputs.extend(change.map(|change| Input::Propose { change }));
             }
+            inputs.extend(hosts.settings_change(at, &state).map(|change| Input::Propose { change }));
             let wanted = node.wanted_disk_version();
             if let Some(version) = self.raising.remove(&process) {
                 hosts.all[at].versions.disk = version;

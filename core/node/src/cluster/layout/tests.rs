@@ -41,6 +41,7 @@ fn layout() -> Layout {
         occupied_prefix: Some((VALUE, Epoch(6))),
         initial_floors: [(GroupId(1), version().hlc)].into(),
         region_synced: BTreeMap::new(),
+        chain_minimums: BTreeMap::new(),
     }
 }
 
@@ -153,12 +154,12 @@ fn layout_may_end_before_an_appended_field_but_not_within_one() {
     let whole = Layout { version: ClusterVersion(3), region_synced, ..layout() };
     let without_sync = Layout { region_synced: BTreeMap::new(), ..whole.clone() };
     let without_floors = Layout { initial_floors: BTreeMap::new(), ..without_sync.clone() };
-    let bytes = codec::encode(&whole);
+    let bytes = whole.encode();
 
     let decode = |length| Some((length, *LayoutRow::decode(Epoch(300), &bytes[..length])?.layout));
     let decoded: Vec<_> = (0..=bytes.len()).filter_map(decode).collect();
 
     // An empty map is one byte.
-    let lengths = [codec::encoded_size(&without_floors) - 1, codec::encoded_size(&without_sync), bytes.len()];
+    let lengths = [without_floors.encode().len() - 1, without_sync.encode().len(), bytes.len()];
     assert_eq!(decoded, lengths.into_iter().zip([without_floors, without_sync, whole]).collect::<Vec<_>>());
 }

@@ -6,19 +6,24 @@
 //!
 //! A replica that has left with a full disk still counts for deletes. It could otherwise never get space to rejoin.
 
+use crate::cluster::chain_members_min;
 use crate::state::context::Context;
 use crate::types::id::PartitionRef;
 use crate::types::transaction::ChainWrite;
+
+fn minimum(cx: &Context<'_>) -> u8 {
+    chain_members_min(&cx.shared.cluster, cx.shared.chain_members_min)
+}
 
 /// Returns the number of serving members of a chain, and the number that a write needs.
 pub(super) fn serving_and_needed(cx: &Context<'_>, partition: PartitionRef) -> (u8, u8) {
     let replicas = cx.shared.cluster.replicas(partition.group, partition.id);
     let serving = replicas.old_replicas().filter(|slot| slot.counted).count();
-    (serving as u8, cx.shared.chain_members_min.min(replicas.size()))
+    (serving as u8, minimum(cx).min(replicas.size()))
 }
 
 pub(super) fn is_short(cx: &Context<'_>, partition: PartitionRef) -> bool {
-    cx.shared.chain_members_min > 1 && {
+    minimum(cx) > 1 && {
         let (serving, needed) = serving_and_needed(cx, partition);
         serving < needed
     }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_node::cluster::chain_members_min;
 use quorate_node::operator::{Survey, failures_across_cut_links, host_of};
 use quorate_node::types::id::NodeId;
 use quorate_server::internal::status::MemberStatus;
@@ -88,6 +89,6 @@ impl CanStop {
         let stopping: Vec<NodeId> = asked.members().iter().filter(is_stopping).map(|it| NodeId(it.id)).collect();
         let state = client.fetch_metadata(&asked.source).await.ok_or("the cluster metadata could not be read")?;
         let surveys: Vec<Survey> = reports.iter().map(|report| report.survey.clone()).collect();
-        Ok(failures_across_cut_links(&state, &stopping, &surveys, minimum))
+        Ok(failures_across_cut_links(&state, &stopping, &surveys, chain_members_min(&state, minimum)))
     }
 }

@@ -177,7 +177,7 @@ pub(super) fn text(report: &Report, console: &Console) -> String {
         lines.extend(newcomer.warnings.iter().map(|warning| format!("{}  {warning}", newcomer.name)));
     }
     lines.extend(settings::differences(report.members()));
-    lines.extend(settings::single_disk_risk(&report.status));
+    lines.extend(settings::single_disk_risk(&report.status, report.survey.state.as_ref()));
     lines.extend(report.members().iter().filter_map(member_note));
     lines.extend(advice_lines(report));
     let body: String = lines.iter().map(|line| printable(line) + "\n").collect();

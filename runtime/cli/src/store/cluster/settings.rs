@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_node::cluster::{ClusterState, chain_members_min};
 use quorate_server::internal::status::{MemberStatus, StatusDocument};
 
 use crate::store::error_reply::printable;
@@ -21,6 +22,9 @@ pub(super) fn differences(members: &[MemberStatus]) -> Vec<String> {
         let effect = match key {
             "timeouts.lease" | "timeouts.election" => {
                 "reads of chain keys take an extra round trip until it is equal on all members"
+            }
+            "cluster.chain_members_min" => {
+                "the highest value applies on all members, or below cluster version 4 that of a chain's head"
             }
             "auth.password_file" => {
                 "a client's password works on only some members; copy the same file to all of them and restart them"
@@ -44,11 +48,12 @@ pub(super) fn differences(members: &[MemberStatus]) -> Vec<String> {
 }
 
 /// Returns a warning if a replicated chain may acknowledge a write from one disk.
-pub(super) fn single_disk_risk(status: &StatusDocument) -> Option<String> {
+pub(super) fn single_disk_risk(status: &StatusDocument, state: Option<&ClusterState>) -> Option<String> {
     const KEY: &str = "cluster.chain_members_min";
     let has_chains = status.keyspaces.iter().any(|keyspace| keyspace.mode == "chain" && keyspace.n > 1);
     let mut values = status.members.iter().filter_map(|member| member.node.as_ref()?.settings.get(KEY));
-    (has_chains && values.any(|value| value == "1")).then(|| {
+    let is_allowed = state.is_none_or(|state| chain_members_min(state, 1) == 1);
+    (has_chains && is_allowed && values.any(|value| value == "1")).then(|| {
         format!(
             "{KEY} is 1: a chain that has shrunk to one member keeps new writes on that disk alone; 2 prevents that"
         )

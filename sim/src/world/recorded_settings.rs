@@ -1,0 +1,12 @@
+//! The settings of a machine that the Raft log keeps. Its host proposes them until the log has them.
+
+use super::machine::hosts::Hosts;
+use quorate_node::cluster::{Change, ClusterState, chain_minimum_change};
+
+impl Hosts {
+    /// Returns the next change that the machine `at` proposes if it has the metadata `cluster`.
+    pub(super) fn settings_change(&self, at: usize, cluster: &ClusterState) -> Option<Change> {
+        let host = &self.all[at];
+        chain_minimum_change(cluster, host.id, host.chain_members_min)
+    }
+}
