@@ -283,6 +283,9 @@ const OPERATIONS_ONE_IN: u64 = 12;
 /// One in this many is a long run with operator steps and GC.
 const LONG_ONE_IN: u64 = 16;
 
+/// One in this many of the others follows each of the fixed scripts for an operator.
+const SCRIPTED_ONE_IN: u64 = 64;
+
 /// One in this many of the others is a series of incidents.
 const INCIDENTS_ONE_IN: u64 = 6;
 
@@ -297,6 +300,11 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let has_operator = Stream::new(seed, Purpose::Operations, 0).one_in(OPERATIONS_ONE_IN);
     if (has_operator || is_long(seed)) && scenario == Scenario::Default && options.is_unrestricted() {
         return generate_with_operator(seed, options);
+    }
+    if scenario == Scenario::Default && options.is_unrestricted() {
+        if Stream::new(seed, Purpose::Operations, 4).one_in(SCRIPTED_ONE_IN) {
+            return generate_newest_copy(seed, options);
+        }
     }
     let has_incidents = Stream::new(seed, Purpose::Incidents, 0).one_in(INCIDENTS_ONE_IN);
     if has_incidents && scenario == Scenario::Default && options.is_unrestricted() {
@@ -316,6 +324,20 @@ pub fn generate_with_operator(seed: u64, options: &GenerateOptions) -> Plan {
     let features = if is_long(seed) { features.with_gc() } else { features };
     let mut plan = fill_shape(seed, options, features, operations::shape(seed, options, &[3, 3, 4, 5], 0, rng));
     operations::add_steps(&mut plan, is_long(seed), rng);
+    features.add_steps(options, &mut plan);
+    add_last_steps(options, &mut plan);
+    plan
+}
+
+fn generate_newest_copy(seed: u64, options: &GenerateOptions) -> Plan {
+    let options = &options.without_disk_damage();
+    let with_chains = &GenerateOptions { scenario: Scenario::Chains, ..options.clone() };
+    let rng = &mut Stream::new(seed, Purpose::Operations, 1);
+    let features = Features::choose(seed, options);
+
+    let mut plan = fill_shape(seed, with_chains, features, operations::newest_copy::shape(seed, options, rng));
+    options.scenario.name().clone_into(&mut plan.scenario);
+    operations::newest_copy::add_steps(&mut plan, rng);
     features.add_steps(options, &mut plan);
     add_last_steps(options, &mut plan);
     plan

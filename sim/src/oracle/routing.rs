@@ -522,6 +522,9 @@ impl Oracles {
             }
             Observation::Final { key, held, must_be_equal: alike } => {
                 let (result, op) = self.acked_writes.check_final_state(key, held);
+                // This requires only the writes that an intact disk has held, so a forced recovery is no excuse.
+                let relies_on_disks = self.rollbacks.has_lying_disk;
+                let result = result.map_err(|violation| PendingViolation { relies_on_disks, ..violation });
                 violations.record(key, op, result);
                 if keys[key].versions == Versions::Home {
                     let survivors = self.acked_writes.survivors(key);

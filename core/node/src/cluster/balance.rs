@@ -12,9 +12,8 @@ use super::{
 use crate::cluster::Metadata;
 use crate::types::config::Member;
 use crate::types::id::PartitionRef;
-use crate::types::id::{Epoch, GroupId, NodeId};
+use crate::types::id::{GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
-use crate::types::limits::Limit;
 use crate::types::version::Hlc;
 use alloc::vec::Vec;
 
@@ -189,51 +188,6 @@ impl ClusterState {
     /// Returns the target of each move.
     pub(crate) fn move_targets(&self) -> impl Iterator<Item = NodeId> {
         self.rows.partitions.values().flat_map(|config| config.replicas().move_targets()).map(|target| target.node)
-    }
-
-    /// Returns a change that forces partitions back into service when too many replicas were lost to rebuild them. It
-    /// marks one replica of each such partition as in sync, up to the size limit of a change. A move that replaces a
-    /// lost member is completed with the data that its target has; any other move is aborted first. For an operator who
-    /// accepts that acknowledged writes may be lost.
-    pub(crate) fn plan_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        let stuck = self.each_changed_partition().filter_map(|PartitionRef { group, id: partition }| {
-            let replicas = self.replicas(group, partition);
-            if self.can_rebuild(group, replicas) {
-                return None;
-            }
-            let step = match replicas.stage() {
-                // Aborting would not help: the rebalancer would start the same move again.
-                Stage::WriteBoth if replicas.is_shrinking() || self.replaces_lost_member(replicas, &is_up) => {
-                    Step::UseNew
-                }
-                Stage::WriteBoth => Step::Abort,
-                Stage::Settled => {
-                    let replicas = replicas.old_replicas().filter(|replica| !replica.counted && is_up(replica.node));
-                    replicas
-                        .max_by_key(|replica| self.in_sync_until(*replica))
-                        .map(|ReplicaSlot { node, life: generation, .. }| Step::Count { node, generation })?
-                }
-            };
-            Some(PartitionChange { group, partition, step })
-        });
-        let steps: Vec<PartitionChange> = stuck.take(Limit::ChangePartitions.server_value()).collect();
-        (!steps.is_empty()).then_some(Change::Partitions(steps))
-    }
-
-    /// Returns whether a move takes a replica from a lost member to one that is up.
-    fn replaces_lost_member(&self, replicas: Replicas<'_>, is_up: impl Fn(NodeId) -> bool) -> bool {
-        let is_leaving_set = |old: &ReplicaSlot| replicas.new_replicas().all(|new| new.node != old.node);
-        replicas.move_targets().count() == 1
-            && replicas.move_targets().all(|target| is_up(target.node))
-            && replicas.old_replicas().filter(is_leaving_set).all(|source| self.is_lost(source.node))
-    }
-
-    /// Returns the epoch at which a replica went out of sync, if it still has its data from then. Returns `None` if the
-    /// node has rejoined with an empty disk.
-    fn in_sync_until(&self, replica: ReplicaSlot) -> Option<Epoch> {
-        self.admitted_incarnation(replica.node)
-            .is_none_or(|admitted| admitted.admitted < replica.life)
-            .then_some(replica.life)
     }
 
     /// Returns whether enough replicas are in sync to rebuild a lost one.

@@ -69,3 +69,52 @@ fn chain_minimum_is_a_setting_of_each_node_before_version_4() {
     let state = cluster(3, 3);
     assert_eq!((chain_members_min(&state, 1), chain_minimum_change(&state, NodeId(1), 1)), (1, None));
 }
+
+/// Returns a cluster in which a chain has excluded its first two members in turn, and the third is declared lost.
+fn chain_without_members() -> (ClusterState, [NodeId; 3]) {
+    let mut state = cluster(5, 4);
+    let members: [NodeId; 3] = first_chain(&state).serving.try_into().unwrap();
+    for node in [members[0], members[1]] {
+        let step = PartitionChange { group: GroupId(0), partition: PartitionId(0), step: Step::Out { node } };
+        commit(&mut state, Change::Partitions(vec![step]));
+    }
+    commit(&mut state, Change::Leave { node: members[2], is_lost: true });
+    (state, members)
+}
+
+fn first_chain(state: &ClusterState) -> ChainMembers {
+    state.replicas(GroupId(0), PartitionId(0)).chain()
+}
+
+/// Returns the head of the first chain after a forced recovery.
+fn recovered_head(mut state: ClusterState, is_up: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    while let Some(change) = state.plan_data_loss(&is_up) {
+        commit(&mut state, change);
+    }
+    first_chain(&state).head()
+}
+
+#[test]
+fn recovery_waits_for_the_newest_copy_until_it_is_declared_lost() {
+    let (mut state, [older, newest, lost]) = chain_without_members();
+    let is_up = |node| node != newest && node != lost;
+    assert_eq!(recovered_head(state.clone(), is_up), None);
+    assert_eq!(Vec::from_iter(state.newest_copy_holders()), [newest]);
+    assert_eq!(recovered_head(state.clone(), |_| true), Some(newest));
+
+    commit(&mut state, Change::Leave { node: newest, is_lost: true });
+    assert_eq!(recovered_head(state, is_up), Some(older));
+}
+
+#[test]
+fn chain_without_members_does_not_move_away_from_its_newest_copy() {
+    let (mut state, [older, newest, lost]) = chain_without_members();
+    admit(&mut state, 6);
+    [older, newest].into_iter().for_each(|node| amend(&mut state, Amendment::SetWeight { node, weight: 0 }));
+    let is_up = |node| node != lost;
+    while let Some(change) = state.plan_moves(64, is_up) {
+        commit(&mut state, change);
+    }
+    assert_eq!(first_chain(&state), ChainMembers::default());
+    assert_eq!(recovered_head(state, is_up), Some(newest));
+}

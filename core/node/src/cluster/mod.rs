@@ -26,6 +26,7 @@ mod chain_minimum;
 mod chain_order;
 mod change;
 mod critical_domains;
+mod data_loss;
 mod down_members;
 mod floor;
 mod layout;

@@ -253,7 +253,10 @@ impl<'a> Planner<'a> {
             entry.is_some_and(|candidate| if replica.counted { candidate.is_up } else { self.skips_rebuild(candidate) })
         };
         let replicas = self.replicas(partition);
-        self.ignores_rebuilds || replicas.stage() == Stage::Settled && replicas.old_replicas().all(is_ready)
+        self.ignores_rebuilds
+            || replicas.stage() == Stage::Settled
+                && replicas.old_replicas().all(is_ready)
+                && !self.cluster.is_chain_awaiting_recovery(self.group, replicas)
     }
 
     /// Returns whether a member's rebuild is not waited for: it gives up the replica, or cannot rejoin a chain for now.

@@ -60,6 +60,8 @@ pub enum Obstacle {
     Slow(String),
     /// Some members reach this one, and others do not.
     CutLink(String),
+    /// This member is down, and has the newest copy of a partition that needs a forced recovery.
+    NewestCopy(String),
 }
 
 impl Obstacle {
@@ -133,6 +135,12 @@ impl Obstacle {
         }
     }
 
+    /// Names a member that a forced recovery waits for.
+    pub(super) fn newest_copy(survey: &Survey) -> Option<Self> {
+        let mut holders = survey.state.as_ref()?.newest_copy_holders().filter_map(|id| survey.member_with_id(id));
+        holders.find(|member| member.is_down()).map(|member| Self::NewestCopy(member.name.clone()))
+    }
+
     /// Reports data loss only while all other members are up, because one that is down may hold the newest copy.
     pub(super) fn data_loss(survey: &Survey) -> Option<Self> {
         let is_likely = || survey.partitions_without_quorum > 0 && survey.members.iter().any(|member| member.is_lost);
@@ -194,6 +202,11 @@ impl fmt::Display for Obstacle {
                     "{name} has a slow disk or link, and gets its share once that is repaired; see: quorate cluster status"
                 )
             }
+            Self::NewestCopy(name) => write!(
+                f,
+                "{name} is down and has the newest copy of some partitions, which stay unavailable; start it, or give \
+                 up its writes: quorate cluster remove {name} --lost"
+            ),
             Self::CutLink(name) => {
                 write!(f, "not all members reach {name}, which can hold up its moves; check the network between them")
             }

@@ -8,6 +8,7 @@
 
 mod long_runs;
 mod mistakes;
+pub(super) mod newest_copy;
 
 use super::pacing;
 use super::topology::{self, GeneratedShape};
@@ -93,10 +94,7 @@ pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
     if script.rng.one_in(3) {
         script.give_wrong_arguments();
     }
-    let mut steps = script.steps;
-    steps.sort_by_key(|step| step.at);
-    plan.directives.extend(steps.into_iter().map(Into::into));
-    plan.faults.sort_by_key(|record| record.at);
+    script.finish();
 }
 
 struct Script<'a> {
@@ -107,6 +105,12 @@ struct Script<'a> {
 }
 
 impl Script<'_> {
+    fn finish(mut self) {
+        self.steps.sort_by_key(|step| step.at);
+        self.plan.directives.extend(self.steps.into_iter().map(Into::into));
+        self.plan.faults.sort_by_key(|record| record.at);
+    }
+
     fn time(&mut self) -> u64 {
         self.rng.between(4 * self.election, self.plan.shape.phases.heal_at * 3 / 4)
     }

@@ -8,9 +8,11 @@
 //! | steps.rs | the command for each step of a plan |
 //! | fleet.rs | the hosts' part: names, reports, instructions and builds |
 //! | checks.rs | the oracles for commands and for committed changes |
+//! | recovery.rs | the oracle for chains that a forced recovery puts back into service |
 
 mod checks;
 mod fleet;
+mod recovery;
 mod steps;
 
 use super::context::Context;
@@ -128,6 +130,7 @@ impl Operations {
     ) {
         if after.epoch() > before.epoch() {
             checks::check_change(cx, hosts, &self.fleet, before, after);
+            recovery::check_recovered_chains(cx, hosts, &self.fleet, [before, after]);
         }
         self.record_outcomes(hosts, after);
     }

@@ -48,7 +48,7 @@ impl Recovery {
         let mut awaited = members().filter(|member| !member.is_lost && !asks_to_rejoin(member));
         let silent = awaited.find(|member| member.node.is_none() || !member.is_up());
         let is_paused = survey.is_paused() && members().any(|member| member.is_lost);
-        let obstacle = silent.map(Obstacle::waiting_for).or(is_paused.then_some(Obstacle::Paused));
+        let obstacle = Obstacle::newest_copy(survey).or(silent.map(Obstacle::waiting_for)).or(is_paused.then_some(Obstacle::Paused));
         poll.wait(Some(out_of_sync), obstacle)
     }
 
@@ -69,7 +69,7 @@ impl Recovery {
             .filter(|member| asks_to_rejoin(member))
             .map(|member| Instruction::Admit(member.name.clone()));
         let new = survey.newcomers.iter().map(|newcomer| Instruction::AdmitNew(newcomer.name.clone()));
-        // A member that is restarting may hold the newest copy, so it gets time to return.
+        // A member that is restarting gets time to return, because a survivor of release 0.5.0 would not wait for it.
         let is_incomplete = Obstacle::unavailable_member(survey, None).is_some();
         let is_settled = self.incomplete.has_lasted(is_incomplete, poll.now, poll.timeouts.detection) || !is_incomplete;
         // Without the metadata, the survivor decides: it refuses if every partition can be rebuilt.

@@ -26,7 +26,8 @@ const REPAIR_WITHIN: Duration = Duration::from_secs(10);
 /// own data aside, as with `quorate cluster replace`.
 ///
 /// A member that has no replacement must be removed with `quorate cluster remove NAME --lost`, before or while this
-/// command runs. Its replicas then move to the survivors.
+/// command runs. Its replicas then move to the survivors. A partition whose newest copy is on a member that is down
+/// stays unavailable until that member has returned or was removed in this way.
 ///
 /// Never do this while the other members may still be running somewhere: that would split the cluster in two.
 ///
