@@ -70,6 +70,8 @@ pub struct PlanSteps {
     pub chain_members_min: Option<u8>,
     /// See [`WorkloadStep::OwnChainMembersMin`].
     pub own_chain_minimums: Vec<(NodeId, u8)>,
+    /// See [`WorkloadStep::DefaultCounts`].
+    pub has_default_counts: bool,
     /// See [`WorkloadStep::ChainClientsMax`].
     pub chain_clients_max: Option<u16>,
     /// See [`WorkloadStep::ValueLimit`].
@@ -147,6 +149,7 @@ impl PlanSteps {
         match step {
             WorkloadStep::ChainMembersMin(members) => self.chain_members_min = self.chain_members_min.or(Some(members)),
             WorkloadStep::OwnChainMembersMin { n, members } => self.own_chain_minimums.push((n, members)),
+            WorkloadStep::DefaultCounts {} => self.has_default_counts = true,
             WorkloadStep::ChainClientsMax(clients) => self.chain_clients_max = self.chain_clients_max.or(Some(clients)),
             WorkloadStep::ValueLimit { n, bytes } => self.value_limits.push((n, bytes)),
             WorkloadStep::Limit { name, value } => self.limits.push((name, value)),

@@ -147,6 +147,9 @@ pub enum WorkloadStep {
         /// Its setting.
         members: u8,
     },
+    /// The files of the initial members name no replica count, so the cluster raises it as it grows. Needs an operator.
+    #[doc(hidden)]
+    DefaultCounts {},
 }
 
 /// A failure that never heals.
@@ -307,7 +310,7 @@ impl TransactionPlan {
 
 impl WorkloadStep {
     /// The field that identifies each kind of step in a trace file.
-    pub(crate) const FIELDS: [&str; 32] = [
+    pub(crate) const FIELDS: [&str; 33] = [
         "finalize",
         "scan",
         "transaction",
@@ -340,6 +343,7 @@ impl WorkloadStep {
         "task-fault",
         "application",
         "own-chain-members-min",
+        "default-counts",
     ];
 
     /// Returns the step's time in `plan`, or `None` for a transaction whose operation the plan lacks.
@@ -364,6 +368,7 @@ impl WorkloadStep {
             | Self::ClosingSockets {}
             | Self::SendQueue { .. }
             | Self::ChainMembersMin(_)
+            | Self::DefaultCounts {}
             | Self::OwnChainMembersMin { .. }
             | Self::ChainClientsMax(_)
             | Self::ValueLimit { .. }
@@ -418,6 +423,7 @@ impl std::fmt::Display for WorkloadStep {
             Self::Experiment(_) => f.write_str("the delays and think times of an experiment"),
             Self::ChainMembersMin(members) => write!(f, "a chain needs {members} members for a write"),
             Self::OwnChainMembersMin { n, members } => write!(f, "{n} has chain_members_min = {members}"),
+            Self::DefaultCounts {} => f.write_str("nobody has chosen the replica counts"),
             Self::ChainClientsMax(clients) => write!(f, "a chain tracks {clients} client ids"),
             Self::ValueLimit { n, bytes } => write!(f, "{n} limits values to {bytes} bytes"),
             Self::Limit { name, value } => write!(f, "the limit {} is lowered to {value}", name.escape_debug()),

@@ -302,8 +302,10 @@ pub fn generate(seed: u64, options: &GenerateOptions) -> Plan {
         return generate_with_operator(seed, options);
     }
     if scenario == Scenario::Default && options.is_unrestricted() {
-        if Stream::new(seed, Purpose::Operations, 4).one_in(SCRIPTED_ONE_IN) {
-            return generate_newest_copy(seed, options);
+        match Stream::new(seed, Purpose::Operations, 4).below(SCRIPTED_ONE_IN) {
+            0 => return generate_newest_copy(seed, options),
+            1 => return generate_growth(seed, options),
+            _ => {}
         }
     }
     let has_incidents = Stream::new(seed, Purpose::Incidents, 0).one_in(INCIDENTS_ONE_IN);
@@ -338,6 +340,18 @@ fn generate_newest_copy(seed: u64, options: &GenerateOptions) -> Plan {
     let mut plan = fill_shape(seed, with_chains, features, operations::newest_copy::shape(seed, options, rng));
     options.scenario.name().clone_into(&mut plan.scenario);
     operations::newest_copy::add_steps(&mut plan, rng);
+    features.add_steps(options, &mut plan);
+    add_last_steps(options, &mut plan);
+    plan
+}
+
+fn generate_growth(seed: u64, options: &GenerateOptions) -> Plan {
+    let options = &options.without_disk_damage();
+    let rng = &mut Stream::new(seed, Purpose::Operations, 1);
+    let features = Features::choose(seed, options);
+
+    let mut plan = fill_shape(seed, options, features, operations::growth::shape(seed, options, rng));
+    operations::growth::add_steps(&mut plan, rng);
     features.add_steps(options, &mut plan);
     add_last_steps(options, &mut plan);
     plan

@@ -47,7 +47,9 @@ impl ClusterState {
                 keyspace(prefix).is_some_and(|now| (now.r, now.w, now.level) == (*r, *w, *level))
             }
             Amendment::SetReplicas { prefix, n, regions } => {
+                let is_confirmed = |at| !self.can_confirm_count(self.group_of_keyspace(at));
                 keyspace(prefix).is_some_and(|now| now.n == *n && now.regions == *regions)
+                    && self.keyspace_with_prefix(prefix).is_ok_and(is_confirmed)
             }
             Amendment::AddKeyspace(wanted) => keyspace(&wanted.prefix) == Some(wanted),
             Amendment::CancelKeyspace { prefix } => {
@@ -127,6 +129,7 @@ impl ClusterState {
                 let shape = &mut layout.groups[usize::from(group.0)];
                 (shape.n, shape.regions, layout.was_resized) = (*n, regions.clone(), true);
                 require(shape.is_valid(), SHAPE_RULE)?;
+                layout.name_count(group);
                 self.check_growth(&layout)?;
             }
             Amendment::AddKeyspace(keyspace) => self.reserve(&mut layout, keyspace)?,
@@ -147,6 +150,10 @@ impl ClusterState {
             !self.bootstrap().has_member(Self::RESERVED_NODE) && self.member_row(Self::RESERVED_NODE).is_none();
         require(is_id_free, "cluster version 2 reserves node id 0, which this cluster has used")?;
         (layout.version, layout.finalized_at) = (version, layout.changed_at);
+        // Earlier versions record that an operator has set a replica count, but not of which group.
+        if layout.was_resized && self.version() < ClusterVersion(4) {
+            self.groups().for_each(|(group, _)| layout.name_count(group));
+        }
         Ok(())
     }
 
@@ -189,7 +196,7 @@ impl ClusterState {
     }
 
     /// Checks a layout that may have more replicas than the current one.
-    fn check_growth(&self, layout: &Layout) -> Result<(), AmendmentError> {
+    pub(super) fn check_growth(&self, layout: &Layout) -> Result<(), AmendmentError> {
         let bytes = |layout| self.metadata_bytes(layout);
         let fits = bytes(layout) <= METADATA_BYTES_MAX.max(bytes(self.layout()));
         require(fits, "the cluster metadata could exceed 8 MiB; use fewer keyspaces or replicas")?;

@@ -118,6 +118,7 @@ impl ClusterState {
             | Change::RaiseFloors(_)
             | Change::CountInRegion { .. }
             | Change::SetChainMinimum { .. }
+            | Change::MarkDefaultCounts(_)
             | Change::Nothing
             | Change::Remove { .. }
             | Change::Voters(_)

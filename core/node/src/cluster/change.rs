@@ -86,6 +86,8 @@ pub enum Change {
         /// Its setting.
         members: u8,
     },
+    /// Records that the replica counts of these groups were lowered for lack of members; see `default_counts.rs`.
+    MarkDefaultCounts(Vec<GroupId>),
 }
 
 impl Change {
@@ -108,7 +110,7 @@ impl Change {
             Self::Amend { amendment: Amendment::Finalize { version: ClusterVersion(3) }, .. } => ClusterVersion(3),
             Self::Amend { .. } | Self::ConfirmPrefix { .. } | Self::RaiseFloors(_) => ClusterVersion(2),
             Self::CountInRegion { .. } => ClusterVersion(3),
-            Self::SetChainMinimum { .. } => ClusterVersion(4),
+            Self::SetChainMinimum { .. } | Self::MarkDefaultCounts(_) => ClusterVersion(4),
         }
     }
 }
@@ -236,6 +238,7 @@ impl ClusterState {
         if error.is_none() && matches!(change, Change::Admit { .. } | Change::Leave { .. } | Change::Remove { .. }) {
             rows.extend(self.members_changed_row(entry.epoch, change));
         }
+        self.raise_default_counts(entry.epoch, &mut rows);
         self.record_chain_recoveries(&mut rows);
         rows.push(ClusterRow::Applied(entry));
         (rows, error)
@@ -253,7 +256,7 @@ impl ClusterState {
         let has_changed =
             |partition: &PartitionRef| self.rows.partitions.get(partition).is_some_and(|config| config.epoch > known);
         match change {
-            Change::Nothing | Change::Alone(_) => false,
+            Change::Nothing | Change::Alone(_) | Change::MarkDefaultCounts(_) => false,
             // These name the epochs that they depend on.
             Change::Amend { .. } | Change::ConfirmPrefix { .. } | Change::RaiseFloors(_) => false,
             // The proposer has checked the node's build against the cluster version that it knew.
@@ -282,6 +285,9 @@ impl ClusterState {
             Change::CountInRegion { node, generations } => self.region_sync_rows(epoch, *node, generations),
             Change::SetChainMinimum { node, members } => {
                 self.chain_minimum_rows(epoch, *node, *members).map(Vec::from).ok_or(ChangeError::Stale)
+            }
+            Change::MarkDefaultCounts(groups) => {
+                self.default_count_rows(epoch, groups).map(Vec::from).ok_or(ChangeError::Stale)
             }
             Change::Nothing => Ok(Vec::new()),
             Change::Admit { member, address, incarnation } => self.admit_rows(epoch, member, address, *incarnation),

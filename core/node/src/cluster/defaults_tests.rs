@@ -118,3 +118,73 @@ fn chain_without_members_does_not_move_away_from_its_newest_copy() {
     assert_eq!(first_chain(&state), ChainMembers::default());
     assert_eq!(recovered_head(state, is_up), Some(newest));
 }
+
+fn mark_default(state: &mut ClusterState) {
+    commit(state, default_counts_change(state, NodeId(1), &["".into()]).unwrap());
+}
+
+fn counts(state: &ClusterState) -> Vec<[u8; 3]> {
+    state.keyspaces().iter().map(|keyspace| [keyspace.n, keyspace.r, keyspace.w]).collect()
+}
+
+fn one_replica() -> Amendment {
+    Amendment::SetReplicas { prefix: "".into(), n: 1, regions: BTreeMap::new() }
+}
+
+#[test]
+fn default_count_rises_to_three_with_the_change_that_admits_a_member() {
+    let state = &mut cluster(1, 4);
+    mark_default(state);
+    assert_eq!(default_counts_change(state, NodeId(1), &["".into()]), None);
+    assert!(!state.has_unconfirmed_single_copies());
+
+    for (id, expected) in [(2, [2, 2, 2]), (3, [3, 2, 2]), (4, [3, 2, 2])] {
+        admit(state, id);
+        assert_eq!(counts(state), [expected]);
+    }
+    assert_eq!(state.partitions_below_default_count(), 4);
+}
+
+#[test]
+fn cluster_that_has_grown_before_version_4_gets_three_replicas() {
+    let state = &mut cluster(2, 3);
+    admit(state, 3);
+    assert_eq!(default_counts_change(state, NodeId(1), &["".into()]), None);
+    amend(state, Amendment::Finalize { version: ClusterVersion(4) });
+    assert_eq!(default_counts_change(state, NodeId(3), &["".into()]), None, "n3 is no initial member");
+    mark_default(state);
+    assert_eq!(counts(state), [[3, 2, 2]]);
+}
+
+#[test]
+fn added_keyspace_grows_with_the_enclosing_one() {
+    let state = &mut cluster(1, 4);
+    mark_default(state);
+    amend(state, Amendment::AddKeyspace(Keyspace::new("new:".into(), Mode::Lww, [1, 1, 1])));
+    while let Some(round) = state.reservation().map(|open| open.round) {
+        commit(state, Change::ConfirmPrefix { node: NodeId(1), round, is_empty: true });
+    }
+    admit(state, 2);
+    assert_eq!(counts(state), [[2, 2, 2]; 2]);
+}
+
+#[test]
+fn named_count_stays_when_the_cluster_grows() {
+    for (version, is_marked) in [(3, false), (4, false), (4, true)] {
+        let state = &mut cluster(1, version);
+        if is_marked {
+            mark_default(state);
+        }
+        assert_eq!(state.has_unconfirmed_single_copies(), !is_marked);
+        assert!(!state.is_in_effect(&one_replica()));
+
+        amend(state, one_replica());
+        assert!(state.is_in_effect(&one_replica()) && !state.has_unconfirmed_single_copies());
+        if version < 4 {
+            amend(state, Amendment::Finalize { version: ClusterVersion(4) });
+        }
+        assert_eq!(default_counts_change(state, NodeId(1), &["".into()]), None);
+        admit(state, 2);
+        assert_eq!(counts(state), [[1, 1, 1]]);
+    }
+}

@@ -4,6 +4,7 @@
 //! metadata, which each amendment replaces. Its encoding is frozen, and starts with the version, so that a later
 //! version can append fields.
 
+use super::default_counts::CountOrigin;
 use super::{ClusterRow, ClusterState, StaticMetadata};
 use crate::types::codec;
 use crate::types::config::BootstrapConfig;
@@ -81,6 +82,9 @@ pub(crate) struct Layout {
     /// The `chain_members_min` of each member that has another than the default.
     #[serde(skip)]
     pub(super) chain_minimums: BTreeMap<NodeId, u8>,
+    /// Who has chosen the replica count of each group, if that is known.
+    #[serde(skip)]
+    pub(super) count_origins: BTreeMap<GroupId, CountOrigin>,
 }
 
 /// A layout, and the epoch of the change that produced it.
@@ -96,10 +100,11 @@ impl LayoutRow {
         let (head, rest): (Layout, _) = postcard::take_from_bytes(bytes).ok()?;
         let (initial_floors, rest) = codec::take_if_present(rest)?;
         let (region_synced, rest) = codec::take_if_present(rest)?;
+        let (chain_minimums, rest) = codec::take_if_present(rest)?;
         // What follows was appended by a later version.
-        let (chain_minimums, _) = codec::take_if_present(rest)?;
+        let (count_origins, _) = codec::take_if_present(rest)?;
 
-        let layout = Layout { initial_floors, region_synced, chain_minimums, ..head };
+        let layout = Layout { initial_floors, region_synced, chain_minimums, count_origins, ..head };
         layout.is_well_formed().then(|| Self { epoch, layout: Box::new(layout) })
     }
 
@@ -115,6 +120,7 @@ impl LayoutRow {
             version,
             region_synced: BTreeMap::new(),
             chain_minimums: BTreeMap::new(),
+            count_origins: BTreeMap::new(),
             ..(*self.layout).clone()
         };
         Self { epoch: self.epoch, layout: Box::new(layout) }
@@ -193,6 +199,7 @@ impl Layout {
             was_resized: false,
             region_synced: BTreeMap::new(),
             chain_minimums: BTreeMap::new(),
+            count_origins: BTreeMap::new(),
             reservation: None,
             occupied_prefix: None,
             initial_floors: BTreeMap::new(),
@@ -202,7 +209,7 @@ impl Layout {
     /// Returns the bytes that [`LayoutRow::decode`] reads.
     pub(crate) fn encode(&self) -> Bytes {
         if self.version >= ClusterVersion(4) {
-            codec::encode(&(self, &self.region_synced, &self.chain_minimums))
+            codec::encode(&(self, &self.region_synced, &self.chain_minimums, &self.count_origins))
         } else if self.region_synced.is_empty() {
             codec::encode(self)
         } else {
@@ -224,6 +231,7 @@ impl Layout {
         self.version <= NEWEST_VERSION
             && self.groups.iter().all(GroupShape::is_valid)
             && self.keyspaces.iter().all(|(keyspace, id)| is_valid(keyspace) && has_group(keyspace, id))
+            && self.count_origins.keys().all(|group| usize::from(group.0) < self.groups.len())
             && self.reservation.iter().all(|reservation| is_valid(&reservation.keyspace))
     }
 

@@ -117,6 +117,8 @@ impl ClusterState {
         let mut layout = Layout { changed_at: epoch, reservation: None, ..self.layout().clone() };
         let group = GroupId(layout.groups.len() as u8);
         layout.groups.push(GroupShape::of(keyspace));
+        let enclosing = self.keyspace_number(&keyspace.prefix).map(|at| self.group_of_keyspace(at));
+        layout.inherit_count_origin(group, enclosing);
         layout.keyspaces.push((keyspace.clone(), group));
         layout.keyspaces.sort_by_key(|(keyspace, _)| (Reverse(keyspace.prefix.len()), keyspace.prefix.clone()));
         let holders: Vec<Member> = self.members().filter(|member| !self.is_draining(member.id)).cloned().collect();

@@ -169,6 +169,9 @@ impl NodeView {
         let others = self.members.iter().filter(|peer| peer.id != id || peer.is_reachable);
         check_identity(name, &joiner.address, others.map(|peer| (peer.name.as_str(), peer.address.as_str())))?;
         check_version(name, joiner.supported_version, self.state.version())?;
+        if !self.state.is_member(id) {
+            check_growth(&self.state)?;
+        }
         let member = self.state.members().find(|member| member.id == id).unwrap_or(&joiner.member).clone();
         let current_address = || self.state.member_row(id).map(|row| row.address.clone());
         let address = joiner.row_address.clone().or_else(current_address).unwrap_or_default();
@@ -240,6 +243,11 @@ pub(super) fn check_identity<'a>(
             Err(Refusal::AddressTaken { name: name.into(), address: address.into(), member: member.into() })
         }
     }
+}
+
+/// Checks that a cluster may get another member.
+pub(super) fn check_growth(state: &ClusterState) -> Result<(), Refusal> {
+    if state.has_unconfirmed_single_copies() { Err(Refusal::SingleCopies) } else { Ok(()) }
 }
 
 pub(super) fn check_version(name: &str, supported: ClusterVersion, needed: ClusterVersion) -> Result<(), Refusal> {

@@ -103,6 +103,8 @@ pub enum Refusal {
         /// The highest replica count of any keyspace.
         replicas: u8,
     },
+    /// A new member would hold the only copy of some keys, and no operator is known to have chosen that.
+    SingleCopies,
 }
 
 impl fmt::Display for Refusal {
@@ -214,6 +216,11 @@ impl fmt::Display for Refusal {
                 f,
                 "fewer than {replicas} hosts would remain, so one would hold several replicas of a key; nothing was \
                  changed. Add a host first, or accept that and remove the members by name"
+            ),
+            Self::SingleCopies => f.write_str(
+                "this cluster began with one member and keeps one replica of each key, so the loss of any disk would \
+                 lose keys; nothing was changed. For three replicas, run `quorate cluster upgrade`, and restart the \
+                 first member without cluster.rf in its file. To keep one: quorate cluster keyspace replicas --all --n 1",
             ),
         }
     }

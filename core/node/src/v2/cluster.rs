@@ -83,7 +83,7 @@ mirror! {
         New::Amend { planned_at, amendment } => Extension::Amend { planned_at, amendment }.seal(),
         New::ConfirmPrefix { node, round, is_empty } => Extension::Confirm { node, round, is_empty }.seal(),
         New::RaiseFloors(fences) => Extension::Fence(fences).seal(),
-        New::CountInRegion { .. } | New::SetChainMinimum { .. } =>
+        New::CountInRegion { .. } | New::SetChainMinimum { .. } | New::MarkDefaultCounts(_) =>
             unreachable!("the carrier takes the changes of later versions"),
     }
 }

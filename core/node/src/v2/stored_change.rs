@@ -5,7 +5,7 @@ use super::cluster::{Change, PartitionChange, open_steps};
 use super::mirror::{mirror, serde_as};
 use crate::cluster::{self as new, Voter};
 use crate::types::config::Member;
-use crate::types::id::{Epoch, Incarnation, NodeId, PartitionRef};
+use crate::types::id::{Epoch, GroupId, Incarnation, NodeId, PartitionRef};
 use alloc::string::String;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,7 @@ enum StoredChange {
     Alone(Voter),
     CountInRegion { node: NodeId, generations: Vec<(PartitionRef, Epoch)> },
     SetChainMinimum { node: NodeId, members: u8 },
+    MarkDefaultCounts(Vec<GroupId>),
 }
 
 mirror! {
@@ -35,7 +36,7 @@ mirror! {
         Alone(inner),
     }
     to_released {
-        New::CountInRegion { .. } | New::SetChainMinimum { .. } =>
+        New::CountInRegion { .. } | New::SetChainMinimum { .. } | New::MarkDefaultCounts(_) =>
             unreachable!("the caller converts the changes of later versions"),
     }
 }
@@ -45,6 +46,7 @@ impl From<new::Change> for StoredChange {
         match change {
             new::Change::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
             new::Change::SetChainMinimum { node, members } => Self::SetChainMinimum { node, members },
+            new::Change::MarkDefaultCounts(groups) => Self::MarkDefaultCounts(groups),
             released => {
                 assert!(!carrier::is_later_change(&released), "a change of a later version needs its own stored form");
                 Change::from(released).into()
@@ -58,6 +60,7 @@ impl From<StoredChange> for new::Change {
         match change {
             StoredChange::CountInRegion { node, generations } => Self::CountInRegion { node, generations },
             StoredChange::SetChainMinimum { node, members } => Self::SetChainMinimum { node, members },
+            StoredChange::MarkDefaultCounts(groups) => Self::MarkDefaultCounts(groups),
             // Stored bytes never hold a carrier, so none is opened.
             StoredChange::Partitions(steps) => open_steps(steps),
             released => Change::from(released).into(),

@@ -34,6 +34,8 @@ pub struct Settings {
     /// Whether the configuration lists keyspaces. If not, an existing data directory keeps those it was bootstrapped
     /// with.
     pub names_keyspaces: bool,
+    /// The prefixes of the keyspaces for which the configuration names no replica count.
+    pub default_count_prefixes: Vec<Bytes>,
     /// Timeouts and limits of the core state machine.
     pub node: NodeConfig,
     /// All members, with their advertised client and peer addresses.
@@ -130,6 +132,7 @@ impl Config {
             name: me.name.clone(),
             founding: bootstrap,
             names_keyspaces: !self.keyspaces.is_empty(),
+            default_count_prefixes: self.default_count_prefixes(),
             node: self.node_config().map_err(|problem| problems.push(problem)).ok()?,
             members: members.iter().map(member_view).collect(),
             applicant: self.join_request(me),
@@ -270,6 +273,18 @@ impl Config {
         };
         BootstrapConfig::checked(cluster_id, members.iter().map(domain).collect(), cluster.partitions, rf, keyspaces)
             .map_err(|error| bootstrap_problem(&error).into_iter().collect())
+    }
+
+    fn default_count_prefixes(&self) -> Vec<Bytes> {
+        // A node with seeds does not describe the bootstrap.
+        if *self.origin("cluster", "rf") != Origin::Default || !self.seeds().is_empty() {
+            return Vec::new();
+        }
+
+        let defaults = KeyspaceEntry::defaults();
+        let entries = if self.keyspaces.is_empty() { &defaults[..] } else { &self.keyspaces };
+        let without_count = entries.iter().filter(|entry| entry.n.is_none() && entry.regions.is_empty());
+        without_count.map(|entry| entry.prefix.clone().into()).collect()
     }
 
     pub(super) fn node_config(&self) -> Result<NodeConfig, String> {

@@ -178,7 +178,7 @@ sections! {
         /// changed later.
         partitions: u16 = 256;
         /// Replication factor: replicas per partition, at most 15. The default of 3 is lowered to the number of members
-        /// if there are fewer.
+        /// if there are fewer, and rises again as members join. A value that is set here does not.
         rf: u8 = 3;
         /// Number of Raft voters for cluster configuration changes, if there are that many members: 1, 3, 5, 7 or 9.
         /// Set the same value on all members. Five voters tolerate two failures, seven tolerate three. Can be changed:

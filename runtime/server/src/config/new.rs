@@ -3,6 +3,7 @@
 use super::addresses::is_loopback;
 use super::load::{Config, KeyspaceEntry, Problems};
 use super::print::{KEYSPACES, print_keyspace};
+use quorate_node::cluster::REPLICAS_DEFAULT;
 use quorate_node::cluster::placement::SLOTS;
 use quorate_node::types::keyspace::Mode;
 use std::fmt::Write;
@@ -19,8 +20,6 @@ pub const SECRET_FILE: &str = "cluster.secret";
 pub(super) const PORTS: [u16; 3] = [6379, 7400, 7401];
 /// Port offset for each additional member on the same host.
 pub(super) const PORT_STEP: u16 = 10;
-/// Replication factor, if there are at least this many members.
-const REPLICATION_FACTOR: usize = 3;
 /// With this many partitions per node, one partition more or less changes a node's share by a few percent.
 const PARTITIONS_PER_NODE: usize = 16;
 const PARTITIONS_MIN: usize = 256;
@@ -130,7 +129,16 @@ impl NewCluster {
     }
 
     fn replication_factor(&self) -> usize {
-        self.members.len().min(REPLICATION_FACTOR)
+        self.members.len().min(REPLICAS_DEFAULT.into())
+    }
+
+    /// A count in the file would stay when the cluster grows, and it cannot exceed the number of members.
+    fn replicas_entry(&self) -> String {
+        if self.members.len() < usize::from(REPLICAS_DEFAULT) {
+            format!("# Without rf, every member has a replica until the cluster has grown to {REPLICAS_DEFAULT}.")
+        } else {
+            format!("rf = {REPLICAS_DEFAULT}")
+        }
     }
 
     /// Returns the number of members on `host`, if it has several. The members of a cluster on one loopback address
@@ -204,7 +212,7 @@ impl NewCluster {
             ("{redis}", if self.allows_non_atomic_multi { NON_ATOMIC_MULTI_TEMPLATE } else { "" }.to_owned()),
             ("{secret}", secret),
             ("{partitions}", self.partitions().to_string()),
-            ("{rf}", self.replication_factor().to_string()),
+            ("{rf}", self.replicas_entry()),
             ("{cluster}", format!("{:?}", self.name)),
         ] {
             text = text.replace(placeholder, &value);
@@ -267,7 +275,7 @@ name = {cluster}
 {secret}# Number of partitions, and initial number of replicas of each. The partitions cannot be changed later:
 # allow 16 or more for each node that the cluster may grow to.
 partitions = {partitions}
-rf = {rf}
+{rf}
 
 # The initial members and their advertised addresses. Do not edit this list: change the membership with
 # quorate cluster add and quorate cluster remove.

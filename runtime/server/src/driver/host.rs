@@ -227,6 +227,11 @@ impl Host {
         node.set_chain_members_min(chain_members_min);
     }
 
+    /// Names the keyspaces whose replica count rises to the default as the cluster grows.
+    pub(crate) fn set_default_counts(&self, prefixes: Vec<bytes::Bytes>) {
+        self.driver.borrow_mut().recorded_settings.default_count_prefixes = prefixes;
+    }
+
     /// Sets the age from which tombstones are collected, and the limit on incoming rebuilds in bytes per second. Zero
     /// turns off either. A node recording that has already begun would no longer replay.
     pub fn configure_maintenance(&self, gc_delay: Duration, rebuild_rate: u64) {

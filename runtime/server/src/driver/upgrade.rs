@@ -33,6 +33,7 @@ impl Driver {
         let epoch = self.node.cluster().map(ClusterState::epoch);
         if std::mem::replace(&mut self.upgrade.considered_at, epoch) != epoch {
             self.propose_finalization();
+            self.propose_settings();
         }
     }
 

@@ -391,6 +391,7 @@ fn create_host(
     host.configure_maintenance(settings.sections.gc.delay.0, settings.sections.limits.rebuild_rate.0);
     let (outages, timeouts) = (&settings.sections.cluster, &settings.sections.timeouts);
     host.configure_outages(outages.down_after.0, outages.chain_members_min, timeouts.slow_write.0);
+    host.set_default_counts(settings.default_count_prefixes.clone());
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);
     if is_durable {

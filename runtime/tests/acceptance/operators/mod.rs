@@ -10,6 +10,7 @@ mod data_loss;
 #[cfg(target_os = "linux")]
 mod demo;
 mod deploy;
+mod growth;
 #[cfg(target_os = "linux")]
 mod hosts;
 mod joining;

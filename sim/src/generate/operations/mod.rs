@@ -3,9 +3,10 @@
 //! Commands come at random times, so they overlap, meet members that are down, and are often refused. Some are given
 //! twice or interrupted. A run either loses disks or may keep fewer than three replicas, never both, unless it is a
 //! disaster that needs `cluster recover`. Three runs in eight aim at one online change instead, one at a
-//! majority that returns after `cluster recover`, and a few at a restart while a keyspace shrinks. Long runs and
-//! wrong commands have their own files.
+//! majority that returns after `cluster recover`, and a few at a restart while a keyspace shrinks. Long runs, wrong
+//! commands, growth from fewer than three members and the recovery of a chain have their own files.
 
+pub(super) mod growth;
 mod long_runs;
 mod mistakes;
 pub(super) mod newest_copy;

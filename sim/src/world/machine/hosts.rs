@@ -68,6 +68,8 @@ pub(crate) struct Hosts {
     pub(in crate::world) has_operator: bool,
     /// The `chain_members_min` of each machine.
     chain_minimums: Vec<u8>,
+    /// Whether the files of the initial members name no replica count.
+    pub(in crate::world) has_default_counts: bool,
     /// The GC delay in microseconds, if the plan has tombstone GC.
     pub(crate) gc_delay: Option<u64>,
     /// The triggers that have not fired.
@@ -153,6 +155,7 @@ impl Hosts {
             value_damage: steps.value_damage_per_million.unwrap_or(0),
             has_operator: !steps.operator.is_empty(),
             chain_minimums,
+            has_default_counts: steps.has_default_counts,
             gc_delay,
             triggers: steps.triggers.clone(),
             recording: None,

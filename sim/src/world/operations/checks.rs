@@ -122,6 +122,16 @@ fn crowded_domain(hosts: &Hosts, cluster: &ClusterState) -> Option<String> {
     configs(cluster).find(is_crowded).map(|config| format!("a partition does not have the best spread: {config:?}"))
 }
 
+/// Checks a healthy cluster whose replica counts nobody has chosen. It must be as safe as one that began at its size.
+pub(super) fn check_default_counts(cx: &mut Context, cluster: &ClusterState) {
+    cx.mark_checked(Guarantee::GrownReplicas);
+    let members = cluster.members_len();
+    if let Some(config) = configs(cluster).find(|config| config.old.len() < members.min(3)) {
+        let reason = format!("the cluster has grown to {members} members, but a partition is still {config:?}");
+        cx.observe(Observation::OperationFailed { guarantee: Guarantee::GrownReplicas, reason });
+    }
+}
+
 /// Checks one committed change, and moves the keys of a keyspace that it has added.
 pub(super) fn check_change(
     cx: &mut Context,

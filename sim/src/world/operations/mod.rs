@@ -174,6 +174,9 @@ impl Operations {
         let problem = checks::health_problem(hosts, &self.fleet, cluster);
         self.is_done =
             problem.is_none() && advised.is_empty() && self.running.is_empty() && !self.fleet.has_abandoned_machines();
+        if self.is_done && hosts.has_default_counts {
+            checks::check_default_counts(cx, cluster);
+        }
         let phases = &cx.plan.shape.phases;
         if !self.is_done && phases.live_within.is_some_and(|within| cx.now > phases.heal_at + within / 2) {
             let waiting: Vec<_> = self.running.iter().map(|running| (&running.command, &running.obstacle)).collect();

@@ -42,6 +42,7 @@ fn layout() -> Layout {
         initial_floors: [(GroupId(1), version().hlc)].into(),
         region_synced: BTreeMap::new(),
         chain_minimums: BTreeMap::new(),
+        count_origins: BTreeMap::new(),
     }
 }
 

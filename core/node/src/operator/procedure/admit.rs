@@ -4,7 +4,7 @@
 //! the next step may be what does: a cluster of three can remove a lost member only once it has a fourth.
 
 use super::{Outcome, Poll, Stopwatch};
-use crate::operator::instruction::{Instruction, check_identity};
+use crate::operator::instruction::{Instruction, check_growth, check_identity};
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
 use crate::operator::survey::{Condition, Link, MemberReport, Survey};
@@ -92,13 +92,14 @@ impl Admission {
         poll.wait(Some(missing), obstacle)
     }
 
-    /// Returns how many replicas a new member would still get if all members were up. Planning that is slow.
+    /// Returns how many replicas a new member would still get if all members were up, or how many partitions still lack
+    /// one because the cluster has grown. Planning that is slow.
     fn missing_share(&mut self, survey: &Survey, member: &MemberReport) -> u64 {
         let rebalances = survey.members.iter().flat_map(|member| &member.node).all(|node| node.rebalances);
         let Some(state) = survey.state.as_ref().filter(|_| rebalances && !self.may_replace) else { return 0 };
         if self.missing_share.is_none_or(|(epoch, _)| epoch != state.epoch()) {
             let (now, later) = state.remaining_moves().members.get(&member.id).copied().unwrap_or_default();
-            let missing = later.saturating_sub(now) as u64;
+            let missing = later.saturating_sub(now).max(state.partitions_below_default_count()) as u64;
             // Some moves still go on.
             if self.missing_share.replace((state.epoch(), missing)).is_some_and(|(_, before)| before != missing) {
                 self.blocked = Stopwatch::default();
@@ -117,6 +118,10 @@ impl Admission {
             check_identity(&newcomer.name, &newcomer.address, members)?;
         }
         let has_asked = self.asking.has_lasted(newcomer.is_some(), poll.now, timeouts.detection);
+        // A cluster that has just been bootstrapped needs a moment to record that its count is the default.
+        if let Some(state) = survey.state.as_ref().filter(|_| has_asked) {
+            check_growth(state)?;
+        }
         let grace = if has_asked { timeouts.detection } else { timeouts.new_node };
         poll.submit(Instruction::AdmitNew(self.name.clone()), grace)?;
         let missing = newcomer.is_none().then(|| Obstacle::NoJoiner(self.name.clone()));

@@ -40,7 +40,8 @@ pub(crate) struct Replace {
 ///
 /// Start the node first, with an empty data directory and the file from `quorate config join`; it then asks to be
 /// admitted. As a member it serves clients, and partitions move to it until it holds its share; `quorate cluster
-/// members` shows the progress.
+/// members` shows the progress. In a cluster that began with fewer than three members and no `cluster.rf`, the replica
+/// count rises with each new member, up to three.
 ///
 /// Exits with 0 when it has its share, and with 75 on timeout. If the remaining moves need an operator, for example
 /// because another member is down, it warns of that and exits with 0. It is safe to run again. It never gives the place
