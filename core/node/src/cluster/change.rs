@@ -261,7 +261,9 @@ impl ClusterState {
             Change::Amend { .. } | Change::ConfirmPrefix { .. } | Change::RaiseFloors(_) => false,
             // The proposer has checked the node's build against the cluster version that it knew.
             Change::Admit { member, .. } => was_admitted_since(member.id) || self.layout().finalized_at > known,
-            Change::Remove { node } | Change::Leave { node, .. } | Change::SetChainMinimum { node, .. } => was_admitted_since(*node),
+            Change::Remove { node } | Change::Leave { node, .. } | Change::SetChainMinimum { node, .. } => {
+                was_admitted_since(*node)
+            }
             Change::Partitions(steps) => {
                 steps.iter().any(|step| has_changed(&PartitionRef::new(step.group, step.partition)))
             }

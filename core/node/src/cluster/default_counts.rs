@@ -91,8 +91,11 @@ impl ClusterState {
     fn is_unconfirmed_single_copy(&self, group: GroupId) -> bool {
         let layout = self.layout();
         // Earlier versions record only that some count has been set.
-        let is_known =
-            if self.version() < ClusterVersion(4) { layout.was_resized } else { layout.count_origins.contains_key(&group) };
+        let is_known = if self.version() < ClusterVersion(4) {
+            layout.was_resized
+        } else {
+            layout.count_origins.contains_key(&group)
+        };
         // Several initial members could have held more replicas, so there a single one was chosen.
         !is_known && self.bootstrap().members().len() == 1 && layout.groups[usize::from(group.0)].n == 1
     }

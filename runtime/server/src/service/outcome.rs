@@ -172,7 +172,7 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
     Some(match &response.outcome {
         Outcome::Values(_) | Outcome::Missing | Outcome::Stored => return None,
         Outcome::Changed { .. } | Outcome::Unmet { .. } | Outcome::Evaluated { .. } | Outcome::Page(_) => return None,
-        Outcome::Unavailable(cause) => unavailable(cause, write_note, metrics),
+        Outcome::Unavailable(cause) => unavailable(cause, context.mode, write_note, metrics),
         Outcome::Overloaded { retry_after } => {
             let millis = retry_after.as_micros().div_ceil(1_000);
             let message = format!("overloaded, nothing was done; retry after {millis} ms");
@@ -221,7 +221,7 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
     })
 }
 
-fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> ServiceError {
+fn unavailable(cause: &Unavailable, mode: Option<Mode>, write_note: &str, metrics: &Metrics) -> ServiceError {
     let (prefix, message) = match cause {
         Unavailable::Starting => {
             let Health { awaited, disk, .. } = metrics.health();
@@ -269,7 +269,12 @@ fn unavailable(cause: &Unavailable, write_note: &str, metrics: &Metrics) -> Serv
                 members if members.is_empty() => "too few replicas serve".to_owned(),
                 members => format!("cannot reach {members}"),
             };
-            ("QUORUM", format!("have {have} need {need} ({cause}; nothing was done){}", metrics.impairments().note()))
+            let mut message =
+                format!("have {have} need {need} ({cause}; nothing was done){}", metrics.impairments().note());
+            if mode == Some(Mode::Chain) {
+                message += "; a lower cluster.chain_members_min on all members allows writes to fewer disks";
+            }
+            ("QUORUM", message)
         }
     };
     ServiceError::new(ErrorKind::Unavailable, prefix, message)

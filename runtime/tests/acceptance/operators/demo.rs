@@ -226,3 +226,11 @@ fn region_flags_that_do_not_fit_together_are_rejected() {
         assert!(code == 2 && output.contains(expected) && !output.contains("files kept"), "{flags}: {output}");
     }
 }
+
+#[test]
+fn demo_changes_only_the_size_of_the_memtable() {
+    let demo = Demo::start(&[]);
+    let changed = super::defaults::changed_keys_under(&demo.folder);
+    demo.stop_with_signal("-INT");
+    assert_eq!(changed, ["storage.memtable"]);
+}

@@ -7,6 +7,7 @@ mod bench;
 mod cluster_identity;
 mod config;
 mod data_loss;
+mod defaults;
 #[cfg(target_os = "linux")]
 mod demo;
 mod deploy;

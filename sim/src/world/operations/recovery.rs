@@ -55,9 +55,10 @@ fn newest_update(cx: &Context, hosts: &Hosts, node: usize, key: usize) -> u64 {
     let record = cx.oracles.purges.restore_record(node, key, record);
     let applied = record.map_or(0, |record| record.summary().newest().hlc.as_ticks());
 
-    let updates = rows.rows(update_range(info.partition.group, info.partition.id)).filter_map(|(_, value)| match value {
-        RowValue::Bytes(bytes) => Update::decode(bytes),
-        RowValue::Record(_) => None,
-    });
+    let updates =
+        rows.rows(update_range(info.partition.group, info.partition.id)).filter_map(|(_, value)| match value {
+            RowValue::Bytes(bytes) => Update::decode(bytes),
+            RowValue::Record(_) => None,
+        });
     updates.filter(|update| update.key == info.key).map(|update| update.sequence()).fold(applied, u64::max)
 }

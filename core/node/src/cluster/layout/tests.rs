@@ -8,7 +8,6 @@ use crate::io::message::ForwardMessage;
 use crate::io::message::{Body, ConfigLogMessage, ConfigurationMessage};
 use crate::io::storage_op::Fact;
 use crate::tests::*;
-use crate::types::codec;
 use crate::types::id::{Boot, RequestId};
 use crate::types::keyspace::{Mode, Need, Regional};
 use crate::types::version::{Content, Hlc, Summary};

@@ -48,7 +48,9 @@ impl Recovery {
         let mut awaited = members().filter(|member| !member.is_lost && !asks_to_rejoin(member));
         let silent = awaited.find(|member| member.node.is_none() || !member.is_up());
         let is_paused = survey.is_paused() && members().any(|member| member.is_lost);
-        let obstacle = Obstacle::newest_copy(survey).or(silent.map(Obstacle::waiting_for)).or(is_paused.then_some(Obstacle::Paused));
+        let obstacle = Obstacle::newest_copy(survey)
+            .or(silent.map(Obstacle::waiting_for))
+            .or(is_paused.then_some(Obstacle::Paused));
         poll.wait(Some(out_of_sync), obstacle)
     }
 
