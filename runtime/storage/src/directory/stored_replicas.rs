@@ -250,7 +250,7 @@ fn rows(
 
 fn open_builtin(folder: &Path) -> Result<LsmTree, TreeOpenError> {
     check_manifest(folder)?;
-    LsmTree::open(folder, &OPTIONS, &Alarms::default())
+    LsmTree::open_builtin(folder, &OPTIONS, &Alarms::default())
 }
 
 /// Fails if a node runs on the WAL in `log`, and otherwise keeps one from starting.

@@ -11,9 +11,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use lsm_tree::{Slice, Table, TableId};
+use lsm_tree::{Slice, TableId};
 use serde::{Deserialize, Serialize};
 
+use super::builtin::{Table, last_key_within};
 use super::fault::{Fault, catch_faults};
 use super::loss::LostRange;
 use super::metadata_backup::POSITION_MAX;
@@ -97,7 +98,7 @@ impl TableIndex {
         let known: HashMap<TableId, &TableEntry> =
             known.iter().flat_map(|index| index.runs.iter().flatten()).map(|entry| (entry.table, entry)).collect();
         let entry_of = |table: &Table| match known.get(&table.id()) {
-            Some(&known) if known.checksum == table.checksum().into_u128() => Ok(known.clone()),
+            Some(&known) if known.checksum == table.checksum() => Ok(known.clone()),
             Some(_) | None => entry(table),
         };
         let runs = catch_faults(|| runs.map(|run| run.iter().map(entry_of).collect()).collect())?;
@@ -121,10 +122,10 @@ impl TableIndex {
 }
 
 fn entry(table: &Table) -> lsm_tree::Result<TableEntry> {
-    let mut parts = LostRange::PARTITION_KEY_RANGES.map(|[from, to]| table.range(Slice::from(from)..Slice::from(to)));
-    let name = |row: lsm_tree::InternalValue| Bytes::copy_from_slice(&row.key.user_key);
-    let first = parts.iter_mut().find_map(Iterator::next).transpose()?.map(name);
-    let last = parts.iter_mut().rev().find_map(DoubleEndedIterator::next_back).transpose()?.map(name);
-    let rows = first.map(|first| (first.clone(), last.unwrap_or(first)));
-    Ok(TableEntry { table: table.id(), checksum: table.checksum().into_u128(), rows })
+    let parts = || LostRange::PARTITION_KEY_RANGES.into_iter();
+    let first = parts().find_map(|[from, to]| table.range(from.into(), Some(to.into())).next()).transpose()?;
+    let last = parts().rev().find_map(|keys| last_key_within(table, keys).transpose()).transpose()?;
+    let name = |key: Slice| Bytes::copy_from_slice(&key);
+    let rows = first.map(|row| name(row.key.user_key)).zip(last.map(name));
+    Ok(TableEntry { table: table.id(), checksum: table.checksum(), rows })
 }

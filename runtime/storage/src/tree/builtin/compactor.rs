@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use lsm_tree::{Table, TableId};
+use lsm_tree::TableId;
 use tracing::warn;
 
 use super::blobs::{BlobFiles, BlobReclaimer, BlobWriter};
@@ -20,6 +20,7 @@ use super::pacing::PausePermits;
 use super::rewrite::Rewrite;
 use super::run_writer::{RunWriter, TableFormat};
 use super::scrub::{corrupt_tables, report_if_corrupt};
+use super::table::Table;
 use super::table_repair::TableRepair;
 use super::tables::{LiveTables, table_path};
 use super::unflushed::{Unflushed, to_table_row};
@@ -204,7 +205,7 @@ impl Compactor {
             }
             Choice::NoSpace(_) => Ok(Progress::Postponed),
             Choice::Merge(merge) => {
-                inputs.extend(merge.inputs().map(Table::id));
+                inputs.extend(merge.inputs().map(|table| table.id()));
                 merge.run(spare_bytes, output).map(|()| Progress::Changed)
             }
         }

@@ -150,7 +150,11 @@ fn sample<'a>(tables: &[Rewrite<'a>], unflushed: &Unflushed) -> Result<Vec<(Rewr
 }
 
 fn state_of(rewrite: Rewrite<'_>, unflushed: &Unflushed, key: &Slice) -> Result<RowState> {
-    let stored = rewrite.table.range(key.clone()..=key.clone()).next().ok_or(Error::Unrecoverable)??;
+    let stored = rewrite
+        .table
+        .range(key.clone(), Some([key, &[0][..]].concat().into()))
+        .next()
+        .ok_or(Error::Unrecoverable)??;
     let is_deleted_by = |newer: Option<usize>| newer.is_none_or(|bytes| bytes < stored.value.len() / 2);
     // An unflushed overwrite does not count, because its flush would take the space that it frees.
     if unflushed.get(key).is_some_and(|newer| is_deleted_by(newer.map(|value| value.len()))) {

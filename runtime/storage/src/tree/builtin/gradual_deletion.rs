@@ -1,8 +1,8 @@
 //! Gradual deletion: returns the space of replaced tables in small steps, on a thread of its own.
 //!
-//! The library deletes a table on whichever thread drops its last handle, which may be one that a client waits for.
+//! A table is deleted on whichever thread drops its last handle, which may be one that a client waits for.
 //! Freeing a large file can also occupy the disk for tens of milliseconds, above all with the mount option `discard`,
-//! and WAL syncs wait meanwhile. This thread therefore keeps the file open until the library has unlinked it, and then
+//! and WAL syncs wait meanwhile. This thread therefore keeps the file open until it is unlinked, and then
 //! shortens it piece by piece.
 //!
 //! This is best effort. After any failure, the file is deleted all at once.
@@ -16,8 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use lsm_tree::Table;
-
+use super::table::Table;
 use crate::worker::{Priority, Worker};
 
 pub(crate) const STEP_BYTES: u64 = 4 << 20;

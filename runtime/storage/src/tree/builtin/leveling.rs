@@ -6,10 +6,9 @@
 //!
 //! With little space, only the oldest tables of level 0 go down. With less still, its newest runs merge with each other.
 
-use lsm_tree::Table;
-
 use super::levels::{LEVELS, Levels, Run, bytes_of};
 use super::merge::Merge;
+use super::table::Table;
 
 /// Level 0 is merged after this many flushes, however small they are.
 pub(super) const FLUSHES_PER_MERGE: usize = 4;

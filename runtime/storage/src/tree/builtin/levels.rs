@@ -4,13 +4,14 @@
 //! has at most one. The first run that has a key has its newest row.
 
 use std::collections::HashSet;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 use lsm_tree::table::filter::standard_bloom;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, Slice, Table, TableId};
+use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, Slice, TableId};
 
 use super::overlay::{TableRows, newest_versions, overlay_all};
+use super::table::{Table, TableCaches};
 
 /// The number of levels in the library's manifest.
 pub(super) const LEVELS: usize = 7;
@@ -57,9 +58,8 @@ impl Run {
 
     fn rows(&self, keys: &Range<Slice>, below: SeqNo) -> Option<TableRows<'static>> {
         let positions = Some(self.overlapping(&keys.start, &keys.end)).filter(|positions| !positions.is_empty())?;
-        let (tables, keys) =
-            (Arc::clone(&self.tables), (Bound::Included(keys.start.clone()), Bound::Excluded(keys.end.clone())));
-        let rows = positions.flat_map(move |position| tables[position].range(keys.clone()));
+        let (tables, Range { start, end }) = (Arc::clone(&self.tables), keys.clone());
+        let rows = positions.flat_map(move |position| tables[position].range(start.clone(), Some(end.clone())));
         Some(newest_versions(rows.filter(move |row| row.as_ref().map_or(true, |row| row.key.seqno < below))))
     }
 }
@@ -67,12 +67,13 @@ impl Run {
 impl Levels {
     /// Returns the tables that the library has opened.
     pub(crate) fn of(tree: &AnyTree) -> Self {
-        let version = tree.current_version();
+        let (version, caches) = (tree.current_version(), &TableCaches::of(tree));
         let levels = || version.iter_levels().enumerate();
         // A level with several runs counts as level 0, and so do those above it.
         let top = levels().filter(|(_, runs)| runs.run_count() > 1).last().map_or(0, |(level, _)| level);
         let runs = levels().flat_map(|(level, runs)| {
-            runs.iter().map(move |run| Run::new(if level <= top { 0 } else { level }, run.to_vec()))
+            let level = if level <= top { 0 } else { level };
+            runs.iter().map(move |run| Run::new(level, run.iter().map(|table| Table::adopt(table, caches)).collect()))
         });
         Self { version: version.id(), runs: runs.collect() }
     }
@@ -111,7 +112,7 @@ impl Levels {
     }
 
     pub(super) fn edited(&self, edit: &Edit, version: u64) -> Self {
-        let removed: HashSet<TableId> = edit.removed.iter().map(Table::id).collect();
+        let removed: HashSet<TableId> = edit.removed.iter().map(|table| table.id()).collect();
         let loses_table = |run: &Run| run.tables.iter().any(|table| removed.contains(&table.id()));
         let mut runs = self.runs.clone();
         let target = runs.iter().rposition(|run| run.level == edit.level && (edit.level > 0 || loses_table(run)));

@@ -70,8 +70,9 @@ fn encode_tables(levels: &Levels) -> io::Result<Vec<u8>> {
             for table in run.tables.iter() {
                 bytes.extend(table.id().to_le_bytes());
                 bytes.push(XXH3);
-                bytes.extend(table.checksum().into_u128().to_le_bytes());
-                bytes.extend(table.global_seqno().to_le_bytes());
+                bytes.extend(table.checksum().to_le_bytes());
+                // The offset of its sequence numbers, which only the library's bulk ingestion uses.
+                bytes.extend(0u64.to_le_bytes());
             }
         }
     }

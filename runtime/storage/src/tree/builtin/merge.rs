@@ -5,11 +5,12 @@
 
 use std::iter::from_fn;
 
-use lsm_tree::{InternalValue, Slice, Table};
+use lsm_tree::{InternalValue, Slice};
 
 use super::levels::{Edit, bytes_of};
 use super::output::{Output, StepError};
 use super::overlay::{TableRows, newest_versions, overlay, overlay_all};
+use super::table::Table;
 
 /// The fewest and the most tables' worth that a merge writes before it frees older tables. Each time leaves a short table.
 const STEP_QUARTERS_MIN: u64 = 1;

@@ -1,6 +1,7 @@
 //! The built-in backend (`engine = "lsm"`), on the tables of the `lsm-tree` crate.
 //!
-//! The library opens a tree, and reads and writes its tables. This module decides which tables there are.
+//! The library opens a tree, writes its tables and decodes their blocks. This module decides which tables there are, and
+//! reads them.
 //!
 //! Each row's sequence number is the WAL position of its batch, so a snapshot is identified by a position: it sees all
 //! rows up to that position and none after it, regardless of concurrent writes. Batches are atomic because the memtable
@@ -11,6 +12,8 @@
 //! | `memtable`         | the in-memory table                                                       |
 //! | `index_log`        | the recent writes to partition indexes, in front of the memtable          |
 //! | `unflushed`        | the active and sealed memtables, and reads across them and the tables     |
+//! | `table`            | one table, and the reads of its rows                                      |
+//! | `block_digests`    | bind each block to its table and its offset                               |
 //! | `levels`           | one version of the tables                                                 |
 //! | `tables`           | the current version: its reads, and its atomic edits                      |
 //! | `manifest`         | the file that lists a version                                             |
@@ -33,6 +36,7 @@
 //! | `library`          | a second backend, which leaves everything to the library                  |
 
 pub(crate) mod blobs;
+mod block_digests;
 mod block_index;
 mod compactor;
 mod direct_io;
@@ -52,11 +56,14 @@ mod pacing;
 mod rewrite;
 mod run_writer;
 pub(crate) mod scrub;
+mod table;
 mod table_repair;
 mod tables;
 mod unflushed;
 
+pub(crate) use block_index::last_key_within;
 pub(crate) use library::LibraryTree;
+pub(crate) use table::Table;
 pub(crate) use tables::table_path;
 
 use std::path::{Path, PathBuf};

@@ -3,11 +3,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use lsm_tree::{InternalValue, Table};
+use lsm_tree::InternalValue;
 
 use super::levels::{Edit, bytes_of};
 use super::pacing::Pacer;
 use super::run_writer::{RunWriter, TableFormat};
+use super::table::Table;
 use super::tables::LiveTables;
 use crate::tree::fault::{Fault, catch_faults};
 

@@ -3,11 +3,12 @@
 //! The copy takes the table's place, so a rewrite works in any level, and needs space only for the rows that it keeps.
 //! Only flushed rows hide others: the tables must stay a snapshot of the position that they record.
 
-use lsm_tree::{InternalValue, Result, SeqNo, Table};
+use lsm_tree::{InternalValue, Result, SeqNo};
 
 use super::levels::Levels;
 use super::merge::scan;
 use super::output::{Output, StepError};
+use super::table::Table;
 
 /// One table of a tree.
 #[derive(Clone, Copy)]

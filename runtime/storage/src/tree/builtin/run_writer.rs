@@ -3,16 +3,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use lsm_tree::config::{BloomConstructionPolicy, FilterPolicyEntry};
 use lsm_tree::table::Writer;
-use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, InternalValue, Result, Table, TreeId};
+use lsm_tree::{AbstractTree, AnyTree, CompressionType, InternalValue, Result};
 
 use super::incremental_sync::IncrementalSync;
 use super::levels::bytes_of;
-use super::tables::{LiveTables, delete_when_unused, table_path};
+use super::table::{Table, TableCaches};
+use super::tables::{LiveTables, table_path};
 use crate::tree::sizing::TABLE_BYTES_MAX;
 
 /// The size of the file is looked up this often per table, because the library does not tell it.
@@ -21,9 +21,7 @@ const CHECKS_PER_TABLE: u64 = 256;
 /// The settings of a tree's new tables.
 pub(super) struct TableFormat {
     folder: PathBuf,
-    tree: TreeId,
-    cache: Arc<Cache>,
-    descriptors: Option<Arc<DescriptorTable>>,
+    caches: TableCaches,
     bloom: BloomConstructionPolicy,
     compression: CompressionType,
     table_bytes: AtomicU64,
@@ -52,9 +50,7 @@ impl TableFormat {
         let config = tree.tree_config();
         Self {
             folder: folder.to_owned(),
-            tree: tree.id(),
-            cache: Arc::clone(&config.cache),
-            descriptors: config.descriptor_table.clone(),
+            caches: TableCaches::of(tree),
             bloom: match config.filter_policy.last() {
                 Some(FilterPolicyEntry::Bloom(policy)) => *policy,
                 Some(FilterPolicyEntry::None) | None => BloomConstructionPolicy::BitsPerKey(0.0),
@@ -129,18 +125,7 @@ impl<'a> RunWriter<'a> {
     fn finish_table(&mut self) -> Result<()> {
         let Some((writer, mut file)) = self.open.take() else { return Ok(()) };
         let (_, checksum) = writer.finish()?.expect("a table is created for its first row");
-        let TableFormat { tree, cache, descriptors, .. } = self.format;
-        let path = file.path.clone();
-        self.finished.push(Table::recover(
-            path,
-            checksum,
-            0,
-            *tree,
-            Arc::clone(cache),
-            descriptors.clone(),
-            false,
-            false,
-        )?);
+        self.finished.push(Table::complete(file.path.clone(), checksum, &self.format.caches)?);
         file.is_kept = true;
         Ok(())
     }
@@ -148,7 +133,7 @@ impl<'a> RunWriter<'a> {
 
 impl Drop for RunWriter<'_> {
     fn drop(&mut self) {
-        self.finished.iter().for_each(delete_when_unused);
+        self.finished.iter().for_each(|table| table.delete_when_unused());
     }
 }
 

@@ -12,13 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lsm_tree::{Table, TableId};
+use lsm_tree::TableId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blobs::BlobScrub;
 use super::direct_io;
 use super::levels::Levels;
+use super::table::Table;
 use super::tables::{LiveTables, table_path};
 use crate::alarms::{AlarmKind, Alarms};
 use crate::tree::fault::{Fault, FaultKind};
@@ -165,7 +166,7 @@ fn hash_chunk(file: &File, offset: &mut u64, sum: &mut Xxh3) -> io::Result<bool>
 /// next start. A transient error does not count.
 fn report_checksum(table: &Table, read: io::Result<u128>, folder: &Path, alarms: &Alarms) -> bool {
     let reason = match read.map_err(Fault::from) {
-        Ok(sum) if sum == table.checksum().into_u128() => return false,
+        Ok(sum) if sum == table.checksum() => return false,
         Ok(_) => "checksum mismatch: the file has changed since it was written".to_owned(),
         Err(fault) if fault.kind == FaultKind::Passing => return false,
         Err(fault) => fault.reason,

@@ -1,19 +1,23 @@
 //! Table repair: replaces a corrupt table with a copy of its readable blocks, while the node runs.
 //!
-//! A block's checksum tells whether it is intact, and the block index which keys it may have held. The rows of the other
+//! A block's digest tells whether it is intact, and the block index which keys it may have held. The rows of the other
 //! blocks are lost, and older rows of the same keys would show through. The store must therefore have recorded those
-//! ranges as lost, durably, before the table is replaced. Damage outside the data blocks and their index loses nothing.
+//! ranges as lost, durably, before the table is replaced. Damage that spares the data blocks, their index and their digests
+//! loses nothing.
+//!
+//! In a table without digests, nothing tells an intact block from a stale one. All its rows are lost.
 
-use std::ops::{Bound, Range, RangeInclusive};
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use lsm_tree::{InternalValue, SeqNo, Slice, Table};
+use lsm_tree::{InternalValue, SeqNo, Slice};
 
 use super::block_index::BlockIndex;
 use super::levels::Levels;
 use super::output::{Output, StepError};
 use super::overlay::newest_versions;
 use super::rewrite::Rewrite;
+use super::table::Table;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::loss::LostRange;
 
@@ -24,6 +28,8 @@ const LOST_RANGES_MAX: usize = 16;
 pub(super) struct TableRepair<'a> {
     rewrite: Rewrite<'a>,
     parts: Vec<(RangeInclusive<Slice>, Option<Fault>)>,
+    /// Whether a block that can be read, such as a filter, is known to be the table's own.
+    are_blocks_trusted: bool,
 }
 
 impl<'a> TableRepair<'a> {
@@ -31,13 +37,15 @@ impl<'a> TableRepair<'a> {
     pub(super) fn survey(rewrite: Rewrite<'a>, output: &mut Output<'_>) -> Result<Self, StepError> {
         let (table, mut parts) = (rewrite.table, Vec::<(RangeInclusive<Slice>, Option<Fault>)>::new());
         let (mut first, mut lost_ranges) = (table.metadata.key_range.min().clone(), 0);
+        if let Some(fault) = damage_of(|| table.verify_file_without_digests())? {
+            parts.push((first..=table.metadata.key_range.max().clone(), Some(fault)));
+            return Ok(Self { rewrite, parts, are_blocks_trusted: false });
+        }
+
         for last in block_ends(table) {
             output.on_row()?;
             let keys = std::mem::replace(&mut first, successor(&last))..=last;
-            let fault = match catch_faults(|| rows(table, &keys).try_for_each(|row| row.map(drop))) {
-                Err(fault) if fault.kind != FaultKind::Damaged => return Err(StepError::Read(fault)),
-                read => read.err(),
-            };
+            let fault = damage_of(|| rows(table, &keys).try_for_each(|row| row.map(drop)))?;
 
             match parts.last_mut() {
                 Some((part, known)) if known.is_some() == fault.is_some() || lost_ranges == LOST_RANGES_MAX => {
@@ -49,7 +57,7 @@ impl<'a> TableRepair<'a> {
                 }
             }
         }
-        Ok(Self { rewrite, parts })
+        Ok(Self { rewrite, parts, are_blocks_trusted: true })
     }
 
     pub(super) fn lost_ranges(&self) -> Vec<LostRange> {
@@ -58,8 +66,8 @@ impl<'a> TableRepair<'a> {
             let bounds = [keys.start(), keys.end()].map(|key| Bytes::copy_from_slice(key));
             let loss = LostRange::new(bounds, table.path.to_path_buf(), fault.as_ref()?.reason.clone());
             // Without the filters, every key of the range counts as lost.
-            let filters = catch_faults(|| BlockIndex::read(table)?.filters(keys)).unwrap_or_default();
-            Some(loss.with_filters(filters))
+            let filters = self.are_blocks_trusted.then(|| catch_faults(|| BlockIndex::read(table)?.filters(keys)));
+            Some(loss.with_filters(filters.and_then(Result::ok).unwrap_or_default()))
         };
         self.parts.iter().filter_map(lost).collect()
     }
@@ -87,6 +95,14 @@ impl<'a> TableRepair<'a> {
     }
 }
 
+/// Returns the damage that a read meets. Any other failure is an error.
+fn damage_of(read: impl FnOnce() -> lsm_tree::Result<()>) -> Result<Option<Fault>, StepError> {
+    match catch_faults(read) {
+        Err(fault) if fault.kind != FaultKind::Damaged => Err(StepError::Read(fault)),
+        read => Ok(read.err()),
+    }
+}
+
 /// Returns the last key of each block. Blocks whose index is unreadable count as one.
 fn block_ends(table: &Table) -> Vec<Slice> {
     let mut ends = catch_faults(|| Ok(BlockIndex::read(table)?.block_ends())).unwrap_or_default();
@@ -100,8 +116,7 @@ fn rows(
     table: &Table,
     keys: &RangeInclusive<Slice>,
 ) -> impl Iterator<Item = lsm_tree::Result<InternalValue>> + Send + use<> {
-    let (mut rows, last) =
-        (Some(table.range((Bound::Included(keys.start().clone()), Bound::Unbounded))), keys.end().clone());
+    let (mut rows, last) = (Some(table.range(keys.start().clone(), None)), keys.end().clone());
     std::iter::from_fn(move || {
         let row = rows.as_mut()?.next()?;
         rows.take_if(|_| row.as_ref().map_or(true, |row| row.key.user_key >= last));

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, Table, TableId};
+use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, TableId};
 use quorate_node::types::id::LogPosition;
 use tracing::debug;
 
@@ -98,7 +98,10 @@ impl LiveTables {
         if let Err(error) = manifest::write(&self.folder, &new) {
             let may_be_durable = current_version(&self.folder).is_none_or(|version| version == new.version);
             if !may_be_durable {
-                added.iter().filter(|table| old.table(table.id()).is_none()).for_each(delete_when_unused);
+                added
+                    .iter()
+                    .filter(|table| old.table(table.id()).is_none())
+                    .for_each(|table| table.delete_when_unused());
                 self.remove_manifest(new.version);
             }
             return Err(EditError { error, may_be_durable });
@@ -108,7 +111,7 @@ impl LiveTables {
         self.remove_manifest(old.version);
         self.update_index(&mut editor.index, flushed);
         for table in removed.iter().filter(|table| added.iter().all(|moved| moved.id() != table.id())) {
-            delete_when_unused(table);
+            table.delete_when_unused();
             editor.deletion.add(table);
         }
         Ok(())
@@ -163,11 +166,6 @@ impl Tables for AnyTree {
     fn file_bytes(&self) -> u64 {
         self.disk_space()
     }
-}
-
-/// Makes the library delete a table's file with its last handle.
-pub(super) fn delete_when_unused(table: &Table) {
-    table.is_deleted.store(true, Ordering::Release);
 }
 
 /// Returns the path of a table file.
