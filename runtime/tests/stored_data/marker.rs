@@ -17,7 +17,7 @@ fn unknown_marker_is_refused_before_any_write() {
     for (commit, marker) in [
         ("c59d46f", "log 2, tree 4\n"),
         ("c59d46f", "log 2, tree 3\nmore\n"),
-        ("c59d46f", "log 2, tree 3, cluster 4\n"),
+        ("c59d46f", "log 2, tree 3, cluster 5\n"),
         ("8616ce8", "log 3, tree 3, cluster 2\n"),
     ] {
         let fixture = Fixture::unpack(commit, "single");
@@ -29,7 +29,7 @@ fn unknown_marker_is_refused_before_any_write() {
         let before = fixture.checksums("n1.data");
         for arguments in ["", "--check-config"] {
             let output = fixture.run(&format!("serve --config n1.toml {arguments}"));
-            output.expect(74, "this release reads up to \"log 2, tree 3, cluster 3\"; nothing was changed");
+            output.expect(74, "this release reads up to \"log 2, tree 3, cluster 4\"; nothing was changed");
         }
         assert_eq!(fixture.checksums("n1.data"), before);
     }

@@ -171,6 +171,8 @@ fn read(data_dir: &Path) -> Result<Marker, DirectoryError> {
 
 /// Returns the true version if one flipped bit has turned the marker of version 2 into that of version 3, or back.
 /// Version 3 is recorded by its guard, then by the copy and last by the marker, so no crash leaves these states.
+///
+/// No other two markers differ in one bit. A flip makes that of version 4 a newer format, or no marker at all.
 fn version_before_flip(
     data_dir: &Path,
     named: Option<ClusterVersion>,
@@ -179,7 +181,8 @@ fn version_before_flip(
     let (two, three) = (ClusterVersion(2), ClusterVersion(3));
     let is_guarded = guards(data_dir).any(|(version, path)| version == three && path.is_dir());
     if named == Some(three) {
-        return (!is_guarded && copied != Some(three)).then_some(two);
+        // The copy is ahead of the marker after a crash on the way to version 4.
+        return (!is_guarded && copied < Some(three)).then_some(two);
     }
     let is_lowered = if is_guarded { copied.is_none() } else { copied == Some(three) };
     (named == Some(two) && is_lowered).then_some(three)

@@ -20,10 +20,11 @@ use crate::tree::table_index::TableIndex;
 
 /// Enough rounds that the WAL no longer has the first records, so that it cannot rebuild the tree.
 const ROUNDS: u64 = 60;
-const VERSIONS: [(ClusterVersion, &str); 3] = [
+const VERSIONS: [(ClusterVersion, &str); NEWEST_VERSION.0 as usize] = [
     (ClusterVersion(1), "log 2, tree 3\n"),
     (ClusterVersion(2), "log 2, tree 3, cluster 2\n"),
     (ClusterVersion(3), "log 2, tree 3, cluster 3\n"),
+    (ClusterVersion(4), "log 2, tree 3, cluster 4\n"),
 ];
 
 /// Calls `check` once for each damage to the file, with a label. Restores the file afterwards.
@@ -90,9 +91,28 @@ fn damaged_marker_is_restored_or_refused_as_damaged() {
             assert_eq!(start(data_dir), Ok(version), "{label}");
             assert_eq!(fs::read_to_string(&path).unwrap(), text, "{label}");
         });
-        // A flipped bit makes a newer format of the log in two ways, and of the tree and the cluster in one. The added
-        // byte is a second line.
-        assert_eq!(refused, 4 + usize::from(text.contains("cluster")));
+        // A flipped bit makes a newer format of the log in two ways, and of the tree in one. The added byte is a second line.
+        let flipped = [1, 2, 4, 8].map(|bit| version.0 ^ bit);
+        let newer_versions = flipped.iter().filter(|it| (NEWEST_VERSION.0 + 1..10).contains(it)).count();
+        assert_eq!(refused, 4 + if text.contains("cluster") { newer_versions } else { 0 }, "{text}");
+    }
+}
+
+#[test]
+fn interrupted_raise_never_lowers_the_version() {
+    for (earlier, (version, _)) in VERSIONS.into_iter().enumerate() {
+        for ((old, text), has_guard) in VERSIONS[..earlier].iter().flat_map(|old| [(*old, true), (*old, false)]) {
+            // The marker is replaced last. Tools that copy a directory may drop the guards, which are empty.
+            let folder = marked_directory(old);
+            marker::raise(folder.path(), version).unwrap();
+            fs::write(folder.path().join("FORMAT"), text).unwrap();
+            if !has_guard {
+                fs::remove_dir_all(folder.path().join("log")).unwrap();
+                fs::create_dir(folder.path().join("log")).unwrap();
+            }
+            let started = start(folder.path()).unwrap();
+            assert!(started >= if has_guard { version } else { old }, "{old} to {version}: {started}");
+        }
     }
 }
 
@@ -111,7 +131,7 @@ fn damaged_copy_of_the_marker_is_restored() {
 
 #[test]
 fn newer_format_is_refused_whatever_happens_to_one_of_its_two_files() {
-    for newer in ["log 3, tree 3", "log 2, tree 3, cluster 4", "another grammar"] {
+    for newer in ["log 3, tree 3", "log 2, tree 3, cluster 5", "another grammar"] {
         let folder = marked_directory(NEWEST_VERSION);
         let (data_dir, path, copy) = (folder.path(), folder.path().join("FORMAT"), folder.path().join("FORMAT.copy"));
         fs::write(&path, format!("{newer}\n")).unwrap();
