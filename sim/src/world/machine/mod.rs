@@ -4,6 +4,7 @@ mod blobs;
 pub(crate) mod clock;
 mod deletions;
 pub mod disk;
+mod earlier_tables;
 pub(crate) mod host;
 pub(crate) mod hosts;
 pub(crate) mod reads;

@@ -5,7 +5,8 @@
 //! crash applies some prefix of those batches to the flushed map, chosen by the disk's random stream.
 //!
 //! Damage makes a range of rows unreadable. Every read of such a row fails, regardless of later writes and restarts,
-//! until the whole tree is replaced or the node writes off the loss, which deletes the rows.
+//! until the whole tree is replaced or the node writes off the loss. That deletes the rows, and uncovers those of an
+//! earlier table (`earlier_tables.rs`).
 //!
 //! A [`ReadFault`] fails other reads, for as long as the host leaves it set. The tree does not report those rows as lost.
 //!
@@ -13,6 +14,7 @@
 //! clone copies only that partition's rows.
 
 use super::blobs::{DamagedBlobs, is_blob, metadata_of};
+use super::earlier_tables::EarlierTables;
 use crate::oracle::RecordChange;
 use bytes::Bytes;
 use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
@@ -22,7 +24,7 @@ use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_node::types::shared::Shared;
 use quorate_node::types::version::Record;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -33,6 +35,7 @@ pub(crate) struct SimTree {
     flushed: MapTree,
     /// The batches applied since the last flush, oldest first.
     unflushed_batches: Vec<Shared<TreeBatch>>,
+    earlier: EarlierTables,
     damaged: Vec<Damage>,
     damaged_blobs: DamagedBlobs,
     /// The losses that the node has written off, each with its log position.
@@ -79,6 +82,8 @@ struct Damage {
     number: u32,
     first: Row,
     last: Row,
+    /// The rows that take their place when the loss is written off.
+    stale: Vec<(Row, RowValue)>,
 }
 
 impl SimTree {
@@ -119,8 +124,17 @@ impl SimTree {
 
     /// Makes all rows from `first` to `last` unreadable.
     pub(crate) fn damage(&mut self, first: Row, last: Row) {
+        // The position stands in for a random choice, so that the disk's stream is the same with and without damage.
+        let stale = match self.applied().0 % 4 {
+            0 => Vec::new(),
+            choice => self.earlier.rows(choice > 1, &first, &last),
+        };
+        self.add_damage(first, last, stale);
+    }
+
+    fn add_damage(&mut self, first: Row, last: Row, stale: Vec<(Row, RowValue)>) {
         let number = self.damaged.len() as u32;
-        self.damaged.push(Damage { number, first, last });
+        self.damaged.push(Damage { number, first, last, stale });
     }
 
     /// Returns whether a row has readable values that are kept apart from it.
@@ -206,6 +220,7 @@ impl SimTree {
         self.unflushed_batches.clear();
         self.live = self.flushed.clone();
         self.damaged_blobs.on_rolled_back(&self.live);
+        self.earlier.on_rolled_back(&self.live);
         let applied = self.live.applied();
         self.written_off.retain(|(at, _)| *at <= applied);
     }
@@ -287,6 +302,7 @@ impl Tree for SimTree {
         self.read_fault.take_if(|fault| matches!(&**fault, ReadFault::Version(row, _) if is_written(row)));
         self.damaged_blobs.on_applied(&batch);
         self.live.change(batch.clone());
+        self.earlier.on_applied(&self.live);
         self.unflushed_batches.push(Shared::new(batch));
         Ok(())
     }
@@ -298,7 +314,7 @@ impl Tree for SimTree {
     fn lost(&self) -> Vec<LostRows> {
         let is_active =
             |damage: &&Damage| !self.written_off.iter().any(|(_, off)| off.is_all && off.up_to >= damage.number);
-        let lost = |Damage { number, first, last }: &Damage| LostRows {
+        let lost = |Damage { number, first, last, .. }: &Damage| LostRows {
             number: *number,
             first: first.encode(),
             last: last.encode(),
@@ -309,28 +325,32 @@ impl Tree for SimTree {
     fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
         for (first, last) in spans.iter().cloned().map(RangeInclusive::into_inner) {
             if !self.active_damage(first.range).any(|lost| lost.first <= first && last <= lost.last) {
-                self.damage(first, last);
+                self.add_damage(first, last, Vec::new());
             }
         }
         Ok(())
     }
 
     fn write_off(&mut self, off: &WrittenOff, at: LogPosition) -> Result<(), StoreError> {
-        let mut lost = BTreeSet::new();
+        let mut changed = BTreeMap::new();
         for kind in RowKind::ALL {
             for &(group, partition) in &off.partitions {
                 let range = RowRange { kind, group, partition };
                 let rows = self.live.rows(range).map(|(key, _)| range.row(key.clone()));
-                lost.extend(rows.filter(|row| self.is_damaged(row)));
+                changed.extend(rows.filter(|row| self.is_damaged(row)).map(|row| (row, None)));
+                let stale =
+                    self.active_damage(range).flat_map(|lost| &lost.stale).filter(|(row, _)| row.range == range);
+                changed.extend(stale.map(|(row, value)| (row.clone(), Some(value.clone()))));
             }
         }
-        let has_value =
-            |row: &&Row| self.live.value(row).and_then(RowValue::record).is_some_and(|held| !held.is_deleted());
-        let key_count_delta =
-            -(lost.iter().filter(|row| row.range.kind == RowKind::Data).filter(has_value).count() as i64);
+        let keys = |value: Option<&RowValue>| {
+            i64::from(value.and_then(RowValue::record).is_some_and(|held| !held.is_deleted()))
+        };
+        let data = changed.iter().filter(|(row, _)| row.range.kind == RowKind::Data);
+        let key_count_delta = data.map(|(row, value)| keys(value.as_ref()) - keys(self.live.value(row))).sum();
         self.written_off.push((at, off.clone()));
         self.apply(TreeBatch {
-            rows: lost.into_iter().map(|row| (row, None)).collect(),
+            rows: changed.into_iter().collect(),
             // A real tree advances its position only with the batch after a write-off.
             applied: self.live.applied(),
             keys_more: key_count_delta,
@@ -343,7 +363,6 @@ mod tests {
     use super::*;
     use quorate_node::types::id::{GroupId, PartitionId};
     use quorate_node::types::row::RowKind;
-    use std::collections::BTreeMap;
 
     fn row(key: &'static str) -> Row {
         let range = RowRange { kind: RowKind::Expiry, group: GroupId(0), partition: PartitionId(1) };
@@ -375,6 +394,18 @@ mod tests {
             assert_eq!((&crashed.live, crashed.cut().unwrap()), (state, state.applied()));
             assert_eq!(crashed.unflushed(), 0);
         }
+    }
+
+    #[test]
+    fn write_off_uncovers_an_earlier_version_of_a_damaged_row() {
+        let mut tree = SimTree::default();
+        (1..=9).for_each(|at| tree.apply(batch(at, &["b"])).unwrap());
+        tree.damage(row("a"), row("c"));
+        assert_eq!(tree.get(&row("b")), Err(StoreError::Corrupt));
+
+        let off = WrittenOff { up_to: 0, partitions: vec![(GroupId(0), PartitionId(1))], is_all: true };
+        tree.write_off(&off, LogPosition(10)).unwrap();
+        assert_eq!(tree.get(&row("b")), Ok(batch(7, &["b"]).rows[0].1.clone()));
     }
 
     #[test]
