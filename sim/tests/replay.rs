@@ -194,8 +194,16 @@ fn update_row(at: u64) -> Row {
 fn update(key: &'static str, at: u64) -> Step {
     let request_id = RequestId { incarnation: Incarnation(9), boot: Boot(1), counter: at, slot: 0 };
     let (key, content) = (Key::new(key.into()).unwrap(), Some(Content::Value("v".into())));
-    let update =
-        Update { version: version(at), request_id, named: None, key, content, expiry: expiry(at), is_met: true };
+    let update = Update {
+        version: version(at),
+        request_id,
+        named: None,
+        request_hash: None,
+        key,
+        content,
+        expiry: expiry(at),
+        is_met: true,
+    };
     Step::Put { row: update_row(at), value: update.encode() }
 }
 

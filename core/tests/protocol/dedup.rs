@@ -24,6 +24,7 @@ const KEY: &str = "cas/k";
 const A: &str = "cas/{p64}a";
 const B: &str = "cas/{p64}b";
 const EVICTED: Outcome = Outcome::Refused(RequestRefusal::ClientEvicted);
+const FORGOTTEN: Outcome = Outcome::Refused(RequestRefusal::IdTooOld);
 const REUSED: Outcome = Outcome::Refused(RequestRefusal::IdReused);
 
 /// Returns an increment by client `number` with the given sequence number.
@@ -126,7 +127,7 @@ fn retry_of_evicted_request_is_not_executed() {
         assert_eq!(cluster.execute(1, add(1, sequence)).unwrap().outcome, Outcome::Stored);
     }
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(ask(&mut cluster, 2, add(1, 1)), Outcome::Unknown, "the result was evicted by newer requests");
+    assert_eq!(ask(&mut cluster, 2, add(1, 1)), FORGOTTEN, "the result was evicted by newer requests");
     for number in 2..=CLIENTS_MAX as u64 + 1 {
         assert_eq!(cluster.execute(1, add(number, 1)).unwrap().outcome, Outcome::Stored);
     }
@@ -194,6 +195,39 @@ fn id_reused_for_another_write_is_refused() {
         }
         assert_eq!(cluster.get(2, &first.key.to_string()).version, version);
     }
+}
+
+#[test]
+fn id_reused_for_another_edit_is_refused_by_every_head() {
+    let mut cluster = super::region_faults::finalized(TestCluster::with_raft(3));
+    let edit = |then| named(1, KeyRequest { command: Command::Attempt(Attempt::unconditional(then)), ..get(KEY) });
+    assert_eq!(ask(&mut cluster, 1, edit(Edit::Add(5))), Outcome::Stored);
+    // Each node fails in turn, and rejoins.
+    for victim in 1..=3 {
+        let other = victim % 3 + 1;
+        cluster.crash(victim);
+        (1..=3).filter(|id| *id != victim).for_each(|id| cluster.lose_connection(id, victim));
+        cluster.run_for(Duration::from_secs(3));
+        assert_eq!(ask(&mut cluster, other, edit(Edit::Add(5))), Outcome::Stored);
+        for then in [Edit::Add(7), Edit::Append("5".into()), Edit::Put("5".into())] {
+            assert_eq!(ask(&mut cluster, other, edit(then)), REUSED);
+        }
+        cluster.restart(victim);
+        cluster.heal();
+        cluster.run_for(Duration::from_secs(5));
+    }
+    assert_eq!(value(&cluster.get(1, KEY)), "5");
+}
+
+#[test]
+fn addition_from_before_version_4_is_not_taken_for_any_other() {
+    let mut cluster = started();
+    assert_eq!(ask(&mut cluster, 1, add(1, 1)), Outcome::Stored);
+    assert_eq!(ask(&mut cluster, 1, named(2, put(A, "v"))), Outcome::Stored);
+    let mut cluster = super::region_faults::finalized(cluster);
+    assert_eq!(ask(&mut cluster, 2, add(1, 1)), FORGOTTEN);
+    assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
+    assert_eq!(value(&cluster.get(1, KEY)), "1");
 }
 
 #[test]
@@ -281,8 +315,7 @@ fn result_without_a_fingerprint_is_verified_by_its_stub_or_the_record() {
         assert_eq!(ask(&mut cluster, 1, named(2, put(A, "v"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 1, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
         strip_fingerprints(&mut cluster, keeps_stubs);
-        let (retried, reused) =
-            if keeps_stubs { (Outcome::Stored, REUSED) } else { (Outcome::Unknown, Outcome::Unknown) };
+        let (retried, reused) = if keeps_stubs { (Outcome::Stored, REUSED) } else { (FORGOTTEN, FORGOTTEN) };
         assert_eq!(ask(&mut cluster, 2, named(1, put(A, "overwritten"))), retried);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "w"))), reused);

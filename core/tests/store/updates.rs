@@ -23,6 +23,7 @@ fn update(at: u64, key: &'static str, value: Option<&'static str>) -> Update {
         version: Update::version_at(at, actor, Epoch(4)),
         request_id: RequestId { incarnation: Incarnation(9), boot: Boot(1), counter: at, slot: 0 },
         named: None,
+        request_hash: None,
         key: Key::new(key.as_bytes().into()).unwrap(),
         content: value.map(|value| Content::Value(value.as_bytes().into())),
         is_met: value.is_some(),

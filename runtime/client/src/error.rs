@@ -93,6 +93,11 @@ impl Error {
         }
     }
 
+    /// Returns whether the result for this attempt's request ID is gone, so that no other attempt can succeed.
+    pub(crate) fn is_forgotten(&self) -> bool {
+        matches!(self, Self::Indeterminate { message } if message.starts_with("ERR request ID is older"))
+    }
+
     pub(crate) fn has_cause(&self, wanted: Cause) -> bool {
         matches!(self, Self::NotApplied { cause, .. } if *cause == wanted)
     }

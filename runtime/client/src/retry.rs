@@ -183,6 +183,10 @@ impl<'a> Attempts<'a> {
             self.last_error = Some(Error::not_applied(Cause::Unavailable, "newer clients have evicted the client id"));
             return Step::GiveUp;
         }
+        if error.is_forgotten() {
+            self.open = Some(error);
+            return Step::GiveUp;
+        }
         if let Error::Indeterminate { message } = error {
             if self.id.is_empty() && self.request.kind == Kind::Write && self.token.is_none() {
                 self.token = retry_token(&message);

@@ -18,6 +18,8 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use super::fingerprint::RequestHash;
+
 /// Number of stubs kept per partition.
 pub const STUBS: u64 = Limit::ChainStubs.server_value() as u64;
 /// An update whose key and value take at most this many bytes is kept whole, since rewriting it as a stub would cost
@@ -33,6 +35,8 @@ pub struct Update {
     pub request_id: RequestId,
     /// The client's id for the request, if it has one.
     pub named: Option<NamedRequest>,
+    /// The hash of a request with a client's id, from cluster version 4 on.
+    pub request_hash: Option<RequestHash>,
     /// The key.
     pub key: Key,
     /// The key's new content. `None` if the condition failed, and in a stub.

@@ -7,14 +7,14 @@
 //! good, because its new writes look like its retries. It must obtain a new id.
 //!
 //! The results depend only on the sequence of updates, so they are identical on all chain members. Each has the
-//! fingerprint of its update, unless it was stored or sent by release 0.2.0 or earlier. Fingerprints follow the results
+//! fingerprint of its request, unless it was stored or sent by release 0.2.0 or earlier. Fingerprints follow the results
 //! in a row, and travel in the meta of a message, where those releases ignore them.
 //!
 //! Source: Ongaro's thesis, section 6.3.
 
 use crate::types::chain_update::{Forgotten, Update};
 use crate::types::codec;
-use crate::types::fingerprint::Fingerprint;
+use crate::types::fingerprint::{Fingerprint, RequestHash, UpdateHash};
 use crate::types::id::{Boot, ClientId, Incarnation, NamedRequest};
 use crate::types::limits::{Limit, Limits};
 use crate::types::row::{Row, RowRange};
@@ -54,15 +54,18 @@ impl Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordedResult {
     pub(crate) verdict: Verdict,
-    pub(crate) fingerprint: Option<Fingerprint>,
+    pub(crate) fingerprint: Fingerprint,
 }
 
 impl RecordedResult {
-    /// Returns the result of an update. A stub has lost its content, and so has no fingerprint.
+    /// Returns the result of an update. A stub has lost its content, and so has no fingerprint but a request's hash.
     pub(crate) fn of(update: &Update) -> Self {
-        let (verdict, written) = (Verdict::of_update(update), update.written());
-        let is_whole = written.is_some() == verdict.is_met;
-        Self { verdict, fingerprint: is_whole.then(|| Fingerprint::of(&update.key, written.as_ref())) }
+        let fingerprint = match update.request_hash {
+            Some(hash) => Fingerprint::OfRequest(hash),
+            None if update.content.is_some() != update.is_met => Fingerprint::Missing,
+            None => Fingerprint::OfUpdate(UpdateHash::of(&update.key, update.written().as_ref())),
+        };
+        Self { verdict: Verdict::of_update(update), fingerprint }
     }
 }
 
@@ -72,28 +75,37 @@ struct NamedFields {
     version: Version,
     is_met: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    fingerprint: Option<Fingerprint>,
+    fingerprint: Option<UpdateHash>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    request_hash: Option<RequestHash>,
 }
 
 /// What follows the version of a [`RecordedResult`] in postcard. The first two variants read as [`Verdict::is_met`].
-/// The third occurs only in the snapshot of a node.
+/// The others occur only in the snapshot of a node.
 #[derive(Serialize, Deserialize)]
 enum Evaluation {
     Unmet,
     Met,
-    Fingerprinted { is_met: bool, fingerprint: Fingerprint },
+    Fingerprinted { is_met: bool, hash: UpdateHash },
+    Hashed { is_met: bool, hash: RequestHash },
 }
 
 impl Serialize for RecordedResult {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Self { verdict: Verdict { version, is_met }, fingerprint } = *self;
         if to.is_human_readable() {
-            return NamedFields { version, is_met, fingerprint }.serialize(to);
+            let (fingerprint, request_hash) = match fingerprint {
+                Fingerprint::Missing => (None, None),
+                Fingerprint::OfUpdate(hash) => (Some(hash), None),
+                Fingerprint::OfRequest(hash) => (None, Some(hash)),
+            };
+            return NamedFields { version, is_met, fingerprint, request_hash }.serialize(to);
         }
         let evaluation = match fingerprint {
-            Some(fingerprint) => Evaluation::Fingerprinted { is_met, fingerprint },
-            None if is_met => Evaluation::Met,
-            None => Evaluation::Unmet,
+            Fingerprint::OfRequest(hash) => Evaluation::Hashed { is_met, hash },
+            Fingerprint::OfUpdate(hash) => Evaluation::Fingerprinted { is_met, hash },
+            Fingerprint::Missing if is_met => Evaluation::Met,
+            Fingerprint::Missing => Evaluation::Unmet,
         };
         (version, evaluation).serialize(to)
     }
@@ -102,14 +114,17 @@ impl Serialize for RecordedResult {
 impl<'de> Deserialize<'de> for RecordedResult {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         if from.is_human_readable() {
-            let NamedFields { version, is_met, fingerprint } = NamedFields::deserialize(from)?;
+            let NamedFields { version, is_met, fingerprint, request_hash } = NamedFields::deserialize(from)?;
+            let of_update = fingerprint.map_or_default(Fingerprint::OfUpdate);
+            let fingerprint = request_hash.map_or(of_update, Fingerprint::OfRequest);
             return Ok(Self { verdict: Verdict { version, is_met }, fingerprint });
         }
         let (version, evaluation) = Deserialize::deserialize(from)?;
         let (is_met, fingerprint) = match evaluation {
-            Evaluation::Unmet => (false, None),
-            Evaluation::Met => (true, None),
-            Evaluation::Fingerprinted { is_met, fingerprint } => (is_met, Some(fingerprint)),
+            Evaluation::Unmet => (false, Fingerprint::Missing),
+            Evaluation::Met => (true, Fingerprint::Missing),
+            Evaluation::Fingerprinted { is_met, hash } => (is_met, Fingerprint::OfUpdate(hash)),
+            Evaluation::Hashed { is_met, hash } => (is_met, Fingerprint::OfRequest(hash)),
         };
         Ok(Self { verdict: Verdict { version, is_met }, fingerprint })
     }
@@ -132,7 +147,7 @@ impl Results {
     fn add(&mut self, sequence: u64, verdict: Verdict, limits: &Limits) {
         self.last_used = verdict.sequence();
         if sequence > self.evicted_up_to {
-            self.recent.insert(sequence, RecordedResult { verdict, fingerprint: None });
+            self.recent.insert(sequence, RecordedResult { verdict, fingerprint: Fingerprint::Missing });
         }
         while limits.is_exceeded(Limit::ChainResults, self.recent.len()) {
             let (oldest, _) = self.recent.pop_first().expect("the map is over its limit, so it is not empty");
@@ -143,18 +158,25 @@ impl Results {
     /// Adds the fingerprint of an update to its result, if that is still kept.
     pub(crate) fn add_fingerprint(&mut self, update: &Update) {
         let result = update.named.and_then(|named| self.recent.get_mut(&named.sequence));
-        if let Some(result) = result.filter(|result| result.verdict.version == update.version) {
-            result.fingerprint = result.fingerprint.or_else(|| RecordedResult::of(update).fingerprint);
+        if let Some(result) = result.filter(|result| result.verdict.version == update.version)
+            && result.fingerprint == Fingerprint::Missing
+        {
+            result.fingerprint = RecordedResult::of(update).fingerprint;
         }
     }
 
+    /// Returns whether a fingerprint needs cluster version 4.
+    pub(crate) fn has_request_hash(&self) -> bool {
+        self.recent.values().any(|result| matches!(result.fingerprint, Fingerprint::OfRequest(_)))
+    }
+
     /// Removes the fingerprints, and returns one entry for each result.
-    pub(crate) fn take_fingerprints(&mut self) -> Vec<Option<Fingerprint>> {
-        self.recent.values_mut().map(|result| result.fingerprint.take()).collect()
+    pub(crate) fn take_fingerprints(&mut self) -> Vec<Fingerprint> {
+        self.recent.values_mut().map(|result| core::mem::take(&mut result.fingerprint)).collect()
     }
 
     /// Reverses [`Self::take_fingerprints`].
-    pub(crate) fn set_fingerprints(&mut self, fingerprints: Vec<Option<Fingerprint>>) {
+    pub(crate) fn set_fingerprints(&mut self, fingerprints: Vec<Fingerprint>) {
         self.recent.values_mut().zip(fingerprints).for_each(|(result, fingerprint)| result.fingerprint = fingerprint);
     }
 
@@ -162,7 +184,7 @@ impl Results {
     pub fn encode(&self) -> Bytes {
         let mut results = self.clone();
         let fingerprints = results.take_fingerprints();
-        match fingerprints.iter().any(Option::is_some) {
+        match fingerprints.iter().any(|fingerprint| *fingerprint != Fingerprint::Missing) {
             true => codec::encode(&(results, fingerprints)),
             false => codec::encode(&results),
         }
@@ -223,6 +245,12 @@ impl Clients {
     pub(crate) fn has_evicted(&self, client: &ClientId, changes: &ClientChanges, forgotten: &Forgotten) -> bool {
         let is_tracked = changes.get(client).map_or_else(|| self.0.contains_key(client), Option::is_some);
         !is_tracked && is_evicted(forgotten, client)
+    }
+
+    /// Returns whether the table, with `changes` applied, has evicted a client's results up to this request's.
+    pub(crate) fn has_forgotten(&self, named: &NamedRequest, changes: &ClientChanges) -> bool {
+        let results = changes.get(&named.client).map_or_else(|| self.0.get(&named.client), Option::as_ref);
+        results.is_some_and(|results| named.sequence <= results.evicted_up_to)
     }
 
     /// Returns the changes that result from applying `updates` in order. The new results have no fingerprints yet.
@@ -321,7 +349,7 @@ mod tests {
         let request_id = RequestId { incarnation: Incarnation(1), boot: Boot(1), counter: sequence_number, slot: 0 };
         let key = Key::new(Bytes::from_static(b"k")).unwrap();
         let version = Update::version_at(sequence_number, actor, Epoch(1));
-        Update { version, request_id, named, key, content: None, expiry: None, is_met: true }
+        Update { version, request_id, named, request_hash: None, key, content: None, expiry: None, is_met: true }
     }
 
     /// The table is the same however the updates are batched.
@@ -404,6 +432,20 @@ mod tests {
 
         results.add_fingerprint(&update);
         assert!(results.encode().starts_with(&released) && results.encode() != released);
+        assert_eq!(Results::decode(&results.encode()).as_ref(), Some(&results));
+        assert_eq!(postcard::from_bytes(&codec::encode(&results)), Ok(results));
+    }
+
+    #[test]
+    fn request_hash_survives_a_stub_a_row_and_a_snapshot() {
+        let named = NamedRequest { client: client(9), sequence: 1 };
+        let stub = Update { request_hash: Some(RequestHash([1, 2, 3, 4, 5, 6])), ..update(3, Some(named)) };
+        assert_eq!(Update::decode(&stub.encode()).as_ref(), Some(&stub));
+
+        let changes = Clients::default().plan_changes([&stub].into_iter(), &mut Forgotten::new(), &Limits::default());
+        let mut results = changes[&client(9)].clone().unwrap();
+        results.add_fingerprint(&stub);
+        assert!(results.has_request_hash());
         assert_eq!(Results::decode(&results.encode()).as_ref(), Some(&results));
         assert_eq!(postcard::from_bytes(&codec::encode(&results)), Ok(results));
     }

@@ -1,8 +1,11 @@
 //! Write fingerprints: tell the retry of a chain write from another write that reuses its request id.
 //!
-//! A fingerprint is computed from the update, which is all that the head's successors see. It covers the key, the value
-//! written and whether that has a TTL. It does not cover the request's condition, the length of a TTL, or the operand of
-//! an edit that depends on the old value.
+//! From cluster version 4 on, the head hashes the request, and the hash travels with the update. It covers the key, and the
+//! kind and operand of each operation. It leaves out conditions, so that a put can read the result of a compare-and-set,
+//! and the length of a TTL, which a host computes anew from an absolute time.
+//!
+//! An earlier update has no such hash, and its fingerprint is computed from what it wrote. That verifies a put or a
+//! delete, but no edit that depends on the old value.
 //!
 //! Fingerprints are stored and transmitted, so the hashes never change.
 
@@ -18,15 +21,60 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The fingerprints of a full deduplication table must fit in the meta of one message.
 type ShortHash = [u8; 3];
 
+/// What is known of the request behind a result. In postcard, the first two variants read as an `Option`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Fingerprint {
+    /// Release 0.2.0 or an earlier one has stored or sent the result, or only its stub is left.
+    #[default]
+    Missing,
+    OfUpdate(UpdateHash),
+    /// Needs cluster version 4.
+    OfRequest(RequestHash),
+}
+
 /// Hashes of an update's key and of what it wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Fingerprint {
+pub(crate) struct UpdateHash {
     key: ShortHash,
     content: ShortHash,
 }
 
+/// A hash of a request's key and operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestHash(pub(crate) [u8; 2 * size_of::<ShortHash>()]);
+
+/// The result of comparing a request with the fingerprint that is recorded for its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    Same,
+    Different,
+    /// The key is the same, but the fingerprint does not show the operand.
+    Undecided,
+}
+
 impl Fingerprint {
-    /// Returns the fingerprint of an update. `written` is `None` if its condition failed.
+    /// Compares a transaction on `key` with the recorded request. `is_met` says whether that has written.
+    pub(crate) fn compare(self, is_met: bool, key: &Key, transaction: &Transaction, now: WallTime) -> Comparison {
+        if !is_met && transaction.is_unconditional() {
+            return Comparison::Different;
+        }
+        let is_same = match self {
+            Self::OfRequest(hash) => Some(hash == RequestHash::of(key, transaction)),
+            Self::OfUpdate(hash) if hash.key != key_hash(key) => Some(false),
+            Self::OfUpdate(hash) if is_met => hash.is_result_of(transaction, now),
+            // The result says only that nothing was written, which is true for any request.
+            Self::OfUpdate(_) | Self::Missing => (!is_met).then_some(true),
+        };
+        match is_same {
+            Some(true) => Comparison::Same,
+            Some(false) => Comparison::Different,
+            None => Comparison::Undecided,
+        }
+    }
+}
+
+impl UpdateHash {
+    /// `written` is `None` if the update's condition failed.
     pub(crate) fn of(key: &Key, written: Option<&VersionedValue>) -> Self {
         let content = match written {
             Some(VersionedValue { content: Content::Value(value), expiry, .. }) => {
@@ -37,25 +85,45 @@ impl Fingerprint {
         Self { key: key_hash(key), content: shorten(content) }
     }
 
-    /// Returns whether a transaction on `key` can have produced the update. `is_met` says whether the update wrote.
-    pub(crate) fn matches(self, is_met: bool, key: &Key, transaction: &Transaction, now: WallTime) -> bool {
-        if self.key != key_hash(key) {
-            return false;
-        }
-        if !is_met {
-            return !transaction.is_unconditional();
-        }
+    /// Returns whether a transaction writes this content, or `None` if that depends on the old value, which is not kept.
+    fn is_result_of(self, transaction: &Transaction, now: WallTime) -> Option<bool> {
         let wrote = |value: Option<&[u8]>, has_ttl| self.content == shorten(content_hash(value, has_ttl));
-        match transaction.operations() {
+        Some(match transaction.operations() {
             [Operation::Write { then: Edit::Delete, .. }] => wrote(None, false),
             [Operation::Write { then: Edit::Put(value), ttl, .. }] => match ttl {
                 Ttl::Clear => wrote(Some(value), false),
                 Ttl::Keep => wrote(Some(value), false) || wrote(Some(value), true),
                 Ttl::After(_) | Ttl::At(_) => wrote(Some(value), true) || ttl.has_passed(now) && wrote(None, false),
             },
-            // The result depends on the old value, which is not kept.
-            _ => true,
-        }
+            _ => return None,
+        })
+    }
+}
+
+impl RequestHash {
+    pub(crate) fn of(key: &Key, transaction: &Transaction) -> Self {
+        let hash = transaction.operations().iter().fold(xxh3_64_with_seed(key.bytes(), 0), |earlier, operation| {
+            let (kind, number, bytes): (u64, u64, &[u8]) = match operation {
+                Operation::Read => (0, 0, &[]),
+                Operation::Write { then: Edit::Put(value), .. } => (1, 0, value),
+                Operation::Write { then: Edit::Delete, .. } => (2, 0, &[]),
+                Operation::Write { then: Edit::Add(amount), .. } => (3, amount.cast_unsigned(), &[]),
+                Operation::Write { then: Edit::Append(suffix), .. } => (4, 0, suffix),
+                Operation::Expire { .. } => (5, 0, &[]),
+                Operation::AddDecimal(amount) => (6, 0, amount),
+                Operation::SetRange { offset, bytes } => (7, *offset, bytes),
+                Operation::SetBit { offset, is_set } => (8 + u64::from(*is_set), *offset, &[]),
+            };
+            let ttl = match operation.ttl() {
+                Ttl::Keep => 0,
+                Ttl::Clear => 1,
+                Ttl::After(_) | Ttl::At(_) => 2,
+            };
+            let fields = [earlier, kind, number, xxh3_64_with_seed(bytes, 1), ttl];
+            xxh3_64_with_seed(fields.map(u64::to_le_bytes).as_flattened(), 0)
+        });
+        let [short @ .., _, _] = hash.to_le_bytes();
+        Self(short)
     }
 }
 

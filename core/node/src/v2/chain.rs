@@ -251,7 +251,7 @@ mirror! {
     to_released {
         New::Found { version, value } => Old::Found { version, value },
         // The answer of earlier releases in these cases. Its frame has fields that tell them apart.
-        New::IdReused | New::ClientEvicted => Old::Unknown,
+        New::IdReused | New::ClientEvicted | New::ResultForgotten => Old::Unknown,
         New::Expiring(observation) => answer(Envelope::Transaction.marker(), &observation),
     }
 }

@@ -76,6 +76,7 @@ fn chain_update_with_a_ttl_has_golden_bytes() {
         version: version(),
         request_id: REQUEST,
         named,
+        request_hash: None,
         key: key(),
         content: None,
         expiry: None,

@@ -2,15 +2,16 @@
 //!
 //! It has no field for a TTL. In an update that writes one, `is_met` is false although there is content, which version 1
 //! never produces, and the content is the encoded record.
+//!
+//! It has none for a request's hash either. In the stored form, that is a further value of `is_met`.
 
-use super::mirror::serde_as;
-use crate::types::chain_update::{self as new, Forgotten};
+use crate::types::chain_update::{self as new, Forgotten, RequestHash};
 use crate::types::dedup::{ClientChanges, Clients, Verdict};
 use crate::types::id::{Epoch, Key, NamedRequest, NodeId, RequestId};
 use crate::types::version::{Actor, Content, Expiry, Hlc, Record, Version, VersionedValue};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// One update of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +92,7 @@ impl From<Update> for new::Update {
             _ => None,
         };
         let Update { version, once, named, key, content, is_met } = update;
-        let plain = Self { version, request_id: once, named, key, content, expiry: None, is_met };
+        let plain = Self { version, request_id: once, named, request_hash: None, key, content, expiry: None, is_met };
         match opened {
             Some((content, expiry)) => plain.writing(content, Some(expiry)),
             None => plain,
@@ -111,12 +112,61 @@ impl From<new::Update> for Update {
     }
 }
 
-serde_as!(new::Update, Update);
+/// An update in JSON.
+#[derive(Serialize, Deserialize)]
+struct NamedFields {
+    #[serde(flatten)]
+    released: Update,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    request_hash: Option<RequestHash>,
+}
+
+/// The last field of an update in postcard. The first two variants read as [`Update::is_met`].
+#[derive(Serialize, Deserialize)]
+enum Evaluation {
+    Unmet,
+    Met,
+    Hashed { is_met: bool, hash: RequestHash },
+}
+
+impl Serialize for new::Update {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let (released, request_hash) = (Update::from(self.clone()), self.request_hash);
+        match request_hash {
+            None => released.serialize(to),
+            Some(_) if to.is_human_readable() => NamedFields { released, request_hash }.serialize(to),
+            Some(hash) => {
+                let Update { version, once, named, key, content, is_met } = released;
+                (version, once, named, key, content, Evaluation::Hashed { is_met, hash }).serialize(to)
+            }
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for new::Update {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        if from.is_human_readable() {
+            let NamedFields { released, request_hash } = NamedFields::deserialize(from)?;
+            return Ok(Self { request_hash, ..released.into() });
+        }
+        let (version, once, named, key, content, evaluation) = Deserialize::deserialize(from)?;
+        let (is_met, request_hash) = match evaluation {
+            Evaluation::Unmet => (false, None),
+            Evaluation::Met => (true, None),
+            Evaluation::Hashed { is_met, hash } => (is_met, Some(hash)),
+        };
+        Ok(Self { request_hash, ..Update { version, once, named, key, content, is_met }.into() })
+    }
+}
 
 impl new::Update {
     /// Encodes it as a row value.
     pub fn encode(&self) -> Bytes {
-        Update::from(self.clone()).encode()
+        match self.request_hash {
+            Some(_) => crate::types::codec::encode(self),
+            // Encoding makes two passes, and this converts only once.
+            None => Update::from(self.clone()).encode(),
+        }
     }
 
     /// Returns the size of the key and the stored value in bytes.

@@ -1,13 +1,13 @@
 //! Wire codec for chains, scans, GC and streams, which all travel as a released [`ChainMessage`].
 //!
-//! The message follows the meta in its on-disk encoding. The fingerprints of
-//! a deduplication table are in the meta, because peers skip unknown fields only there.
+//! The message follows the meta in its on-disk encoding. What that encoding lacks, such as the fingerprints of a
+//! deduplication table, is in the meta, because peers skip unknown fields only there.
 
 use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, build_message, decode_tail, encode_tail, malformed};
 use super::format::META_BYTES_MAX;
 use super::frame::Encoded;
-use crate::io::message::{self, Body, ChainKind, Message};
+use crate::io::message::{self, Body, ChainAnswer, ChainKind, Message};
 use crate::types::chain_update::Update;
 use crate::types::config::Config;
 use crate::types::dedup::{CLIENTS_MAX, RESULTS_MAX};
@@ -18,24 +18,31 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// For each client of a table, one entry for each of its results.
-type Fingerprints = Vec<Vec<Option<Fingerprint>>>;
+type Fingerprints = Vec<Vec<Fingerprint>>;
 
 const _: () = assert!(
-    CLIENTS_MAX * (1 + RESULTS_MAX * size_of::<Option<Fingerprint>>()) + 1_024 <= META_BYTES_MAX,
+    CLIENTS_MAX * (1 + RESULTS_MAX * size_of::<Fingerprint>()) + 1_024 <= META_BYTES_MAX,
     "the fingerprints of a full table must fit in the meta, beside its head"
 );
 
 pub(super) fn encode_chain(outgoing: &Outgoing, message: &message::ChainMessage) -> Encoded {
-    let is_id_reused = matches!(message, message::ChainMessage::Answer { answer: message::ChainAnswer::IdReused, .. });
-    let is_client_evicted =
-        matches!(message, message::ChainMessage::Answer { answer: message::ChainAnswer::ClientEvicted, .. });
-    let is_for_metadata = matches!(message, message::ChainMessage::Read { is_for_metadata: true, .. });
+    let mut meta = meta::Chain { head: outgoing.head, ..meta::Chain::default() };
+    match message {
+        message::ChainMessage::Answer { answer, .. } => {
+            meta.is_id_reused = matches!(answer, ChainAnswer::IdReused);
+            meta.is_client_evicted = matches!(answer, ChainAnswer::ClientEvicted);
+            meta.is_result_forgotten = matches!(answer, ChainAnswer::ResultForgotten);
+        }
+        message::ChainMessage::Read { is_for_metadata, .. } => meta.is_for_metadata = *is_for_metadata,
+        message::ChainMessage::Append { update, .. } => {
+            meta.request_hash = update.request_hash.map_or_default(|hash| encode_tail(&hash));
+        }
+        _ => {}
+    }
+
     let mut message = ChainMessage::from(message.clone());
-    let fingerprints = take_fingerprints(&mut message);
-    outgoing.to_frames(
-        &meta::Chain { head: outgoing.head, fingerprints, is_id_reused, is_for_metadata, is_client_evicted },
-        encode_tail(&message),
-    )
+    meta.fingerprints = take_fingerprints(&mut message);
+    outgoing.to_frames(&meta, encode_tail(&message))
 }
 
 /// Encodes a message of another protocol, in its released form.
@@ -47,34 +54,41 @@ pub(super) fn encode(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
 fn take_fingerprints(message: &mut ChainMessage) -> Bytes {
     let ChainMessage::Rows { base, .. } = message else { return Bytes::new() };
     let all: Fingerprints = base.clients.iter_mut().map(|(_, results)| results.take_fingerprints()).collect();
-    if all.iter().flatten().any(Option::is_some) { encode_tail(&all) } else { Bytes::new() }
+    if all.iter().flatten().any(|it| *it != Fingerprint::Missing) { encode_tail(&all) } else { Bytes::new() }
 }
 
 pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
-    let (meta::Chain { head, fingerprints, is_id_reused, is_for_metadata, is_client_evicted }, tail) =
-        payload.read()?;
+    let (meta, tail): (meta::Chain, _) = payload.read()?;
     let mut message: ChainMessage = decode_tail(&tail, "chain")?;
     if message.kind().number() != kind.number() {
         return Err(malformed("chain", Fault::Unexpected));
     }
-    if let (ChainMessage::Rows { base, .. }, false) = (&mut message, fingerprints.is_empty()) {
-        let all: Fingerprints = decode_tail(&fingerprints, "fingerprints")?;
+    if let (ChainMessage::Rows { base, .. }, false) = (&mut message, meta.fingerprints.is_empty()) {
+        let all: Fingerprints = decode_tail(&meta.fingerprints, "fingerprints")?;
         base.clients.iter_mut().zip(all).for_each(|((_, results), of_client)| results.set_fingerprints(of_client));
     }
+
     let mut body = message.into_body();
-    if is_id_reused && let Body::Chain(message::ChainMessage::Answer { answer, .. }) = &mut body {
-        *answer = message::ChainAnswer::IdReused;
+    match &mut body {
+        Body::Chain(message::ChainMessage::Answer { answer, .. }) if meta.is_id_reused => {
+            *answer = ChainAnswer::IdReused
+        }
+        Body::Chain(message::ChainMessage::Answer { answer, .. }) if meta.is_client_evicted => {
+            *answer = ChainAnswer::ClientEvicted;
+        }
+        Body::Chain(message::ChainMessage::Answer { answer, .. }) if meta.is_result_forgotten => {
+            *answer = ChainAnswer::ResultForgotten;
+        }
+        Body::Chain(message::ChainMessage::Read { is_for_metadata, .. }) => *is_for_metadata = meta.is_for_metadata,
+        Body::Chain(message::ChainMessage::Append { update, .. }) => {
+            if !meta.request_hash.is_empty() {
+                update.request_hash = Some(decode_tail(&meta.request_hash, "request_hash")?);
+            }
+            validate_update(update)?;
+        }
+        _ => {}
     }
-    if is_client_evicted && let Body::Chain(message::ChainMessage::Answer { answer, .. }) = &mut body {
-        *answer = message::ChainAnswer::ClientEvicted;
-    }
-    if let Body::Chain(message::ChainMessage::Read { is_for_metadata: flag, .. }) = &mut body {
-        *flag = is_for_metadata;
-    }
-    if let Body::Chain(message::ChainMessage::Append { update, .. }) = &body {
-        validate_update(update)?;
-    }
-    build_message(head, body)
+    build_message(meta.head, body)
 }
 
 /// Validates an update from a peer. An invalid one would otherwise be stored on every node of the chain.
@@ -109,5 +123,11 @@ mod meta {
         /// Set on an answer of `ChainAnswer::ClientEvicted`.
         #[prost(bool, tag = "5")]
         pub(super) is_client_evicted: bool,
+        /// Set on an answer of `ChainAnswer::ResultForgotten`.
+        #[prost(bool, tag = "6")]
+        pub(super) is_result_forgotten: bool,
+        /// The field of the update in an `Append`.
+        #[prost(bytes = "bytes", tag = "7")]
+        pub(super) request_hash: Bytes,
     }
 }

@@ -44,6 +44,15 @@ async fn refused_retry_stays_indeterminate_and_only_the_next_write_gets_a_new_id
 }
 
 #[tokio::test]
+async fn forgotten_result_ends_the_attempts() {
+    let (mut mock, client) = Mock::start(ONE_NODE).await;
+    let forgotten = "-ERR request ID is older than the results that are kept (indeterminate)\r\n";
+    let (result, ids) = put(&mut mock, &client, &["-QUORUM (indeterminate)\r\n", forgotten]).await;
+    assert!(matches!(&result, Err(Error::Indeterminate { message, .. }) if message.contains("is older")), "{result:?}");
+    assert_eq!(ids, ["0", "0"]);
+}
+
+#[tokio::test]
 async fn concurrent_writes_share_few_ids() {
     let (mut mock, client) = Mock::start(ONE_NODE).await;
     let (results, mut ids) = join!(client.put_many((0..32).map(|at| (format!("cas:{at}"), "v")), None), async {

@@ -24,7 +24,7 @@ pub(super) fn error_response(error: ServiceError) -> Response {
         ErrorKind::Unavailable | ErrorKind::Overloaded => {
             (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response()
         }
-        ErrorKind::Indeterminate => {
+        ErrorKind::Indeterminate | ErrorKind::Forgotten => {
             let text = format!("outcome unknown, the write may or may not have been applied: {text}");
             let token = error.retry_token.map(|token| [(RETRY_TOKEN, token)]);
             (StatusCode::GATEWAY_TIMEOUT, token, text).into_response()

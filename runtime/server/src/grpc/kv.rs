@@ -102,6 +102,10 @@ impl Kv for KvAdapter {
 
     async fn add(&self, request: Request<AddRequest>) -> Reply<AddResponse> {
         let (client, AddRequest { key, delta, client_id, sequence }) = split(request);
+        // An unset field reads as 0, and every addition would then be a retry of the first.
+        if sequence == 0 {
+            return Err(ServiceError::invalid("set sequence to 1 or more, and raise it for each new addition").into());
+        }
         let id = OperationId::checked(client_id.into(), sequence);
         let id = id.ok_or_else(|| ServiceError::invalid("set client_id to an id from Register"))?;
         Ok(Response::new(AddResponse { version: client.add(key, delta, id).await?.to_string() }))

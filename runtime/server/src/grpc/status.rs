@@ -1,7 +1,8 @@
 //! Maps the service's errors to gRPC statuses.
 //!
-//! Clients commonly retry `UNAVAILABLE`, so an indeterminate write is `DEADLINE_EXCEEDED`. The trailer `quorate-outcome`
-//! tells a status of the node from one that the client's library made up for a broken connection.
+//! Clients commonly retry `UNAVAILABLE`, so an indeterminate write is `DEADLINE_EXCEEDED`, or `OUT_OF_RANGE` if no retry can
+//! succeed. The trailer `quorate-outcome` tells a status of the node from one that the client's library made up for a
+//! broken connection.
 
 use std::collections::HashMap;
 
@@ -33,6 +34,7 @@ impl From<ServiceError> for Status {
             ErrorKind::Unavailable => (Code::Unavailable, NOT_APPLIED),
             ErrorKind::Overloaded => (Code::ResourceExhausted, NOT_APPLIED),
             ErrorKind::Indeterminate => (Code::DeadlineExceeded, "indeterminate"),
+            ErrorKind::Forgotten => (Code::OutOfRange, "indeterminate"),
         };
         let (mut trailers, mut fields) = (MetadataMap::new(), HashMap::new());
         trailers.insert(OUTCOME_TRAILER, MetadataValue::from_static(outcome));
@@ -58,6 +60,8 @@ mod tests {
         assert!(status.code() == Code::DeadlineExceeded && !is_not_applied(&status));
         assert_eq!(status.metadata().get(RETRY_TOKEN_TRAILER).unwrap(), "17.n2.i9.4.00ff");
         assert_eq!(status.get_details_error_info().unwrap().metadata["retry_token"], "17.n2.i9.4.00ff");
+        let forgotten = Status::from(ServiceError::new(ErrorKind::Forgotten, "ERR", "evicted (indeterminate)"));
+        assert!(forgotten.code() == Code::OutOfRange && !is_not_applied(&forgotten));
         assert!(is_not_applied(&ServiceError::too_many_clients().into()));
         assert!(!is_not_applied(&Status::unavailable("connection reset")));
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use super::token::{NotAToken, NotThisWrite};
 use crate::security::LoginError;
 
-/// The class of a failure. Only `Indeterminate` means that the request may have had an effect.
+/// The class of a failure. Only `Indeterminate` and `Forgotten` mean that the request may have had an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorKind {
     /// The request is malformed or out of range.
@@ -23,6 +23,8 @@ pub(crate) enum ErrorKind {
     Overloaded,
     /// The write may have been applied, or may still be.
     Indeterminate,
+    /// An earlier attempt may have been applied, but its result is gone. No retry can succeed.
+    Forgotten,
 }
 
 /// A failed request. `Display` gives the RESP error line.

@@ -282,7 +282,7 @@ fn unavailable(cause: &Unavailable, mode: Option<Mode>, write_note: &str, metric
 
 /// Returns the error for a request that the node refuses.
 pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceError {
-    use ErrorKind::{Indeterminate, Invalid, TooLarge, Unsupported};
+    use ErrorKind::{Forgotten, Invalid, TooLarge, Unsupported};
     let error = |kind: ErrorKind, prefix: &'static str, message: &str| ServiceError::new(kind, prefix, message);
     match refusal {
         RequestRefusal::ScanNeedsUpgrade => ScanError::NeedsUpgrade.into(),
@@ -354,18 +354,20 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
             "ERR",
             "request ID was already used for a different operation; nothing was written; use the next sequence number",
         ),
+        // The Rust client recognizes the beginnings of these two.
         RequestRefusal::IdTooOld => error(
-            Indeterminate,
+            Forgotten,
             "ERR",
-            "request ID is older than this node's deduplication history, so it may have been applied \
-             (indeterminate); repeat the write under a new ID only if applying it twice is harmless",
+            "request ID is older than the results that are kept, so no attempt with it can succeed; this attempt \
+             wrote nothing, but an earlier one may have (indeterminate); repeat the write under a new ID only if \
+             applying it twice is harmless",
         ),
-        // The Rust client recognizes the beginning.
         RequestRefusal::ClientEvicted => error(
-            Indeterminate,
+            Forgotten,
             "ERR",
-            "client id was evicted by newer clients; this attempt wrote nothing, but an earlier one may have \
-             (indeterminate); get a new id with Q.REGISTER, and repeat only a first attempt under it",
+            "client id was evicted by newer clients, so no attempt with it can succeed; this attempt wrote nothing, \
+             but an earlier one may have (indeterminate); get a new id with Q.REGISTER, and repeat only a first \
+             attempt under it",
         ),
     }
 }

@@ -4,8 +4,9 @@ use super::Clients;
 use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
+use quorate_node::cluster::ClusterVersion;
 use quorate_node::types::id::{Boot, ClientId, Incarnation, OperationId};
-use quorate_traces::{Op, OpKind};
+use quorate_traces::{KeyStep, Op, OpKind};
 use serde::{Deserialize, Serialize};
 
 /// The share of the wrong IDs on chain keys that were never issued is one in this many.
@@ -55,7 +56,7 @@ impl Clients {
             let client = ClientId { incarnation: sender.incarnation, boot: Boot(u64::MAX), number: op.into() };
             self.progress[op as usize].sent_id = SentId::Unissued(client);
             cx.observe(Observation::WrongId { op, reused: None });
-        } else if let Some(of) = (0..op).rev().find(|earlier| self.can_reuse(cx, op, *earlier)) {
+        } else if let Some(of) = (0..op).rev().find(|earlier| self.can_reuse(cx, hosts, op, *earlier)) {
             self.progress[op as usize].sent_id = SentId::Reused { of };
             self.progress[of as usize].sent_id = SentId::Shared;
             cx.observe(Observation::WrongId { op, reused: Some(of) });
@@ -63,7 +64,7 @@ impl Clients {
     }
 
     /// Returns whether one table would see both operations, and must tell them apart.
-    fn can_reuse(&self, cx: &Context, op: u32, earlier: u32) -> bool {
+    fn can_reuse(&self, cx: &Context, hosts: &Hosts, op: u32, earlier: u32) -> bool {
         let [(new, new_key), (old, old_key)] = [op, earlier].map(|op| self.op(op));
         let (new_info, old_info) = (&cx.keys[new_key as usize], &cx.keys[old_key as usize]);
         let shares_table = match new_info.is_chained() {
@@ -75,9 +76,19 @@ impl Clients {
             OpKind::Delete => Some(None),
             OpKind::Get | OpKind::Expire | OpKind::Swap => None,
         };
-        let differs = new_key != old_key || overwrite(op).zip(overwrite(earlier)).is_some_and(|(new, old)| new != old);
+        let has_version_4 =
+            || hosts.all.iter().all(|it| it.cluster().is_some_and(|it| it.version() >= ClusterVersion(4)));
+        let differs = new_key != old_key
+            || overwrite(op).zip(overwrite(earlier)).is_some_and(|(new, old)| new != old)
+            || self.edits(op) != self.edits(earlier) && has_version_4();
         let progress = &self.progress[earlier as usize];
         is_named_write(old) && progress.attempts > 0 && progress.sent_id == SentId::Own && shares_table && differs
+    }
+
+    /// Returns the steps of an operation whose result depends on the old value. Only cluster version 4 compares them.
+    fn edits(&self, op: u32) -> Vec<&KeyStep> {
+        let steps = self.transaction_plan(op).into_iter().flat_map(|plan| &plan.steps);
+        steps.filter(|step| matches!(step, KeyStep::Add(_) | KeyStep::Append(_))).collect()
     }
 }
 

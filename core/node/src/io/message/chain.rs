@@ -172,6 +172,11 @@ impl ChainMessage {
         if matches!(self, Self::Answer { answer: ChainAnswer::IdReused, .. }) {
             return ClusterVersion(3);
         }
+        if matches!(self, Self::Append { update, .. } if update.request_hash.is_some())
+            || matches!(self, Self::Rows { base, .. } if base.clients.iter().any(|(_, it)| it.has_request_hash()))
+        {
+            return ClusterVersion(4);
+        }
         ClusterVersion::needed_if(match self {
             Self::Order { write, .. } => !matches!(**write, ChainWrite::Attempt(_)),
             Self::Answer { answer, .. } => matches!(answer, ChainAnswer::Expiring(_)),
@@ -274,6 +279,8 @@ pub enum ChainAnswer {
     IdReused,
     /// The request's client has been evicted, so nothing was changed. Earlier releases read this as `Unknown`.
     ClientEvicted,
+    /// The result for the request's id is no longer known, so nothing was changed. Earlier releases read this as `Unknown`.
+    ResultForgotten,
 }
 
 /// The contents of a key when the head read it.

@@ -124,6 +124,7 @@ impl Body {
             }
             Self::Scan(_) | Self::Gc(_) | Self::Stream(_) => ClusterVersion(2),
             Self::Region(_) | Self::Disk(_) => ClusterVersion(3),
+            Self::Overlap(OverlapMessage::Prepare { update, .. }) if update.request_hash.is_some() => ClusterVersion(4),
             Self::Overlap(message) => message.min_version(),
             Self::Chain(message) => message.min_version(),
             Self::ConfigLog(message) => message.min_version(),

@@ -44,7 +44,16 @@ impl Chain {
         let sequence = link.last_sequence() + 1;
         let version = Update::version_at(sequence, cx.actor(), link.chain.epoch);
         let (request_id, content) = (request_id(sequence), Some(Content::Tombstone));
-        let update = Update { version, request_id, named: None, key: key.clone(), content, expiry: None, is_met: true };
+        let update = Update {
+            version,
+            request_id,
+            named: None,
+            request_hash: None,
+            key: key.clone(),
+            content,
+            expiry: None,
+            is_met: true,
+        };
         let deleted = update.written();
         self.accept_update(cx, partition, update, None);
         deleted

@@ -13,7 +13,7 @@ use super::link::{Link, LinkState, WriteRequest};
 use super::members_min::is_short_for;
 use super::pending::PendingUpdate;
 use super::read::stored_state;
-use super::retries::RequestStatus;
+use super::retries::{RequestStatus, hashes_requests};
 use super::timing::has_version_3;
 use super::watch::version_without_record;
 use super::{Chain, StorePurpose, chain_id};
@@ -22,7 +22,7 @@ use crate::io::message::{Body, ChainAnswer, ChainMessage, ObservedValue};
 use crate::io::storage_op::{StoreOp, StoreOutcome};
 use crate::state::clock_skew::Trust;
 use crate::state::context::Context;
-use crate::types::chain_update::Update;
+use crate::types::chain_update::{RequestHash, Update};
 use crate::types::coverage::sometimes;
 use crate::types::dedup::Verdict;
 use crate::types::id::{Key, NodeId, PartitionRef};
@@ -82,16 +82,20 @@ impl Chain {
     fn answer_if_known(cx: &mut Context<'_>, link: &mut Link, order: &WriteRequest, status: RequestStatus) -> bool {
         match status {
             RequestStatus::New | RequestStatus::Unverified(_) => return false,
-            // The other write, or the one that evicts the client, may still be lost with this head.
+            // The other write, or the one that evicts the client or its result, may still be lost with this head.
             RequestStatus::Queued
             | RequestStatus::Reused { is_committed: false }
-            | RequestStatus::ClientEvicted { is_applied: false } => {
+            | RequestStatus::ClientEvicted { is_applied: false }
+            | RequestStatus::Forgotten { is_final: false } => {
                 Self::send_keepalive(cx, PartitionRef::new(link.chain.group, link.chain.partition), order.from);
             }
             RequestStatus::Sequenced(verdict) => Self::on_retry(cx, link, order, verdict),
             RequestStatus::ClientEvicted { is_applied: true } => {
                 sometimes!(cx, "chain: the request of an evicted client is refused");
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::ClientEvicted);
+            }
+            RequestStatus::Forgotten { is_final: true } => {
+                Self::answer(cx, order.from, order.request_id, ChainAnswer::ResultForgotten);
             }
             RequestStatus::Reused { is_committed: true } if has_version_3(cx) => {
                 Self::answer(cx, order.from, order.request_id, ChainAnswer::IdReused);
@@ -208,7 +212,7 @@ impl Chain {
                 continue;
             }
             if let (RequestStatus::Unverified(verdict), Some(current)) = (status, &current) {
-                status = link.verify(&order, &key, (verdict, current.as_ref()), cx.now.wall);
+                status = link.verify(cx, &order, &key, (verdict, current.as_ref()));
             }
             if Self::answer_if_known(cx, link, &order, status) {
                 found = current;
@@ -262,8 +266,17 @@ impl Chain {
         let is_met = written.is_some();
         sometimes!(cx, !is_met, "chain: a condition fails");
         cx.trace_request(|| ChainNotice::Ordered { request_id, key: key.clone(), version, is_met });
-        let mut update =
-            Update { version, request_id, named, key: key.clone(), content: None, expiry: None, is_met: false };
+        let request_hash = (named.is_some() && hashes_requests(cx)).then(|| RequestHash::of(key, &transaction));
+        let mut update = Update {
+            version,
+            request_id,
+            named,
+            request_hash,
+            key: key.clone(),
+            content: None,
+            expiry: None,
+            is_met: false,
+        };
         if let Some(Written { state, is_expiry_new }) = written {
             let expiry = match state.expires_at {
                 Some(expires_at) if is_expiry_new => Some(Expiry::set_by(cx.shared.me, expires_at)),

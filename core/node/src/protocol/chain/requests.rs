@@ -464,6 +464,7 @@ impl Chain {
             }
             ChainAnswer::Unknown => (Outcome::Unknown, Version::ABSENT),
             ChainAnswer::ClientEvicted => (Outcome::Refused(RequestRefusal::ClientEvicted), Version::ABSENT),
+            ChainAnswer::ResultForgotten => (Outcome::Refused(RequestRefusal::IdTooOld), Version::ABSENT),
             ChainAnswer::Elsewhere => {
                 // Retry soon: the next member may be able to serve, or the configuration may have caught up by then.
                 request.resend_at = request.resend_at.min(cx.instant() + check_interval(cx));

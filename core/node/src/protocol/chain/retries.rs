@@ -2,20 +2,23 @@
 //!
 //! A coordinator's resend has the same `RequestId`. A client's retry has the same `NamedRequest`, and must also match
 //! the fingerprint of the recorded update. A result that release 0.2.0 recorded has no fingerprint, so the head compares
-//! the request with the key's current record instead. If the key has been written since, the outcome is unknown.
+//! the request with the key's current record instead. If the key has been written since, the result is forgotten.
 //!
-//! A request of an evicted client is refused with that cause, so that a client on its first attempt can take a new id.
+//! Before cluster version 4, no fingerprint shows the operand of an addition, so any addition to the same key counts as a
+//! retry. From that version on, such a result counts as forgotten.
+//!
+//! A request whose client or result is evicted is refused with that cause, so that its client can stop, or take a new id.
 //! No later head may then apply a duplicate of it, although its own table can lag behind that of the head that refused.
 //!
 //! Before cluster version 3, the head answers `Unknown` to a reused id, and only a coordinator that is a member of the
 //! chain finds the cause, in its own table.
 
 use super::link::{Link, WriteRequest};
+use crate::cluster::ClusterVersion;
 use crate::state::context::Context;
-use crate::types::dedup::{ClientChanges, RecordedResult, Remembered, Verdict};
-use crate::types::fingerprint::Fingerprint;
+use crate::types::dedup::{ClientChanges, RecordedResult, Verdict};
+use crate::types::fingerprint::{Comparison, Fingerprint, UpdateHash};
 use crate::types::id::{Key, NamedRequest};
-use crate::types::time::WallTime;
 use crate::types::version::VersionedValue;
 
 /// The status of an incoming request.
@@ -33,7 +36,10 @@ pub(super) enum RequestStatus {
     Reused { is_committed: bool },
     /// It has not been sequenced, and its client is evicted. Once the eviction is applied, it never will be.
     ClientEvicted { is_applied: bool },
-    /// It may have been sequenced, but its result has been evicted or cannot be verified.
+    /// It has not been sequenced, and the result for its id is evicted or cannot be verified. Once that is final, it never
+    /// will be.
+    Forgotten { is_final: bool },
+    /// It may have been sequenced, but its stub has been evicted.
     Unknown,
 }
 
@@ -52,7 +58,11 @@ impl Link {
         let forgotten = self.checkpoint.forgotten.get(&request_id.incarnation);
         let is_forgotten = forgotten.is_some_and(|last| (request_id.boot, request_id.counter) <= *last);
         match self.client_id_status(cx, order, key) {
-            RequestStatus::New | RequestStatus::ClientEvicted { .. } if is_forgotten => RequestStatus::Unknown,
+            RequestStatus::New | RequestStatus::ClientEvicted { .. } | RequestStatus::Forgotten { .. }
+                if is_forgotten =>
+            {
+                RequestStatus::Unknown
+            }
             status => status,
         }
     }
@@ -62,13 +72,12 @@ impl Link {
         let Some(named) = &order.named else { return RequestStatus::New };
         let in_flight = self.client_requests.get(named).map(|verdict| &self.updates[&verdict.sequence()].update);
         let recorded = in_flight.map(RecordedResult::of).or_else(|| self.clients.result(named));
-        let Some(RecordedResult { verdict, fingerprint }) = recorded else { return self.unrecorded_status(cx, named) };
-        let now = cx.now.wall;
-        match fingerprint {
-            Some(fingerprint) => self.compare(order, key, (verdict, fingerprint), now),
-            None if verdict.is_met => RequestStatus::Unverified(verdict),
-            // The result says that nothing was written, which is true for any key.
-            None => self.compare(order, key, (verdict, Fingerprint::of(key, None)), now),
+        match recorded {
+            Some(RecordedResult { verdict, fingerprint: Fingerprint::Missing }) if verdict.is_met => {
+                RequestStatus::Unverified(verdict)
+            }
+            Some(recorded) => self.compare(cx, order, key, recorded),
+            None => self.unrecorded_status(cx, named),
         }
     }
 
@@ -78,8 +87,8 @@ impl Link {
         if self.clients.has_evicted(&named.client, &ClientChanges::new(), watermarks) {
             return RequestStatus::ClientEvicted { is_applied: true };
         }
-        if self.clients.recall(named, watermarks) == Remembered::Forgotten {
-            return RequestStatus::Unknown;
+        if self.clients.has_forgotten(named, &ClientChanges::new()) {
+            return RequestStatus::Forgotten { is_final: true };
         }
 
         // An earlier head may have applied these updates, and refused this request.
@@ -91,6 +100,9 @@ impl Link {
             if self.clients.has_evicted(&named.client, &changes, &watermarks) {
                 return RequestStatus::ClientEvicted { is_applied: false };
             }
+            if self.clients.has_forgotten(named, &changes) {
+                return RequestStatus::Forgotten { is_final: false };
+            }
         }
         RequestStatus::New
     }
@@ -98,27 +110,30 @@ impl Link {
     /// Resolves [`RequestStatus::Unverified`], given the key's current record.
     pub(super) fn verify(
         &self,
+        cx: &Context<'_>,
         order: &WriteRequest,
         key: &Key,
         (verdict, current): (Verdict, Option<&VersionedValue>),
-        now: WallTime,
     ) -> RequestStatus {
-        match current.filter(|current| current.version == verdict.version) {
-            Some(written) => self.compare(order, key, (verdict, Fingerprint::of(key, Some(written))), now),
-            None => RequestStatus::Unknown,
-        }
+        let Some(written) = current.filter(|current| current.version == verdict.version) else {
+            return RequestStatus::Forgotten { is_final: verdict.sequence() <= self.committed };
+        };
+        let fingerprint = Fingerprint::OfUpdate(UpdateHash::of(key, Some(written)));
+        self.compare(cx, order, key, RecordedResult { verdict, fingerprint })
     }
 
-    fn compare(
-        &self,
-        order: &WriteRequest,
-        key: &Key,
-        (verdict, fingerprint): (Verdict, Fingerprint),
-        now: WallTime,
-    ) -> RequestStatus {
-        match fingerprint.matches(verdict.is_met, key, &order.write.to_transaction(), now) {
-            true => RequestStatus::Sequenced(verdict),
-            false => RequestStatus::Reused { is_committed: verdict.sequence() <= self.committed },
+    fn compare(&self, cx: &Context<'_>, order: &WriteRequest, key: &Key, recorded: RecordedResult) -> RequestStatus {
+        let RecordedResult { verdict, fingerprint } = recorded;
+        let is_committed = verdict.sequence() <= self.committed;
+        match fingerprint.compare(verdict.is_met, key, &order.write.to_transaction(), cx.now.wall) {
+            Comparison::Different => RequestStatus::Reused { is_committed },
+            Comparison::Undecided if hashes_requests(cx) => RequestStatus::Forgotten { is_final: is_committed },
+            Comparison::Same | Comparison::Undecided => RequestStatus::Sequenced(verdict),
         }
     }
+}
+
+/// Returns whether new updates have the hash of their request.
+pub(super) fn hashes_requests(cx: &Context<'_>) -> bool {
+    cx.shared.cluster.version() >= ClusterVersion(4)
 }

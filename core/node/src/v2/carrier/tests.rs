@@ -91,7 +91,16 @@ fn overlap_messages_have_golden_bytes() {
     let of = ChainId { group: PARTITION.group, partition: PARTITION.id, epoch: Epoch(9) };
     let link = LinkId { boot: Boot(3), instance: 300 };
     let (version, content) = (record().summary().newest(), Some(Content::Value("v".into())));
-    let update = Update { version, request_id: REQUEST, named: None, key: key(), content, expiry: None, is_met: true };
+    let update = Update {
+        version,
+        request_id: REQUEST,
+        named: None,
+        request_hash: None,
+        key: key(),
+        content,
+        expiry: None,
+        is_met: true,
+    };
     let messages = [
         ("prepare", OverlapMessage::Prepare { of, head: link, follows_durable: true, update: update.clone().into() }),
         ("verify", OverlapMessage::Verify { of, member: link, first: 301, digests: vec![update.digest()] }),
@@ -115,8 +124,16 @@ fn comparison_messages_have_golden_bytes() {
 fn fingerprints_and_a_reused_id_have_golden_bytes() {
     let client = ClientId { incarnation: Incarnation(0x2222), boot: Boot(3), number: 9 };
     let (named, content) = (Some(NamedRequest { client, sequence: 4 }), Some(Content::Value(VALUE)));
-    let update =
-        Update { version: version(), request_id: REQUEST, named, key: key(), content, expiry: None, is_met: true };
+    let update = Update {
+        version: version(),
+        request_id: REQUEST,
+        named,
+        request_hash: None,
+        key: key(),
+        content,
+        expiry: None,
+        is_met: true,
+    };
     let mut changes =
         Clients::default().plan_changes([&update].into_iter(), &mut Forgotten::new(), &Default::default());
     let mut results = changes.remove(&client).flatten().unwrap();
