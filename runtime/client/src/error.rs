@@ -93,9 +93,10 @@ impl Error {
         }
     }
 
-    /// Returns whether the result for this attempt's request ID is gone, so that no other attempt can succeed.
+    /// Returns whether the result for this attempt's request ID or retry token is gone, so that no other attempt can succeed.
     pub(crate) fn is_forgotten(&self) -> bool {
-        matches!(self, Self::Indeterminate { message } if message.starts_with("ERR request ID is older"))
+        let causes = ["ERR request ID is older", "ERR the key has a newer version"];
+        matches!(self, Self::Indeterminate { message } if causes.iter().any(|cause| message.starts_with(cause)))
     }
 
     pub(crate) fn has_cause(&self, wanted: Cause) -> bool {

@@ -193,11 +193,12 @@ pub(crate) fn error(response: &ClientResponse, context: &RequestContext, metrics
             ),
         ),
         Outcome::Refused(refusal) => refused(refusal, write_note),
+        // The Rust client recognizes the beginning.
         Outcome::Unknown if response.superseded.is_some() && response.version.is_absent() => ServiceError::new(
-            ErrorKind::Indeterminate,
-            "QUORUM",
-            "the key has a newer version than this retry, so no retry can tell whether the write has taken effect \
-             (indeterminate); read the key, or write again to replace both",
+            ErrorKind::Forgotten,
+            "ERR",
+            "the key has a newer version than this retry, so no attempt with its version can succeed, but the write may \
+             have taken effect (indeterminate); read the key, or write again to replace both",
         ),
         Outcome::Unknown => {
             let have = response.acks;
