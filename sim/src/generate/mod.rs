@@ -284,7 +284,7 @@ const OPERATIONS_ONE_IN: u64 = 12;
 const LONG_ONE_IN: u64 = 16;
 
 /// One in this many of the others follows each of the fixed scripts for an operator.
-const SCRIPTED_ONE_IN: u64 = 64;
+const SCRIPTED_ONE_IN: u64 = 32;
 
 /// One in this many of the others is a series of incidents.
 const INCIDENTS_ONE_IN: u64 = 6;

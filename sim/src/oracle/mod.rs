@@ -401,7 +401,13 @@ impl Oracles {
 
     /// Returns the properties and guarantees that the run has tested, and that no lying disk has waived.
     pub(crate) fn checked_invariants(&self) -> impl Iterator<Item = Invariant> + '_ {
-        self.checked.iter().filter(|it| !(it.property().leans_on_disks() && self.has_undetected_rollback()))
+        // No exemption covers the check of a forced recovery itself.
+        let is_waived = |it: &Invariant| {
+            it.property().leans_on_disks()
+                && self.has_undetected_rollback()
+                && *it != Invariant::from(Guarantee::RecoveryKeepsNewest)
+        };
+        self.checked.iter().filter(move |it| !is_waived(it))
     }
 
     /// Returns whether an exemption covers a violation. `disk_owner` is the only node that it concerns, if any.

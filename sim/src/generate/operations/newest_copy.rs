@@ -8,6 +8,7 @@ use crate::world::bootstrap_config_of;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::id::{Key, NodeId};
 use quorate_traces::internal::PlanSteps;
+use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, OpKind, OperatorAction as Action, Plan};
 
 /// The time between two steps, in election timeouts. It allows for an exclusion that waits for a lease.
@@ -24,7 +25,7 @@ pub(in crate::generate) fn shape(seed: u64, options: &GenerateOptions, rng: &mut
 /// Replaces the faults of a plan with chain keys. The replicas of one chain fail in turn, with requests in between.
 pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     prepare(plan);
-    let Some(mut members) = written_chain(plan) else { return };
+    let Some((key, mut members)) = written_chain(plan) else { return };
     rng.shuffle(&mut members);
     let [older, newest, last] = members;
     let election = plan.shape.patience.election;
@@ -39,6 +40,13 @@ pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     plan.faults = vec![crash(older, step, 3 * step + election), crash(newest, 2 * step, end)];
     plan.shape.phases.heal_at = plan.shape.phases.heal_at.max(end + election);
     plan.ops.iter_mut().for_each(|op| op.at = rng.between(step / 2, 3 * step));
+
+    // The two copies must differ, so some writes need no condition and a coordinator that stays up.
+    let bystander = (1..).map(NodeId).find(|node| !members.contains(node)).expect("there are five members");
+    let writes = plan.ops.iter_mut().filter(|op| matches!(op.what, OpKind::Put | OpKind::Swap));
+    for (op, elections) in writes.zip([8, 5, 10, 2]) {
+        (op.what, op.key, op.via, op.at) = (OpKind::Put, key.clone(), bystander, step + elections * election);
+    }
     sort_and_renumber_ops(plan);
 
     let mut script = Script { plan, rng, election, steps: Vec::new() };
@@ -48,14 +56,15 @@ pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     script.finish();
 }
 
-/// Returns the initial members of a chain that the plan writes to.
-fn written_chain(plan: &Plan) -> Option<[NodeId; 3]> {
+/// Returns a chain key that the plan writes to, and the initial members of its chain.
+fn written_chain(plan: &Plan) -> Option<(Blob, [NodeId; 3])> {
     let steps = PlanSteps::decode(&plan.directives);
     let bootstrap = bootstrap_config_of(plan.shape.seed, &plan.shape.cluster, &steps).expect("the shape is valid");
     let cluster = ClusterState::bootstrapped(bootstrap);
 
     let writes = plan.ops.iter().filter(|op| op.what != OpKind::Get);
-    let mut locations = writes.filter_map(|op| cluster.locate(&Key::new(op.key.0.clone()).ok()?));
-    let location = locations.find(|location| cluster.is_chain(location.group))?;
-    cluster.replicas(location.group, location.partition).chain().serving.try_into().ok()
+    let mut locations = writes.filter_map(|op| Some((op, cluster.locate(&Key::new(op.key.0.clone()).ok()?)?)));
+    let (op, location) = locations.find(|(_, location)| cluster.is_chain(location.group))?;
+    let members = cluster.replicas(location.group, location.partition).chain().serving;
+    Some((op.key.clone(), members.try_into().ok()?))
 }
