@@ -7,7 +7,7 @@ use quorate_node::cluster::Metadata;
 use quorate_node::cluster::{Change, ClusterState, ClusterVersion, Step};
 use quorate_node::io::message::{Body, ConfigLogMessage};
 use quorate_node::types::config::Member;
-use quorate_node::types::id::NodeId;
+use quorate_node::types::id::{GroupId, NodeId, PartitionId};
 use quorate_node::types::keyspace::Mode;
 use quorate_node::types::time::Duration;
 use quorate_node::{IdentityStatus, Input, Node};
@@ -384,6 +384,8 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
         cluster.submit(behind, put(key, value));
         cluster.run_for(SECOND);
     };
+    // `behind` takes writes as the only member.
+    cluster.hosts.values_mut().for_each(|host| host.node.set_chain_members_min(1));
     write(cluster, kept, "old");
     cluster.dropped_kind = Some("Knock");
     cluster.change_partition(lost, Step::Out { node: NodeId(behind) });
@@ -396,8 +398,10 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
     admit_through(cluster, behind, lost);
     cluster.run_for(Duration::from_secs(3));
     cluster.handle(lost, Input::DiskVersionRaised(ClusterVersion(2)));
-    let change = node(cluster, behind).cluster().unwrap().accept_data_loss(|node| node.0 == behind).unwrap().into();
-    cluster.propose(behind, &change);
+    // `recover` would wait for `ahead`, but a survivor of release 0.5.0 does not.
+    let replicas = node(cluster, behind).cluster().unwrap().replicas(GroupId(0), PartitionId(0));
+    let generation = replicas.replica_on(NodeId(behind)).unwrap().life;
+    cluster.change_partition(behind, Step::Count { node: NodeId(behind), generation });
     cluster.run_for(SECOND);
     (0..writes).for_each(|_| write(cluster, overwritten, "new"));
     cluster.dropped_kind = None;
