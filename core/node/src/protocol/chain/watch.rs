@@ -4,7 +4,7 @@
 //! that is newer than the position, the watch fails, whichever key that tombstone had.
 
 use super::Chain;
-use super::link::LinkState;
+use super::link::{Link, LinkState};
 use crate::cluster::ClusterState;
 use crate::types::chain_position::ChainPosition;
 use crate::types::id::{Key, PartitionRef};
@@ -16,7 +16,8 @@ impl Chain {
     pub(crate) fn position(&self, cluster: &ClusterState, key: &Key) -> Option<ChainPosition> {
         let location = cluster.locate(key).filter(|location| cluster.is_chain(location.group))?;
         let (group, partition) = (location.group, location.partition);
-        let link = self.links.get(&PartitionRef::new(group, partition)).filter(|link| link.stage == LinkState::Open);
+        let knows_commits = |link: &&Link| matches!(link.stage, LinkState::Open | LinkState::Comparing(_));
+        let link = self.links.get(&PartitionRef::new(group, partition)).filter(knows_commits);
         // A node outside the chain knows only the floor.
         let sequence = link.map_or(0, |link| link.committed).max(cluster.gc_floor(group, partition).as_ticks());
         Some(ChainPosition { group, epoch: cluster.partition_epoch(group, partition), sequence })
