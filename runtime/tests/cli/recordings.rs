@@ -64,6 +64,10 @@ const CORRECTED: &[(&str, &str, usize)] = &[
     ("8616ce8", "mid-run.node.jsonl", 3),
     // SWIM picks another member to probe, which is a random choice.
     ("8616ce8", "chain-read.node.jsonl", 94),
+    // Every cluster now saves its members' log positions.
+    ("753466d5", "mid-run.node.jsonl", 351),
+    ("f6581cf9", "mid-run.node.jsonl", 393),
+    ("c465294b", "mid-run.node.jsonl", 42),
 ];
 
 /// The files of one release, decompressed into a working directory.
