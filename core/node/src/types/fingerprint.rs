@@ -142,3 +142,47 @@ fn shorten(hash: u64) -> ShortHash {
     let [first, second, third, ..] = hash.to_le_bytes();
     [first, second, third]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::message::{Body, ChainMessage};
+    use crate::tests::{CHAIN, REQUEST, frame, key, version};
+    use crate::types::chain_update::{Condition, Update};
+    use crate::types::codec;
+    use crate::types::time::Duration;
+    use alloc::vec;
+
+    const GOLDEN: [u8; 6] = [149, 109, 141, 101, 233, 223];
+
+    #[test]
+    fn request_hash_is_fixed_and_ignores_conditions_and_the_length_of_a_ttl() {
+        for (when, seconds) in [(Condition::Always, 1), (Condition::Present, 9)] {
+            let transaction = Transaction::new(vec![
+                Operation::Write { when: Condition::Always, then: Edit::Add(-5), ttl: Ttl::Keep },
+                Operation::Write { when, then: Edit::Put("v".into()), ttl: Ttl::After(Duration::from_secs(seconds)) },
+            ]);
+            assert_eq!(RequestHash::of(&Key::new("k".into()).unwrap(), &transaction), RequestHash(GOLDEN));
+        }
+    }
+
+    #[test]
+    fn request_hash_has_golden_bytes_in_rows_and_survives_a_frame() {
+        assert_eq!(codec::encode(&Fingerprint::OfRequest(RequestHash(GOLDEN))), [&[2][..], &GOLDEN].concat());
+
+        let plain = Update {
+            version: version(),
+            request_id: REQUEST,
+            named: None,
+            request_hash: None,
+            key: key(),
+            content: Some(Content::Tombstone),
+            expiry: None,
+            is_met: true,
+        };
+        let hashed = Update { request_hash: Some(RequestHash(GOLDEN)), ..plain.clone() };
+        assert_eq!(hashed.encode(), [plain.encode().strip_suffix(&[1]).unwrap(), &[2, 1], &GOLDEN].concat());
+        let append = |update: Update| frame(Body::Chain(ChainMessage::Append { of: CHAIN, update: update.into() }));
+        assert_ne!(append(hashed), append(plain));
+    }
+}
