@@ -14,7 +14,7 @@ use crate::support::{CLUSTER_NAME, Node, stream, wait_until};
 fn new_cluster_finalizes_by_itself_and_gives_an_older_release_no_invitation() {
     let cluster = start(3);
     cluster.iter().for_each(Node::wait_until_finalized);
-    assert!(cluster[0].get("/v1/epochs").contains("the cluster version is 3"));
+    assert!(cluster[0].get("/v1/epochs").contains("the cluster version is 4"));
 
     let names = Names { cluster: CLUSTER_NAME.to_owned(), node: "n4".to_owned(), applicant: String::new() };
     let (mut stream, mut answer) = (stream::connect(cluster[0].addresses.peer), Vec::new());
@@ -33,7 +33,7 @@ fn joining_node_raises_its_disk_version_in_a_cluster_with_the_memory_engine() {
     let (code, output) = cluster[0].cluster_command("add n2 --within 60s");
     assert_eq!(code, 0, "{output}");
     cluster[1].wait_until_finalized();
-    assert_eq!(fs::read_to_string(cluster[1].path("data/FORMAT")).unwrap(), "log 2, tree 3, cluster 3\n");
+    assert_eq!(fs::read_to_string(cluster[1].path("data/FORMAT")).unwrap(), "log 2, tree 3, cluster 4\n");
 }
 
 #[test]
