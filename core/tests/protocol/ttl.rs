@@ -98,6 +98,11 @@ fn ttl_change_is_rejected_for_key_with_siblings() {
     cluster.put(2, "sib/k", "b");
     let refused = cluster.execute(3, expire("sib/k", Some(TEN_SECONDS))).unwrap();
     assert_eq!(refused.outcome, Outcome::Refused(RequestRefusal::TooManySiblings { values: 2 }));
+
+    cluster.execute(1, with_ttl(put("sib/older", "a"), Lifetime::For(TEN_SECONDS)));
+    cluster.put(2, "sib/older", "b");
+    let removal = cluster.execute(3, expire("sib/older", None)).unwrap();
+    assert_eq!(removal.outcome, refused.outcome, "the older value still has a TTL");
 }
 
 #[test]

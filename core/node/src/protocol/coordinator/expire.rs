@@ -34,7 +34,8 @@ impl Coordinator {
         let acks = query.tally.acks();
         let hints = query.tally.hints();
         let values = record.as_ref().and_then(|record| record.values(now));
-        let has_no_ttl = record.as_ref().is_some_and(|record| record.newest_value_expiry(now).is_none());
+        // Of several siblings, an older one may have a TTL although the newest has none.
+        let has_no_ttl = record.clone().is_some_and(|record| record.without_expired(now).earliest_expiry().is_none());
         let (Some(record), Some(values)) = (record.clone(), values.filter(|_| after.is_some() || !has_no_ttl)) else {
             sometimes!(cx, "expire: there is no value, or no TTL to remove");
             // The client was shown no value, so it gets no context that would overwrite one.
