@@ -218,17 +218,18 @@ pub(super) fn put(exchange: &Exchange, key: &Key, value: Bytes, ttl: Ttl, now: W
     Ok(Command::Put { value, ttl: lifetime(exchange, ttl, now)?, context: None, presented: None })
 }
 
-/// Converts a TTL to a duration from `now`, which is zero for a time in the past. That fails if the clock is wrong.
+/// Converts a TTL to a duration from `now`, which is zero for a time in the past. That needs a trusted clock.
 pub(super) fn lifetime(exchange: &Exchange, ttl: Ttl, now: WallTime) -> Result<Lifetime, String> {
+    let refusal = |ahead_micros| {
+        Err(format!("TRYAGAIN {}; nothing was written, use another node", describe_clock_problem(ahead_micros)))
+    };
     Ok(match (ttl, exchange.shared.clock.get()) {
         (Ttl::Keep, _) => Lifetime::AsBefore,
         (Ttl::Clear, _) => Lifetime::Forever,
         (Ttl::After(after), _) => Lifetime::For(after),
-        (Ttl::At(_), ClockStatus::Wrong { ahead_micros }) => {
-            let problem = describe_clock_problem(Some(ahead_micros));
-            return Err(format!("TRYAGAIN {problem}; nothing was written, use another node"));
-        }
-        (Ttl::At(time), ClockStatus::Trusted | ClockStatus::Unconfirmed) => {
+        (Ttl::At(_), ClockStatus::Wrong { ahead_micros }) => return refusal(Some(ahead_micros)),
+        (Ttl::At(_), ClockStatus::Unconfirmed) => return refusal(None),
+        (Ttl::At(time), ClockStatus::Trusted) => {
             Lifetime::For(Duration::from_micros(time.as_micros().saturating_sub(now.as_micros())))
         }
     })

@@ -108,13 +108,16 @@ fn apply(
     Ok(None)
 }
 
-/// Refuses a step that needs the time while the clock is wrong. The view's time is then only an estimate, which is not
+/// Refuses a step that needs the time while the clock is not trusted. The view's time is then only an estimate, which is not
 /// good enough to be stored or to delete a value.
 pub(super) fn check_clock(step: &Step, clock: ClockStatus) -> Result<(), Refusal> {
-    if let ClockStatus::Wrong { ahead_micros } = clock
-        && step.uses_absolute_time()
-    {
-        return Err(Refusal::new(format!("TRYAGAIN {}, use another node", describe_clock_problem(Some(ahead_micros)))));
+    let ahead_micros = match clock {
+        ClockStatus::Trusted => return Ok(()),
+        ClockStatus::Unconfirmed => None,
+        ClockStatus::Wrong { ahead_micros } => Some(ahead_micros),
+    };
+    match step.uses_absolute_time() {
+        true => Err(Refusal::new(format!("TRYAGAIN {}, use another node", describe_clock_problem(ahead_micros)))),
+        false => Ok(()),
     }
-    Ok(())
 }

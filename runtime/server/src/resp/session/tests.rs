@@ -592,6 +592,16 @@ fn del_reports_partial_progress() {
 }
 
 #[test]
+fn absolute_expiry_time_needs_a_confirmed_clock() {
+    let mut test = TestSession::new();
+    test.session.exchange.shared.clock.set(quorate_node::types::time::ClockStatus::Unconfirmed);
+    for line in ["set k v exat 4000000000", "set k v exat 1", "expireat k 1"] {
+        assert!(test.run(line).starts_with("-TRYAGAIN no majority has confirmed"), "{line}");
+    }
+    assert_eq!(test.run("set k v ex 9"), "+OK");
+}
+
+#[test]
 fn indeterminate_write_returns_retry_token() {
     let mut test = TestSession::new();
     for (line, value) in [("set k v", Some(&b"v"[..])), ("q.del k", None)] {
