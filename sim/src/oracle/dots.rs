@@ -65,11 +65,6 @@ impl DotOracle {
         fail_check(Property::UniqueDots, format!("{} has two different contents", describe_versions(version)))
     }
 
-    /// Returns whether a replica has been given a version of `key` above this one.
-    pub(crate) fn has_newer(&self, key: usize, version: Version) -> bool {
-        self.contents[key].last_key_value().is_some_and(|(newest, _)| *newest > version)
-    }
-
     /// Returns whether `version` wrote a value rather than a tombstone.
     pub(crate) fn is_value(&self, key: usize, version: Version) -> bool {
         self.contents[key].get(&version).is_some_and(|content| *content != 0)

@@ -174,6 +174,8 @@ pub(crate) struct Oracles {
     ops: Table<OpState>,
     /// The replica history of each key whose replica set has changed.
     moved: BTreeMap<usize, ReplicaHistory>,
+    /// The highest version that each key has been assigned.
+    highest_versions: BTreeMap<usize, Version>,
     dots: DotOracle,
     clocks: ClockOracle,
     quorums: QuorumIntersectionOracle,
@@ -297,6 +299,7 @@ impl Oracles {
             steps: StepOracles::new(nodes, steps.down_after()),
             ops: Table::filled(OpState::default(), ops),
             moved: BTreeMap::new(),
+            highest_versions: BTreeMap::new(),
             dots: DotOracle::new(keys),
             clocks: ClockOracle::new(bootstrap_nodes, nodes, timeout.drift_max, timeout.resend),
             quorums: QuorumIntersectionOracle::new(nodes, keys),

@@ -458,7 +458,9 @@ impl Oracles {
         op_state.has_had_version = true;
         op_state.future_bound = by_wall_clock.then(|| self.clocks.future_bound(node));
         let responsible = self.answers.forwarder_of(node, counter).unwrap_or((node as u32, generation));
-        let may_replace = |first| keys[key].versions == Versions::Clock && self.dots.has_newer(key, first);
+        let highest = self.highest_versions.entry(key).or_default();
+        let highest_before = std::mem::replace(highest, version.max(*highest));
+        let may_replace = |first| keys[key].versions == Versions::Clock && highest_before > first;
         let is_single = self.answers.on_version_assigned(responsible, (op, (node, counter)), version, may_replace);
         violations.record(key, op, is_single);
         if self.must_be_linearizable(keys, key as u32) && violations.found.is_empty() {

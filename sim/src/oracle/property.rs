@@ -207,7 +207,7 @@ guarantees! {
     ChainSweep "chain-sweep" Liveness ["E08", "E13"],
 
     /// A chain with fewer members than `chain_members_min` acknowledges no value.
-    ChainMinimum "chain-minimum" DurableAck ["BD05"],
+    ChainMinimum "chain-minimum" DurableAck ["BD05", "SD01"],
     /// A joiner gets the client table, a full table evicts its longest idle client, and a watch is dated by the last commit.
     ChainBookkeeping "chain-bookkeeping" WholeCopies ["K11", "RU01", "X32"],
     /// A member that was paused or receives nothing blames no other, and a silent member is probed until it answers.
@@ -389,9 +389,9 @@ guarantees! {
     /// Scenario `resp`: a pipeline shows nothing that the same commands could not show one at a time.
     PipelineOrder "pipeline-order" Linearizable ["PL01"],
     /// A forced recovery keeps every acknowledged write that an intact disk of a remaining member holds.
-    RecoveryKeepsNewest "recovery-keeps-newest" NoLostAck [],
+    RecoveryKeepsNewest "recovery-keeps-newest" NoLostAck ["SD02"],
     /// A cluster that has lowered its replica count for lack of members raises it once it has grown.
-    GrownReplicas "grown-replicas" Liveness [],
+    GrownReplicas "grown-replicas" Liveness ["SD03"],
 }
 
 /// The subject of a check.
