@@ -135,6 +135,8 @@ fn addition_counts_once_across_nodes_and_protocols_and_keeps_the_ttl() {
     assert_eq!(client.run("GET cas:n").text(), "13");
     assert!(client.run("TTL cas:n").integer() > 0);
 
+    assert_eq!(add(0, "cas:n", 7, 1).unwrap_err().code(), Code::InvalidArgument, "another amount");
+    assert_eq!(add(0, "cas:other", 1, 0).unwrap_err().code(), Code::InvalidArgument, "no sequence number");
     assert_eq!(add(0, "cas:n", i64::MAX, 3).unwrap_err().code(), Code::FailedPrecondition);
     assert_eq!(add(0, "plain", 1, 4).unwrap_err().code(), Code::FailedPrecondition);
 }

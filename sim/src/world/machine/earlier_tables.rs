@@ -8,25 +8,30 @@ use quorate_node::storage::store::MapTree;
 use quorate_node::types::row::{Row, RowKind, RowValue};
 use serde::{Deserialize, Serialize};
 
-/// Two earlier states of a tree, the older first. It is from the second quarter of the tree's life.
+/// Two earlier states of a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct EarlierTables([MapTree; 2]);
+pub(super) struct EarlierTables {
+    /// The older first. It is from the second quarter of the tree's life.
+    states: [MapTree; 2],
+    batches: u64,
+}
 
 impl EarlierTables {
     pub(super) fn on_applied(&mut self, live: &MapTree) {
-        if live.applied().0 > 2 * self.0[1].applied().0 {
-            self.0 = [std::mem::take(&mut self.0[1]), live.clone()];
+        self.batches += 1;
+        if self.batches.is_power_of_two() {
+            self.states = [std::mem::take(&mut self.states[1]), live.clone()];
         }
     }
 
     /// Forgets the states that a crash has undone, since no table had them.
     pub(super) fn on_rolled_back(&mut self, live: &MapTree) {
-        self.0.iter_mut().filter(|state| state.applied() > live.applied()).for_each(|state| *state = live.clone());
+        self.states.iter_mut().filter(|state| state.applied() > live.applied()).for_each(|state| *state = live.clone());
     }
 
     /// Returns the partition rows from `first` to `last` in one of the states.
     pub(super) fn rows(&self, is_older: bool, first: &Row, last: &Row) -> Vec<(Row, RowValue)> {
-        let state = &self.0[usize::from(!is_older)];
+        let state = &self.states[usize::from(!is_older)];
         let rows = RowKind::ALL.into_iter().filter(|kind| !kind.is_own()).flat_map(|kind| state.of_kind(kind));
         let rows = rows.map(|(range, key, value)| (range.row(key.clone()), value.clone()));
         rows.filter(|(row, _)| first <= row && row <= last).collect()

@@ -405,7 +405,7 @@ mod tests {
 
         let off = WrittenOff { up_to: 0, partitions: vec![(GroupId(0), PartitionId(1))], is_all: true };
         tree.write_off(&off, LogPosition(10)).unwrap();
-        assert_eq!(tree.get(&row("b")), Ok(batch(7, &["b"]).rows[0].1.clone()));
+        assert_eq!(tree.get(&row("b")), Ok(batch(8, &["b"]).rows[1].1.clone()));
     }
 
     #[test]
