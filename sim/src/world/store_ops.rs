@@ -221,9 +221,17 @@ fn hint_and_drop_writes(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, 
     }
 }
 
-/// Returns the keys that a node writes off because it cannot read them.
+/// Returns the keys that a node writes off because it cannot read them, and the stale versions that take their place.
 fn written_off_keys(cx: &Context, tree: &SimTree, step: &Step) -> Vec<(u32, KeyWrite)> {
     let Step::WriteOff(off) = step else { return Vec::new() };
     let keys = (0..cx.keys.len()).filter(|&key| off.partitions.contains(&cx.keys[key].partition.into()));
-    keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())).map(|key| (key as u32, KeyWrite::ReplicaDropped)).collect()
+
+    let (mut writes, uncovered) = (Vec::new(), tree.uncovered_by(off));
+    for key in keys.filter(|&key| tree.is_damaged(&cx.keys[key].row())) {
+        writes.push((key as u32, KeyWrite::ReplicaDropped));
+        let stale = uncovered.get(&cx.keys[key].row()).and_then(|value| value.record());
+        let stale = stale.filter(|_| !cx.keys[key].is_chained());
+        writes.extend(stale.map(|record| (key as u32, KeyWrite::Merged(record.summary()))));
+    }
+    writes
 }

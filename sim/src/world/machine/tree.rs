@@ -172,6 +172,17 @@ impl SimTree {
         self.damaged.iter().filter(move |damage| !range.kind.is_own() && !is_written_off(damage))
     }
 
+    /// Returns the rows of earlier tables that a write-off makes readable.
+    pub(crate) fn uncovered_by(&self, off: &WrittenOff) -> BTreeMap<&Row, &RowValue> {
+        let mut uncovered = BTreeMap::new();
+        for &(group, partition) in &off.partitions {
+            let known = self.active_damage(RowRange::data(group, partition)).filter(|lost| lost.number <= off.up_to);
+            let stale = known.flat_map(|lost| &lost.stale).map(|(row, value)| (row, value));
+            uncovered.extend(stale.filter(|(row, _)| (row.range.group, row.range.partition) == (group, partition)));
+        }
+        uncovered
+    }
+
     /// Returns whether a row is unreadable.
     pub(crate) fn is_damaged(&self, row: &Row) -> bool {
         !self.damaged.is_empty() && self.active_damage(row.range).any(|lost| lost.first <= *row && *row <= lost.last)
@@ -338,11 +349,9 @@ impl Tree for SimTree {
                 let range = RowRange { kind, group, partition };
                 let rows = self.live.rows(range).map(|(key, _)| range.row(key.clone()));
                 changed.extend(rows.filter(|row| self.is_damaged(row)).map(|row| (row, None)));
-                let stale =
-                    self.active_damage(range).flat_map(|lost| &lost.stale).filter(|(row, _)| row.range == range);
-                changed.extend(stale.map(|(row, value)| (row.clone(), Some(value.clone()))));
             }
         }
+        changed.extend(self.uncovered_by(off).into_iter().map(|(row, value)| (row.clone(), Some(value.clone()))));
         let keys = |value: Option<&RowValue>| {
             i64::from(value.and_then(RowValue::record).is_some_and(|held| !held.is_deleted()))
         };
