@@ -376,6 +376,12 @@ impl Chain {
         } else if chain.epoch > current.epoch && !matches!(message, Some(ChainMessage::Behind { .. })) {
             sometimes!(cx, "chain: a message has an epoch that is not known yet");
             cx.send(from, Body::Chain(ChainMessage::Behind { of: current }));
+            // It knows of no newer epoch, which is all that a read asks. A slow disk may need seconds to store this one.
+            if let Some(&ChainMessage::Confirm { of, round }) = message
+                && round != PROBE_ROUND
+            {
+                cx.send(from, Body::Chain(ChainMessage::Confirmed { of, round }));
+            }
         }
         chain.epoch == current.epoch
     }
