@@ -50,7 +50,7 @@ pub(super) struct PendingRequest {
     pub(super) scaling: Scaling,
     /// Whether fallback replicas may be used.
     pub(super) is_sloppy: bool,
-    /// Number of replicas that fallbacks substituted for in the query phase.
+    /// Number of replicas that fallbacks substituted for in the first phase.
     pub(super) hints: u8,
     pub(super) deadline: Instant,
     pub(super) kind: RequestKind,

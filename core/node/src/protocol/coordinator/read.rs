@@ -240,7 +240,10 @@ impl Coordinator {
                     "coordinator: a writer's context is newer than the quorum's result"
                 );
                 match write.versions {
-                    Versions::Clock => return self.supersede_reported(cx, pending, newest),
+                    Versions::Clock => {
+                        pending.hints = query.tally.hints();
+                        return self.supersede_reported(cx, pending, newest);
+                    }
                     Versions::Quorum | Versions::Head => {}
                     Versions::Home if write.presented.is_some() => {
                         let version = write.presented.expect("checked by the match guard");

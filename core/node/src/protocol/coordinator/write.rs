@@ -299,6 +299,7 @@ impl Coordinator {
             match write.purpose {
                 Purpose::Plain if may_be_hidden && write.seen.newest() > version => {
                     write.sent = Some(version);
+                    pending.hints = tally.hints();
                     return self.on_hidden(cx, pending);
                 }
                 Purpose::Removal(_) => {
@@ -348,7 +349,8 @@ impl Coordinator {
         ClientResponse {
             context: CausalContext::of(seen),
             acks: tally.acks(),
-            hints: tally.hints(),
+            // A fallback replica that has stood in earlier may have hidden a newer version.
+            hints: tally.hints().max(pending.hints),
             superseded: pending.kind.superseded(),
             ..ClientResponse::of(outcome, version)
         }
