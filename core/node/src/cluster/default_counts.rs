@@ -4,24 +4,14 @@
 //! no count therefore marks the groups in the Raft log. The change that admits a member then also raises their count, so
 //! the new member never holds the only copy of a key. A count that an operator sets ends that.
 
-use super::layout::{ClusterVersion, GroupShape, Layout};
+use super::layout::{ClusterVersion, CountOrigin, GroupShape, Layout};
 use super::{Change, ClusterRow, ClusterState};
 use crate::types::id::{Epoch, GroupId, NodeId};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 /// The replica count of a cluster that has enough members, unless its operator names another.
 pub const REPLICAS_DEFAULT: u8 = 3;
-
-/// Who has chosen a group's replica count. Variants are stored, and only ever appended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum CountOrigin {
-    /// Nobody has. The count rises with the members, up to [`REPLICAS_DEFAULT`].
-    Default,
-    /// An operator has.
-    Named,
-}
 
 /// Returns the change that marks the keyspaces for which the file of `node` names no count, if that is needed. Its host
 /// proposes this until it is not.

@@ -4,7 +4,6 @@
 //! metadata, which each amendment replaces. Its encoding is frozen, and starts with the version, so that a later
 //! version can append fields.
 
-use super::default_counts::CountOrigin;
 use super::{ClusterRow, ClusterState, StaticMetadata};
 use crate::types::codec;
 use crate::types::config::BootstrapConfig;
@@ -85,6 +84,15 @@ pub(crate) struct Layout {
     /// Who has chosen the replica count of each group, if that is known.
     #[serde(skip)]
     pub(super) count_origins: BTreeMap<GroupId, CountOrigin>,
+}
+
+/// Who has chosen a group's replica count. Variants are stored, and only ever appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum CountOrigin {
+    /// Nobody has. The count rises with the members, up to `REPLICAS_DEFAULT`.
+    Default,
+    /// An operator has.
+    Named,
 }
 
 /// A layout, and the epoch of the change that produced it.

@@ -18,13 +18,15 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use super::fingerprint::RequestHash;
-
 /// Number of stubs kept per partition.
 pub const STUBS: u64 = Limit::ChainStubs.server_value() as u64;
 /// An update whose key and value take at most this many bytes is kept whole, since rewriting it as a stub would cost
 /// more than it saves.
 pub const STUB_BYTES_MAX: usize = Limit::WholeUpdateBytes.server_value();
+
+/// A hash of a request's key and operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestHash(pub(crate) [u8; 6]);
 
 /// One update of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,9 +12,9 @@
 //!
 //! Source: Ongaro's thesis, section 6.3.
 
-use crate::types::chain_update::{Forgotten, Update};
+use crate::types::chain_update::{Forgotten, RequestHash, Update};
 use crate::types::codec;
-use crate::types::fingerprint::{Fingerprint, RequestHash, UpdateHash};
+use crate::types::fingerprint::{Fingerprint, UpdateHash};
 use crate::types::id::{Boot, ClientId, Incarnation, NamedRequest};
 use crate::types::limits::{Limit, Limits};
 use crate::types::row::{Row, RowRange};

@@ -9,7 +9,7 @@
 //!
 //! Fingerprints are stored and transmitted, so the hashes never change.
 
-use super::chain_update::Edit;
+use super::chain_update::{Edit, RequestHash};
 use super::id::Key;
 use super::operation::{Operation, Ttl};
 use super::time::WallTime;
@@ -38,10 +38,6 @@ pub(crate) struct UpdateHash {
     key: ShortHash,
     content: ShortHash,
 }
-
-/// A hash of a request's key and operations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestHash(pub(crate) [u8; 2 * size_of::<ShortHash>()]);
 
 /// The result of comparing a request with the fingerprint that is recorded for its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@
 //! State: the stage `Comparing` of each link.
 
 use super::Chain;
-use super::link::{Link, LinkState};
+use super::link::{Comparison, Link, LinkState};
 use super::overlap::id_of;
 use crate::cluster::ClusterVersion;
 use crate::io::effect::FenceReason;
@@ -24,19 +24,7 @@ use crate::io::message::{Body, ChainId, LinkId, OverlapMessage};
 use crate::state::context::Context;
 use crate::types::coverage::sometimes;
 use crate::types::id::{Boot, NodeId, PartitionRef};
-use crate::types::time::Instant;
 use alloc::collections::BTreeSet;
-use serde::{Deserialize, Serialize};
-
-/// The progress of a restarted member's comparison in one epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Comparison {
-    /// The members that have not answered, and when they were last asked.
-    awaited: BTreeSet<NodeId>,
-    asked_at: Instant,
-    /// The updates up to this sequence number may have been acknowledged.
-    required_up_to: u64,
-}
 
 impl Chain {
     /// Opens a serving member's link, whose loaded updates all belong to the chain, unless it may lack some.

@@ -1,6 +1,5 @@
 //! A chain link: one member's replica of a partition, with the updates that it has accepted but not yet applied.
 
-use super::comparison::Comparison;
 use super::early::EarlyUpdates;
 use super::pending::{PendingUpdate, WriteState};
 use super::read_queue::PendingReads;
@@ -14,7 +13,7 @@ use crate::types::limits::{Limit, Limits};
 use crate::types::time::{Duration, Instant};
 use crate::types::transaction::ChainWrite;
 use crate::types::version::Content;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +91,16 @@ pub(super) enum LinkState {
     Verifying,
     /// The replica takes updates, but serves nothing until it is known to have lost none.
     Comparing(Comparison),
+}
+
+/// The progress of a restarted member's comparison in one epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Comparison {
+    /// The members that have not answered, and when they were last asked.
+    pub(super) awaited: BTreeSet<NodeId>,
+    pub(super) asked_at: Instant,
+    /// The updates up to this sequence number may have been acknowledged.
+    pub(super) required_up_to: u64,
 }
 
 /// The progress of a joining replica.

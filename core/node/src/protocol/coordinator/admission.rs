@@ -2,7 +2,7 @@
 //! run here, once, before anything is sent.
 
 use super::pending::Purpose;
-use super::removal::Removal;
+use super::removal_votes::Removal;
 use super::{RequestKind, Write};
 use crate::cluster::{ClusterVersion, KeyLocation, Scaling};
 use crate::io::effect::{ClientResponse, Notice, Outcome, RequestRefusal, Unavailable};

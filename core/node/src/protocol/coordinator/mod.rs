@@ -50,6 +50,7 @@ mod queued_values;
 mod quorum_check;
 mod read;
 mod removal;
+mod removal_votes;
 mod repair_budget;
 mod resends;
 mod sloppy;

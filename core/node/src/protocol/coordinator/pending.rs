@@ -1,6 +1,6 @@
 //! The state of one request in flight: its operation and its current phase.
 
-use super::removal::Removal;
+use super::removal_votes::Removal;
 use crate::cluster::Scaling;
 use crate::cluster::quorum::{Tally, TargetSet};
 use crate::io::input::Lifetime;
