@@ -77,7 +77,7 @@ fn added_member_takes_over_the_keys_of_a_removed_one() {
     let mut cluster = Cluster::new(1).set("timeouts.request", "2s").start_warm();
     write_every_mode(&cluster[0], "v");
     cluster.join("n2", 0);
-    for (at, change) in [(0, "add n2"), (1, "remove n1")] {
+    for (at, change) in [(0, "add n2"), (0, "keyspace replicas --all --n 1"), (1, "remove n1")] {
         let (code, output) = cluster[at].cluster_command(&format!("{change} --within 60s"));
         assert_eq!(code, 0, "{change}: {output}");
     }

@@ -158,7 +158,7 @@ exemptions! {
     /// The search for an order of a key's operations stops after 2 million states, which a long run with hundreds of indeterminate writes on one key can reach. Its responses since the last finished search are then not checked for linearizability.
     SearchBudget "search-budget" Unchecked counted,
 
-    /// Damage to a tree is a range of rows or single values, never a file, an overwritten version or the node's own metadata.
+    /// Damage to a tree is a range of rows or single values, never a file or the node's own metadata. A stale block is refused at once, as by its digest, and old rows show when the loss is written off.
     RowDamage "row-damage" ModelGap fixed,
     /// A tree needs no space to compact, and never stalls writes.
     TreeSpace "tree-space" ModelGap fixed,

@@ -253,6 +253,8 @@ fn any_member_resumes_after_whole_chain_crashes() {
     cluster.run_for(Duration::from_secs(4));
     assert_eq!(serving(&cluster, outside[0]), [chain[2]]);
     assert_eq!(value(&cluster.get(outside[1], KEY)), "kept");
+    assert_matches!(cluster.put(outside[1], KEY, "new").outcome, Outcome::Unavailable(_), "it would be on one disk");
+    cluster.hosts.values_mut().for_each(|host| host.node.set_chain_members_min(1));
     assert_eq!(cluster.put(outside[1], KEY, "new").outcome, Outcome::Stored);
 }
 

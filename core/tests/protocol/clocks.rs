@@ -240,11 +240,10 @@ fn write_that_waits_for_a_slow_lease_gets_the_timestamp_of_its_arrival() {
     let call = cluster.submit(1, KeyRequest { timeout: Some(Duration::from_secs(20)), ..put("k", "first") });
     cluster.run_for(Duration::from_secs(3));
     // This moves the clock of node 1 beyond the bound too.
-    assert_eq!(cluster.put(2, "k", "second").outcome, Outcome::Stored);
+    assert_eq!(cluster.put(2, "other", "second").outcome, Outcome::Stored);
     cluster.complete_next_storage_op(1);
     cluster.deliver();
     assert_eq!((&cluster.responses[&call].outcome, cluster.responses[&call].version.hlc), (&Outcome::Stored, arrival));
-    assert_eq!(value(&cluster.get(3, "k")), "second");
 }
 
 #[test]

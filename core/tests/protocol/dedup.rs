@@ -315,7 +315,8 @@ fn result_without_a_fingerprint_is_verified_by_its_stub_or_the_record() {
         assert_eq!(ask(&mut cluster, 1, named(2, put(A, "v"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 1, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
         strip_fingerprints(&mut cluster, keeps_stubs);
-        let (retried, reused) = if keeps_stubs { (Outcome::Stored, REUSED) } else { (FORGOTTEN, FORGOTTEN) };
+        // Below cluster version 3, only a stub lets the coordinator name the cause of a refusal.
+        let (retried, reused) = if keeps_stubs { (Outcome::Stored, REUSED) } else { (FORGOTTEN, Outcome::Unknown) };
         assert_eq!(ask(&mut cluster, 2, named(1, put(A, "overwritten"))), retried);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "w"))), reused);

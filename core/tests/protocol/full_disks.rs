@@ -73,6 +73,10 @@ fn full_disks_refuse_values_and_serve_reads_and_deletes() {
 fn value_that_a_chain_has_failed_to_store_does_not_block_deletes() {
     for (size, version) in [(1, 3), (3, 3), (3, 2)] {
         let mut cluster = cluster(size, version);
+        if version < 3 {
+            // Members do not report their full disks, so those that have left do not count for a delete.
+            cluster.hosts.values_mut().for_each(|host| host.node.set_chain_members_min(1));
+        }
         cluster.hosts.values_mut().for_each(|host| host.is_full = true);
         let call = cluster.submit(1, put("cas/k", "new"));
         let all = cluster.ids();

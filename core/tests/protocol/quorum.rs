@@ -47,12 +47,12 @@ fn late_write_does_not_resurrect_deleted_key() {
     let late = cluster.submit(1, put("k", "old"));
     // Only the coordinator's own replica has the write; the messages to the others are delayed.
     cluster.partition(&[1], &[2, 3]);
-    cluster.deliver();
-    cluster.heal();
+    cluster.run_for(Duration::from_secs(3));
+    assert_eq!(cluster.responses[&late].outcome, Outcome::Unknown);
     cluster.execute(2, delete("k")).unwrap();
+    cluster.heal();
     cluster.run_for(SECOND);
-    assert!(cluster.responses.contains_key(&late));
-    assert_eq!(cluster.get(3, "k").outcome, Outcome::Missing);
+    assert_eq!(cluster.get(1, "k").outcome, Outcome::Missing);
 }
 
 #[test]

@@ -141,12 +141,12 @@ fn joiner_is_refused_for_a_taken_name_or_address_or_an_old_version() {
     let mut view = NodeView::new(NodeId(1), IdentityStatus::Member, cluster(3));
     view.members = (1..=3).map(|id| Peer::new(NodeId(id), format!("n{id}"), format!("n{id}:1"), id != 3)).collect();
     for (id, name, address, version, expected) in [
-        (4, "n4", "n4:1", 3, "accepted"),
-        (3, "n3", "n3:1", 3, "accepted"),
-        (2, "n2", "n4:1", 3, "a node asks to join as n2, but another node is the member"),
-        (4, "n3", "n4:1", 3, "a node asks to join as n3, but another node is the member"),
-        (3, "n4", "n4:1", 3, "no node named 'n4'"),
-        (4, "n4", "n3:1", 3, "n4 has the peer address n3:1, which belongs to the member n3"),
+        (4, "n4", "n4:1", 4, "accepted"),
+        (3, "n3", "n3:1", 4, "accepted"),
+        (2, "n2", "n4:1", 4, "a node asks to join as n2, but another node is the member"),
+        (4, "n3", "n4:1", 4, "a node asks to join as n3, but another node is the member"),
+        (3, "n4", "n4:1", 4, "no node named 'n4'"),
+        (4, "n4", "n3:1", 4, "n4 has the peer address n3:1, which belongs to the member n3"),
         (4, "n4", "n4:1", 2, "n4 supports only cluster version 2"),
     ] {
         let joiner = Joiner::new(member(id), Incarnation(7), name.into(), ClusterVersion(version));

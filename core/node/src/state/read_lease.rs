@@ -93,9 +93,13 @@ impl ReadLease {
 mod tests {
     use super::*;
 
+    fn leased() -> Config {
+        Config { lease: Duration::from_millis(250), ..Config::default() }
+    }
+
     #[test]
     fn lease_runs_from_request_time_and_requires_applied_epoch() {
-        let (config, mut lease) = (Config::default(), ReadLease::default());
+        let (config, mut lease) = (leased(), ReadLease::default());
         let renewals = &mut LeaseRenewals::default();
         let at = |millis| Instant::ZERO + Duration::from_millis(millis);
         assert!(!lease.is_valid(at(0), Epoch(9)) && lease.needs_renewal(at(1_000), &config));
@@ -114,7 +118,7 @@ mod tests {
 
     #[test]
     fn late_grant_runs_from_its_own_request_and_never_shortens_the_lease() {
-        let (config, mut lease, renewals) = (Config::default(), ReadLease::default(), &mut LeaseRenewals::default());
+        let (config, mut lease, renewals) = (leased(), ReadLease::default(), &mut LeaseRenewals::default());
         let at = |millis| Instant::ZERO + Duration::from_millis(millis);
         for (request_id, millis) in [(1, 1_000), (2, 1_090), (3, 1_180)] {
             lease.on_requested(renewals, at(millis), request_id, &config);

@@ -163,7 +163,7 @@ fn marker_that_cannot_be_read_is_restored() {
     // Reading the first page of this file fails with EIO, as a bad sector does.
     std::os::unix::fs::symlink("/proc/self/mem", &path).unwrap();
     assert_eq!(start(folder.path()), Ok(NEWEST_VERSION));
-    assert_eq!(fs::read_to_string(path).unwrap(), VERSIONS[2].1);
+    assert_eq!(fs::read_to_string(path).unwrap(), VERSIONS[VERSIONS.len() - 1].1);
 }
 
 #[test]

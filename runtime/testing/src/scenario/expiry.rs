@@ -4,7 +4,7 @@
 
 use quorate_sim::internal::Guarantee::CommandExpiry;
 use quorate_sim::internal::{Exemption, WALL_CLOCK_START};
-use quorate_traces::FaultKind;
+use quorate_traces::{Fault, FaultKind};
 
 use super::connection::{Command, Connection, command, eval, integer};
 use super::context::{CheckResult, Context};
@@ -89,10 +89,15 @@ fn new_commands(cx: &Context, key: &str) -> Vec<Command> {
 /// Returns whether a node may not have known the error of its clock at some time from `since` until now: just after a
 /// step or its correction, or because another fault has kept it from comparing clocks.
 fn may_trust_wrong_clock(cx: &Context, since: u64) -> bool {
-    let (steps, others): (Vec<_>, Vec<_>) =
-        cx.plan.faults.iter().filter(|it| it.at <= cx.now()).partition(|it| it.fault.kind() == FaultKind::ClockStep);
+    let faults = || cx.plan.faults.iter().filter(|it| it.at <= cx.now());
     let is_recent = |at: u64| at <= cx.now() && since < at + DETECTION_TIME;
-    steps.iter().any(|step| is_recent(step.at) || is_recent(cx.plan.shape.phases.heal_at) || !others.is_empty())
+    let is_disturbed = faults().any(|it| it.fault.kind() != FaultKind::ClockStep);
+    faults().any(|it| match it.fault {
+        Fault::ClockStep { .. } => is_recent(it.at) || is_recent(cx.plan.shape.phases.heal_at) || is_disturbed,
+        // The clock is behind from the end of the pause until its correction.
+        Fault::Suspend { until, .. } => is_recent(until) || is_recent(until + Fault::WALL_CLOCK_CORRECTION),
+        _ => false,
+    })
 }
 
 /// Returns the reading of a correct clock at a time of the simulation, in Unix milliseconds.

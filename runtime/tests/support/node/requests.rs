@@ -8,7 +8,7 @@ use crate::support::resp::{Reply, Resp};
 use crate::support::{binary, stream};
 
 /// The latest cluster version.
-const CLUSTER_VERSION: f64 = 3.0;
+const CLUSTER_VERSION: f64 = 4.0;
 
 impl Node {
     #[track_caller]

@@ -393,7 +393,7 @@ mod tests {
         assert_eq!(kinds("all").unwrap(), FaultKind::ALL);
         assert_eq!(kinds("none").unwrap(), []);
         assert_eq!(kinds("crash,partition,crash").unwrap(), [FaultKind::Partition, FaultKind::Crash]);
-        assert_eq!(kinds("skew").unwrap().len(), 4);
+        assert_eq!(kinds("skew").unwrap().len(), 5);
         assert!(kinds("crash,gremlins").is_err());
     }
 

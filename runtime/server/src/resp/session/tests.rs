@@ -459,6 +459,7 @@ fn connection_levels_apply_only_to_keyspaces_with_levels() {
         ("mget k", local),
         ("set k v", Consistency::Homes(2)),
         ("expire k 9", Consistency::Homes(2)),
+        ("del k", Consistency::Homes(2)),
         ("q.put k v level one", Consistency::One),
         ("set reg/k v", Consistency::Keyspace),
         ("q.get k r 1", Consistency::Homes(1)),
@@ -468,12 +469,6 @@ fn connection_levels_apply_only_to_keyspaces_with_levels() {
         assert_eq!(test.in_flight.last().unwrap().node_request().consistency, expected, "{line}");
         test.answer_one(0);
     }
-    // `DEL` uses the read level for its read step and the write level for its delete step.
-    test.feed(b"del k\r\n");
-    assert_eq!(test.in_flight[0].node_request().consistency, local);
-    test.answer_one(0);
-    assert_eq!(test.in_flight[0].node_request().consistency, Consistency::Homes(2));
-    test.answer_one(0);
 }
 
 #[test]
