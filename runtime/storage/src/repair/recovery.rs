@@ -37,7 +37,7 @@ use crate::alarms::{AlarmKind, Alarms};
 use crate::atomic_file::sync_parent_dir;
 use crate::log::disk::DirectoryError;
 use crate::tree::builtin::blobs::{self, damaged_blobs};
-use crate::tree::builtin::scrub::checksum_of;
+use crate::tree::builtin::file_checksum::checksum_of;
 use crate::tree::builtin::table_path;
 use crate::tree::disk_engine::DiskEngine;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};

@@ -17,7 +17,7 @@ use quorate_node::storage::store::Tree;
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;
 use crate::tree::builtin::blobs::{self, BlobFiles, DamagedBlob, damaged_blobs};
-use crate::tree::builtin::scrub::checksum_of;
+use crate::tree::builtin::file_checksum::checksum_of;
 use crate::tree::builtin::table_path;
 use crate::tree::fault::{Fault, FaultKind, catch_faults};
 use crate::tree::loss::LostRange;

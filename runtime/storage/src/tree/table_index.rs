@@ -5,18 +5,14 @@
 //! records the version of the tree that it describes, and is invalid for any other.
 
 use quorate_node::types::id::LogPosition;
-use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use lsm_tree::{Slice, TableId};
+use lsm_tree::TableId;
 use serde::{Deserialize, Serialize};
 
-use super::builtin::{Table, last_key_within};
-use super::fault::{Fault, catch_faults};
-use super::loss::LostRange;
 use super::metadata_backup::POSITION_MAX;
 use crate::atomic_file::{self, Magic};
 
@@ -26,7 +22,7 @@ pub(crate) const MAGIC: &Magic = b"QTABLES1";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableIndex {
     /// The library's id for this version of the tree.
-    version: u64,
+    pub(super) version: u64,
     /// The WAL position up to which the tree was flushed.
     pub(crate) cut: LogPosition,
     /// The sorted runs. Tables within a run do not overlap, and rows in an earlier run shadow those in a later one.
@@ -87,24 +83,6 @@ pub(crate) fn current_version(tree: &Path) -> Option<u64> {
 }
 
 impl TableIndex {
-    /// Builds the index of a tree that is flushed up to `flushed`. Entries found in `known` are reused without reading
-    /// their tables.
-    pub(crate) fn build<'a>(
-        version: u64,
-        runs: impl Iterator<Item = &'a [Table]>,
-        flushed: LogPosition,
-        known: Option<&Self>,
-    ) -> Result<Self, Fault> {
-        let known: HashMap<TableId, &TableEntry> =
-            known.iter().flat_map(|index| index.runs.iter().flatten()).map(|entry| (entry.table, entry)).collect();
-        let entry_of = |table: &Table| match known.get(&table.id()) {
-            Some(&known) if known.checksum == table.checksum() => Ok(known.clone()),
-            Some(_) | None => entry(table),
-        };
-        let runs = catch_faults(|| runs.map(|run| run.iter().map(entry_of).collect()).collect())?;
-        Ok(Self { version, cut: flushed, runs })
-    }
-
     /// Reads the index of the tree at `tree`. Returns `None` if it is missing, corrupt or describes another version.
     pub(crate) fn read(tree: &Path) -> Option<Self> {
         Self::read_any_version(tree).filter(|found| Some(found.version) == current_version(tree))
@@ -119,13 +97,4 @@ impl TableIndex {
     pub(crate) fn write(&self, tree: &Path) -> io::Result<()> {
         atomic_file::replace(&path(tree), MAGIC, self)
     }
-}
-
-fn entry(table: &Table) -> lsm_tree::Result<TableEntry> {
-    let parts = || LostRange::PARTITION_KEY_RANGES.into_iter();
-    let first = parts().find_map(|[from, to]| table.range(from.into(), Some(to.into())).next()).transpose()?;
-    let last = parts().rev().find_map(|keys| last_key_within(table, keys).transpose()).transpose()?;
-    let name = |key: Slice| Bytes::copy_from_slice(&key);
-    let rows = first.map(|row| name(row.key.user_key)).zip(last.map(name));
-    Ok(TableEntry { table: table.id(), checksum: table.checksum(), rows })
 }

@@ -79,7 +79,7 @@ impl<'a> BlockIndex<'a> {
 }
 
 /// Returns a table's last key from `from` on and before `to`.
-pub(crate) fn last_key_within(table: &Table, [from, to]: [&[u8]; 2]) -> Result<Option<Slice>> {
+pub(super) fn last_key_within(table: &Table, [from, to]: [&[u8]; 2]) -> Result<Option<Slice>> {
     let last = table.metadata.key_range.max();
     if **last < *to {
         return Ok((**last >= *from).then(|| last.clone()));

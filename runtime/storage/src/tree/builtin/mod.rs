@@ -17,6 +17,7 @@
 //! | `levels`           | one version of the tables                                                 |
 //! | `tables`           | the current version: its reads, and its atomic edits                      |
 //! | `manifest`         | the file that lists a version                                             |
+//! | `indexing`         | builds the table index                                                    |
 //! | `overlay`          | merges sorted rows                                                        |
 //! | `blobs`            | the files for large values                                                |
 //! | `compactor`        | runs flushes and compaction steps, and reports their failures             |
@@ -32,6 +33,7 @@
 //! | `incremental_sync` | syncs tables while they are written                                       |
 //! | `gradual_deletion` | frees the space of replaced tables in small steps                         |
 //! | `scrub`            | verifies the checksums of tables and blob files                           |
+//! | `file_checksum`    | the checksum of a whole file                                              |
 //! | `direct_io`        | reads that bypass the page cache                                          |
 //! | `library`          | a second backend, which leaves everything to the library                  |
 
@@ -40,10 +42,12 @@ mod block_digests;
 mod block_index;
 mod compactor;
 mod direct_io;
+pub(crate) mod file_checksum;
 pub(crate) mod garbage;
 pub(crate) mod gradual_deletion;
 mod incremental_sync;
 mod index_log;
+mod indexing;
 mod leveling;
 mod levels;
 mod library;
@@ -55,15 +59,13 @@ mod overlay;
 mod pacing;
 mod rewrite;
 mod run_writer;
-pub(crate) mod scrub;
+mod scrub;
 mod table;
 mod table_repair;
 mod tables;
 mod unflushed;
 
-pub(crate) use block_index::last_key_within;
 pub(crate) use library::LibraryTree;
-pub(crate) use table::Table;
 pub(crate) use tables::table_path;
 
 use std::path::{Path, PathBuf};

@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::blobs::BlobScrub;
 use super::direct_io;
+use super::file_checksum::{SCRUB_BYTES, checksum_of, hash_chunk};
 use super::levels::Levels;
 use super::table::Table;
 use super::tables::{LiveTables, table_path};
@@ -26,8 +27,7 @@ use crate::tree::fault::{Fault, FaultKind};
 use crate::tree::scrub_pass::{BYTES_PER_SECOND, ScrubPass};
 use crate::tree::table_index;
 
-/// Maximum bytes read per scrub step. `SCRUB_STEPS` steps run each second.
-const SCRUB_BYTES: usize = 1 << 20;
+/// The steps that run each second.
 const SCRUB_STEPS: usize = BYTES_PER_SECOND / SCRUB_BYTES;
 
 /// The progress of the scrub.
@@ -147,21 +147,6 @@ fn tables(tree: &LiveTables) -> Vec<TableId> {
     tree.current().tables().map(|(_, table)| table.id()).collect()
 }
 
-/// Computes the checksum of a whole file.
-pub(crate) fn checksum_of(path: &Path) -> io::Result<u128> {
-    let (file, mut offset, mut sum) = (direct_io::open(path)?, 0, Xxh3::new());
-    while !hash_chunk(&file, &mut offset, &mut sum)? {}
-    Ok(sum.digest128())
-}
-
-/// Feeds the [`SCRUB_BYTES`] at `offset` into a checksum, and advances the offset. Returns true at end of file.
-fn hash_chunk(file: &File, offset: &mut u64, sum: &mut Xxh3) -> io::Result<bool> {
-    let chunk = direct_io::read(file, *offset, SCRUB_BYTES)?;
-    sum.update(&chunk);
-    *offset += chunk.len() as u64;
-    Ok(chunk.len() < SCRUB_BYTES)
-}
-
 /// Raises an alarm if the checksum of a table's file is wrong or cannot be computed, and marks the tree as suspect for the
 /// next start. A transient error does not count.
 fn report_checksum(table: &Table, read: io::Result<u128>, folder: &Path, alarms: &Alarms) -> bool {
@@ -204,20 +189,5 @@ pub(super) fn report_failed_read(
     }
     if tables().filter(|table| report_if_corrupt(table, folder, alarms)).count() == 0 {
         alarms.raise(AlarmKind::Damaged, folder, None, fault.reason.clone());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn checksum_covers_a_file_of_any_length() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for length in [0, 1, direct_io::ALIGNMENT, SCRUB_BYTES, SCRUB_BYTES + 1] {
-            let contents: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
-            std::fs::write(&file, &contents).unwrap();
-            assert_eq!(checksum_of(file.path()).unwrap(), xxhash_rust::xxh3::xxh3_128(&contents), "{length}");
-        }
     }
 }

@@ -24,7 +24,7 @@ use lsm_tree::{
 };
 
 use super::block_digests::{self, DigestPages, TableIdentity};
-use super::scrub::checksum_of;
+use super::file_checksum::checksum_of;
 
 const SCAN_BUFFER_BYTES: usize = 32 << 10;
 
