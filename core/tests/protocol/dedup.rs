@@ -320,7 +320,7 @@ fn result_without_a_fingerprint_is_verified_by_its_stub_or_the_record() {
         assert_eq!(ask(&mut cluster, 2, named(1, put(A, "overwritten"))), retried);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "v"))), Outcome::Stored);
         assert_eq!(ask(&mut cluster, 2, named(2, put(A, "w"))), reused);
-        assert_eq!(ask(&mut cluster, 2, named(2, put(B, "v"))), reused);
+        assert_eq!(ask(&mut cluster, 2, named(2, put(B, "v"))), if keeps_stubs { REUSED } else { FORGOTTEN });
         assert_eq!(ask(&mut cluster, 2, named(3, swap(A, Condition::Absent, "w"))), Outcome::Unmet { held: None });
         assert_eq!(ask(&mut cluster, 2, named(3, put(B, "v"))), REUSED);
         assert_eq!([A, B].map(|k| value(&cluster.get(3, k))), ["v", "(missing)"]);

@@ -37,7 +37,8 @@ fn values(config: &Config) -> BTreeMap<String, toml::Value> {
 fn changed_keys(text: &str) -> Vec<String> {
     let load = |text| Config::load(Some(("quorate.toml", text)), [], &[]).unwrap();
     // Only a printed file that names the replica count shows it.
-    let defaults = values(&load(&Config::example()));
+    let example = Config::example();
+    let defaults = values(&load(&example));
 
     let changed = values(&load(text)).into_iter().filter(|(key, value)| defaults.get(key) != Some(value));
     changed.map(|(key, _)| key).filter(|key| !DEPLOYMENT.iter().any(|prefix| key.starts_with(prefix))).collect()
