@@ -36,6 +36,7 @@
 mod action;
 mod as_json;
 mod audit;
+mod bootstrap;
 mod debug;
 mod digest;
 mod exemption;

@@ -3,9 +3,10 @@
 
 use crate::generate::realistic::deployment::Deployment;
 
+use crate::bootstrap::bootstrap_config_of;
 use crate::report::Report;
 use crate::run::{EVENTS_MAX, build_report, catch_panic};
-use crate::world::{CHECKER_GAVE_UP, Load, World, bootstrap_config_of};
+use crate::world::{CHECKER_GAVE_UP, Load, World};
 use bytes::Bytes;
 use quorate_node::cluster::ClusterState;
 use quorate_traces::Plan;

@@ -15,7 +15,6 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | bootstrap.rs | the cluster and node configuration that a plan describes |
 //! | rollback_detection.rs | which peers would notice that a node's disk was restored from an older copy |
 //! | event.rs, queue.rs | the event types and the event queue |
 //! | load.rs | the counters of inputs and of traffic between regions |
@@ -42,7 +41,6 @@
 //! | mod.rs | the event loop |
 
 mod activities;
-mod bootstrap;
 mod clients;
 mod context;
 mod damage;
@@ -72,7 +70,6 @@ mod stored_records;
 mod triggers;
 mod value_damage;
 
-pub(crate) use bootstrap::bootstrap_config_of;
 pub(crate) use clients::Clients;
 pub(crate) use context::{CHECKER_GAVE_UP, Context};
 pub(crate) use event::{Event, ScanStep};
@@ -80,11 +77,11 @@ pub use load::Load;
 pub(crate) use machine::hosts::Hosts;
 pub(crate) use phases::Phase;
 
+use crate::bootstrap::{bootstrap_config_of, config_of};
 use crate::digest::Digest;
 use crate::exemption::Exemption;
 use crate::keys::Keys;
 use crate::layout::Layout;
-use bootstrap::config_of;
 use context::NodeOutput;
 use faults::Faults;
 use probes::backlog::BacklogProbe;

@@ -18,13 +18,13 @@
 //! The state consists of the committed changes, the resulting cluster state, and the epoch that each node has reported.
 //! All changes are kept, so a restarted node is notified from the epoch on its disk onward.
 
-use super::bootstrap::MOVES_MAX;
 use super::clients::Clients;
 use super::context::{Context, NodeOutput};
 use super::event::Event;
 use super::machine::hosts::Hosts;
 use super::operations::Operations;
 use super::operator;
+use crate::bootstrap::MOVES_MAX;
 use crate::history::Ending;
 use crate::oracle::Observation;
 use quorate_node::Input;

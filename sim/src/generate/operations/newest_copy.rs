@@ -1,10 +1,10 @@
 //! Generates runs in which a chain loses its last member, and `cluster recover` runs while the newest copy is down.
 
 use super::{Script, prepare};
+use crate::bootstrap::bootstrap_config_of;
 use crate::generate::topology::GeneratedShape;
 use crate::generate::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::Stream;
-use crate::world::bootstrap_config_of;
 use quorate_node::cluster::ClusterState;
 use quorate_node::types::id::{Key, NodeId};
 use quorate_traces::internal::PlanSteps;

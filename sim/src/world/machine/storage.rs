@@ -15,6 +15,7 @@ use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
 use quorate_node::Input;
+use quorate_node::cluster::{ClusterState, ClusterVersion};
 use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOutcome};
 use quorate_node::storage::store::OpenError;
 use quorate_node::storage::wal::{self, DiskError};
@@ -391,7 +392,7 @@ impl Hosts {
         }
         let sender = self.all[node].running().and_then(|running| running.node.sender());
         if let Some(detection) = &mut self.rollback_detection {
-            let version = crate::world::notices::version_of(self.all[node].cluster());
+            let version = self.all[node].cluster().map_or(ClusterVersion::INITIAL, ClusterState::version);
             detection.on_started(node, self.all.len(), sender, version);
         }
         cx.observe(Observation::Started { node, lost, recovered: start == Start::Recovered });

@@ -1,8 +1,8 @@
 //! Converts the operator steps of a plan into the core's commands.
 
 use super::fleet::Fleet;
+use crate::bootstrap::{keyspace_of, replicas_by_region};
 use crate::layout::Layout;
-use crate::world::bootstrap::{keyspace_of, replicas_by_region};
 use crate::world::context::Context;
 use bytes::Bytes;
 use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};

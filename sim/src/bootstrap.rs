@@ -25,7 +25,7 @@ pub(crate) fn bootstrap_config_of(seed: u64, cluster: &Cluster, steps: &PlanStep
         .map_err(|error| format!("invalid cluster in the plan: {error}"))
 }
 
-pub(super) fn keyspace_of(keyspace: &KeyspacePlan, layout: &Layout) -> Keyspace {
+pub(crate) fn keyspace_of(keyspace: &KeyspacePlan, layout: &Layout) -> Keyspace {
     Keyspace {
         prefix: Bytes::copy_from_slice(keyspace.prefix.as_bytes()),
         mode: keyspace.mode,
@@ -38,13 +38,13 @@ pub(super) fn keyspace_of(keyspace: &KeyspacePlan, layout: &Layout) -> Keyspace 
     }
 }
 
-pub(super) fn replicas_by_region(replicas: &[u8], layout: &Layout) -> BTreeMap<String, u8> {
+pub(crate) fn replicas_by_region(replicas: &[u8], layout: &Layout) -> BTreeMap<String, u8> {
     let by_name = (0..).zip(replicas).map(|(region, &replicas)| (layout.region_name(region), replicas));
     by_name.filter(|&(_, replicas)| replicas > 0).collect()
 }
 
 /// The number of partitions that move at once. Less than the partition count, so that some moves must wait.
-pub(super) const MOVES_MAX: u16 = 4;
+pub(crate) const MOVES_MAX: u16 = 4;
 
 /// Returns the node configuration for a plan's shape.
 pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, String> {
