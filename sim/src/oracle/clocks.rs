@@ -168,6 +168,11 @@ impl ClockOracle {
             |offset: i64| Hlc::of_wall_clock(WallTime::from_micros(now.saturating_add(offset).max(0) as u64));
         // An estimate assumes that a reading has half of its maximum age, although it may have none.
         let error = if self.has_estimates { self.age_max / 2 } else { 0 };
+        // It also ages a peer's reading by this node's monotonic clock, which stands still in a suspended machine.
+        let lag = self.nodes[node].drift_range.filter(|_| self.has_estimates).map_or(0, |(slowest, _)| slowest);
+        let peers = self.nodes.iter().enumerate().filter(|(peer, _)| *peer != node);
+        let estimates = peers.flat_map(|(_, peer)| &peer.past_offsets).map(|offset| offset.from_real_time + lag);
+        let min = estimates.map(|offset| offset.saturating_mul(step)).fold(min, i64::min);
         WallClockRange { min: wall_clock(min), max: wall_clock(max.saturating_add(error)) }
     }
 

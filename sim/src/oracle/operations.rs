@@ -463,6 +463,11 @@ impl Oracles {
         let may_replace = |first| keys[key].versions == Versions::Clock && highest_before > first;
         let is_single = self.answers.on_version_assigned(responsible, (op, (node, counter)), version, may_replace);
         violations.record(key, op, is_single);
+        if let Some(service_level) = &mut self.service_level
+            && self.answers.replaced_versions_of(op).next().is_some()
+        {
+            service_level.on_second_version(key);
+        }
         if self.must_be_linearizable(keys, key as u32) && violations.found.is_empty() {
             self.linear.on_version_assigned(op, key as u32, self.answers.versions_of(op).next());
         }

@@ -107,9 +107,10 @@ impl Oracles {
         violations.record(None, None, check_bounds(keys, answer, is_covered));
         let state = &self.scans.0[&scan];
         let mut evidence = state.evidence;
-        for (key, info) in
-            keys.iter().enumerate().filter(|(key, info)| is_covered(info) && !self.rollbacks.affects_key(*key))
-        {
+        // A chain key is judged by the log of its chain.
+        let is_known =
+            |key, info: &KeyInfo| !self.rollbacks.affects_key(key) && (!info.is_chained() || self.follows_chain_logs());
+        for (key, info) in keys.iter().enumerate().filter(|(key, info)| is_covered(info) && is_known(*key, info)) {
             let floor = &state.floors[key];
             let is_required = self.must_be_listed(key, info, floor, answer.coordinator);
             let result = match answer.page.entries.iter().find(|entry| entry.key == info.key) {

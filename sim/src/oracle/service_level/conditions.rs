@@ -88,7 +88,7 @@ pub(super) struct Conditions {
     /// The machines whose disk has been slow, and those whose disk has been full.
     pub(super) were_slow: BTreeSet<usize>,
     pub(super) were_full: BTreeSet<usize>,
-    /// The machines whose wall clock has stepped.
+    /// The machines whose wall clock has stepped, or has been outvoted by those that have.
     pub(super) had_wrong_clock: BTreeSet<usize>,
     /// The machines that get an old copy of their disk in this run.
     pub(super) restored: BTreeSet<usize>,
@@ -163,7 +163,10 @@ impl Conditions {
         let slow: Vec<usize> = up.iter().copied().filter(|&node| !self.is_fast(node)).collect();
         self.were_slow.extend(slow);
         self.were_full.extend(up.iter().filter(|&&node| self.machines[node].is_full));
-        self.had_wrong_clock.extend(up.iter().filter(|&&node| self.machines[node].clock_step != 0));
+        // If half of the clocks step, nothing tells the nodes which ones are right.
+        let has_stepped = |node: &&usize| self.machines[**node].clock_step != 0;
+        let is_ambiguous = 2 * up.iter().filter(has_stepped).count() >= up.len();
+        self.had_wrong_clock.extend(up.iter().filter(|node| is_ambiguous || has_stepped(node)));
         self.had_other_fault |=
             self.machines.iter().any(|it| it.process != Some(0) || it.is_full) || self.cut_links(&up) > 0;
     }

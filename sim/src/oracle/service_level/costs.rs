@@ -44,8 +44,8 @@ impl Costs {
         }
     }
 
-    /// Allows one more copy, because anti-entropy also repairs a value that is still crossing a thin link.
-    pub(super) fn on_keys_listed(&mut self) {
+    /// Allows one more copy of a value.
+    pub(super) fn allow_copy(&mut self) {
         self.copies_allowed += 1;
     }
 

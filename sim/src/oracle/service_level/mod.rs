@@ -193,6 +193,13 @@ impl Oracles {
 }
 
 impl ServiceLevelOracle {
+    /// Records that a concurrent write has made another take a second version, which is sent like the first.
+    pub(super) fn on_second_version(&mut self, key: usize) {
+        if self.large_keys.contains_key(&key) {
+            self.costs.allow_copy();
+        }
+    }
+
     /// Returns `None` if the oracle does not apply to the plan.
     pub(super) fn new(plan: &Plan, steps: &PlanSteps) -> Option<Self> {
         let (shape, settings) = (&plan.shape, steps.realistic?);
@@ -274,7 +281,8 @@ impl ServiceLevelOracle {
             }
             // After a refusal, a coordinator may keep a hint itself, which takes no message.
             Body::ReplicaReply(ReplicaReply::Refused { .. }) => self.progress.on_new_hint(sent.to, sent.from),
-            Body::Repair(RepairMessage::List { .. }) => self.costs.on_keys_listed(),
+            // Anti-entropy also repairs a value that is still crossing a thin link.
+            Body::Repair(RepairMessage::List { .. }) => self.costs.allow_copy(),
             // A large value on a thin link holds up the updates behind it. A member drops those that cross a fence.
             Body::Chain(ChainMessage::Append { of, update })
                 if self.is_fault_free && !has_large_values && !self.has_gc && at >= FIRST_LAYOUT_TIME =>
