@@ -141,7 +141,9 @@ mod by_hand {
 fn clients_fail_over_while_a_quorum_survives() {
     for mode in ["lww", "siblings", "register", "chain"] {
         let served = |events: &[&str], phase, failover| {
-            let results = small(events, &[&format!("keyspace.''.mode={mode}"), "workload.time=40s", failover]);
+            // The retry of an `lww` write stays indeterminate once its key has been overwritten.
+            let keys = if mode == "lww" { "workload.keys=1000" } else { "workload.keys=5" };
+            let results = small(events, &[&format!("keyspace.''.mode={mode}"), "workload.time=40s", keys, failover]);
             assert_eq!(results["caveats"].to_string().contains("no failover"), failover.ends_with("false"));
             mean(&results, "requests", &[phase], "ok_stable")
         };
@@ -187,7 +189,8 @@ fn zone_rack_and_host_can_be_lost() {
 #[ignore = "slow"]
 fn busy_link_carries_each_value_once() {
     let link = ["cluster.regions={a=2,b=1,c=1}", "cluster.rf=4", "network.region_bandwidth=250000"];
-    let load = ["workload.mix=0:1", "workload.size=50000", "workload.rate=10"];
+    // Concurrent writes of one `lww` key would take second versions.
+    let load = ["workload.mix=0:1", "workload.size=50000", "workload.rate=10", "workload.keys=1000"];
     for setting in ["workload.level=quorum", "workload.level=one", "keyspace.''.mode=register"] {
         let results = small(&[], &[&link[..], &load, &[setting]].concat());
         assert_eq!(results["findings"], json!([]), "{setting}");
@@ -377,8 +380,7 @@ fn checker_reaches_the_verdict_of_the_simulator_from_its_history() {
     let folder = TempDir::new().unwrap();
     let run = |arguments: &[&str]| capture(folder.path(), arguments);
     let mut verdicts = Vec::new();
-    for (scenario, seed) in ["unsafe-quorum", "one-clock"].into_iter().flat_map(|it| (0..6).map(move |seed| (it, seed)))
-    {
+    for (scenario, seed) in ["unsafe-quorum", "disk"].into_iter().flat_map(|it| (0..6).map(move |seed| (it, seed))) {
         let seed = seed.to_string();
         let simulated =
             run(&["sim", "--scenario", scenario, "--seed", &seed, "--shrink", "0s", "--history", "a.jsonl"]).0;

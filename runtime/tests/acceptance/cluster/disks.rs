@@ -371,8 +371,8 @@ fn failed_or_hung_disk_is_a_minority_failure() {
     let Some(mut cluster) = start_with_failing_disks(3) else {
         return report_skip("disk error injection needs a C compiler");
     };
-    // A node reports its disk only once it has stored cluster version 3.
-    (0..3).for_each(|node| cluster[node].wait_for_log("the cluster version is 3"));
+    // A node reports its disk only once it has stored the cluster version.
+    (0..3).for_each(|node| cluster[node].wait_for_log("the cluster version is 4"));
 
     for (bad, good, is_hung) in [(0, 1, false), (1, 2, true)] {
         assert_eq!(cluster[bad].cluster_command("can-stop --within 120s -q").0, 0);

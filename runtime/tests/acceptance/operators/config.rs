@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use crate::support::binary::run_line;
-use crate::support::{Addresses, Node, binary, wait_until};
+use crate::support::{Addresses, Node, binary, free_address, wait_until};
 
 const MEMBERS: &str = "n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 
@@ -156,7 +156,7 @@ fn node_joins_a_tls_cluster_with_only_the_configuration_files() {
     assert_eq!(run("config new --members n1=127.0.0.1 --tls").0, 0);
     let path = folder.path().join("n1.toml");
     let (first, mut file) = (Addresses::unused(), fs::read_to_string(&path).unwrap());
-    for (port, address) in [(6379, first.client), (7400, first.peer), (7401, first.admin)] {
+    for (port, address) in [(6379, first.client), (6380, free_address()), (7400, first.peer), (7401, first.admin)] {
         file = file.replace(&format!("\"127.0.0.1:{port}\""), &format!("\"{address}\""));
     }
     fs::write(&path, file).unwrap();
@@ -164,6 +164,7 @@ fn node_joins_a_tls_cluster_with_only_the_configuration_files() {
     for name in ["n2", "n3"] {
         let addresses @ Addresses { client, peer, admin, .. } = Addresses::unused();
         let ports = format!("--set listen.client={client} --set listen.peer={peer} --set listen.admin={admin}");
+        let ports = format!("{ports} --set listen.cluster_client={}", free_address());
         assert_eq!(run(&format!("config join {name}=127.0.0.1 --config n1.toml {ports}")).0, 0);
         nodes.push(serve(name, addresses, &format!("--config {name}/{name}.toml")));
         wait_until("the node asks to join", || {

@@ -66,6 +66,7 @@ fn add_refuses_to_spread_single_copies_until_a_count_is_named() {
 #[test]
 fn cluster_grows_once_its_file_no_longer_names_a_count() {
     let mut cluster = start_with(configure(1).set("cluster.rf", 1));
+    cluster[0].kill();
     cluster[0].unset("cluster.rf");
     cluster[0].restart();
     cluster.join("n2", 0);

@@ -23,7 +23,7 @@ impl Files {
     /// Returns the two members on `127.0.0.HOST`.
     fn nodes_on(&mut self, host: u8) -> [Node; 2] {
         [0, 1].map(|index| {
-            let [client, peer, admin, grpc] = [6379, 7400, 7401, 7402].map(|port| {
+            let [client, _cluster_client, peer, admin, grpc] = [6379, 6380, 7400, 7401, 7402].map(|port| {
                 let default = SocketAddr::from(([127, 0, 0, host], port + 10 * index));
                 *self.addresses.entry(default).or_insert(SocketAddr::new(default.ip(), free_address().port()))
             });

@@ -9,7 +9,7 @@ const PREFIXES: [&str; 4] = ["", "lin:", "sib:", "cas:"];
 
 fn start_filled(size: usize) -> Cluster {
     let cluster = start(size);
-    expect(&cluster, "upgrade", 0, "DONE  raise the cluster version to 3");
+    expect(&cluster, "upgrade", 0, "DONE  raise the cluster version to 4");
     write_keys(&cluster, &PREFIXES);
     cluster
 }
@@ -78,7 +78,7 @@ fn keyspaces_and_levels_are_changed_twice_and_survive_a_restart() {
     write_keys(&cluster, &added);
     let status = restart(&mut cluster, 3);
     assert!(status.contains(r#""two/" chain n=2"#) && status.contains(r#""sib:" siblings n=3 r=3 w=2"#), "{status}");
-    assert!(status.contains("cluster version 3") && !status.contains("dry:"), "{status}");
+    assert!(status.contains("cluster version 4") && !status.contains("dry:"), "{status}");
     assert_keys(&cluster, 1, &[&added[..], &PREFIXES].concat());
 
     cluster[2].kill();

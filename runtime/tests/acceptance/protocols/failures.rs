@@ -59,9 +59,11 @@ fn check_after_recovery(cluster: &Cluster, retries: Vec<(Protocol, Request)>) {
         let other_value = Request { op: Op::put("other"), ..retry.clone() };
         assert_eq!(other_value.run(protocol, node).outcome, Outcome::Rejected, "a token belongs to one value");
 
-        // The retry is the earlier write, so it does not replace a later one.
-        succeed(&Request::new(retry.key.clone(), Op::put("second")).level("all"), protocol, node);
         assert_eq!(succeed(&retry, protocol, node).outcome, Outcome::Done);
+
+        // The retry is the earlier write, so it does not replace a later one. It cannot know that the other was later.
+        succeed(&Request::new(retry.key.clone(), Op::put("second")).level("all"), protocol, node);
+        assert_eq!(retry.run(protocol, node).outcome, Outcome::Indeterminate);
         let read = Request::new(retry.key, Op::Get).level("all");
         assert_eq!(succeed(&read, protocol, node).outcome, Outcome::value("second"), "{protocol:?} {:?}", retry.op);
     }

@@ -63,6 +63,7 @@ pub(super) struct PendingRequest {
 
 /// The operation that a request performs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each write an allocation")]
 pub(super) enum RequestKind {
     Get {
         blocking_repair: bool,
