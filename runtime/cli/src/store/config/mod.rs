@@ -64,7 +64,7 @@ struct New {
     #[arg(long)]
     non_atomic_multi: bool,
     /// Has no effect, because the port for Redis cluster clients is always open
-    #[arg(long = "cluster-clients", hide = true)]
+    #[arg(long = "cluster-clients")]
     _cluster_clients: bool,
     /// Require TLS on all ports, with mutual authentication between the members
     #[arg(long)]
