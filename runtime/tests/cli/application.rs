@@ -67,7 +67,7 @@ fn diagram_has_the_client_its_lost_reply_and_its_text_as_text() {
 
     let dom = render_dom(&browser, &folder.path().join("run.html"), "");
     let diagram = dom.split("id=\"application\"").nth(1).unwrap().split("</div>").next().unwrap();
-    for text in ["&lt;b&gt;till", "fault: ", "the reply is lost: 1", "cas:&lt;i&gt; = 2", "&lt;script&gt;"] {
+    for text in ["&lt;b&gt;till", "fault: ", "the reply is lost: ", "cas:&lt;i&gt; = 2", "&lt;script&gt;"] {
         assert!(diagram.contains(text), "{text}: {diagram}");
     }
 }

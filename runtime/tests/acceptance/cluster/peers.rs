@@ -19,8 +19,8 @@ fn invalid_peer_traffic(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'stat
     let encoded = |hello: Hello| hello.encode().to_vec();
     let mut damaged = encoded(hello);
     *damaged.last_mut().unwrap() ^= 1;
-    // Field 5 of the offer announces cluster version 3. Two empty steps complete the handshake.
-    let mut trailing_noise = hello.encode_with_extension(&Default::default(), vec![5 << 3, 3]).to_vec();
+    // Field 5 of the offer announces cluster version 4. Two empty steps complete the handshake.
+    let mut trailing_noise = hello.encode_with_extension(&Default::default(), vec![5 << 3, 4]).to_vec();
     trailing_noise.extend([0; 4]);
     trailing_noise.extend([0xff; 200]);
     let mut huge = encoded(hello)[..20].to_vec();

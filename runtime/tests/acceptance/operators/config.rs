@@ -175,7 +175,7 @@ fn node_joins_a_tls_cluster_with_only_the_configuration_files() {
     }
     // The node's directory has the admin token, but not the certificate that may change the cluster.
     assert_eq!(run("cluster members --config n3/n3.toml").0, 0);
-    assert_eq!(run("cluster remove n2 --config n3/n3.toml").0, 77);
+    assert_eq!(run("cluster weight n2 2 --config n3/n3.toml").0, 77);
     for input in ["n1.toml", "admin.token", "tls/user-admin.key"] {
         assert_eq!(run(&format!("cluster status --config n1.toml -o {input}")).0, 2, "{input}");
     }

@@ -41,7 +41,7 @@ impl Files {
         fs::write(&path, file).unwrap();
 
         let mut command = binary::command();
-        command.args(["serve", "--set=timeouts.request=30s", "--config"]).arg(path);
+        command.args(["serve", "--set=timeouts.request=30s", "--set=redis.siblings=newest", "--config"]).arg(path);
         command.arg(format!("--set=cluster.bootstrap={is_bootstrap}"));
         node.spawn_command(command);
     }

@@ -185,12 +185,12 @@ fn invalid_changes_are_refused_and_change_nothing() {
         expect(&cluster, line, 2, part);
     }
     for (line, part) in [
-        ("Q.UPGRADE 4", "from 1 to 3"),
+        ("Q.UPGRADE 5", "from 1 to 4"),
         ("Q.ADMIT n2 OLD", "syntax error"),
         ("Q.AMEND x {}", "syntax error"),
         (r#"Q.AMEND 9 "a\r\n+OK""#, "invalid amendment"),
         (&format!("Q.AMEND 9 {}", "[".repeat(40_000)), "the limit is"),
-        (r#"Q.AMEND 9 {"Finalize":{"version":4}}"#, "supports only"),
+        (r#"Q.AMEND 9 {"Finalize":{"version":5}}"#, "supports only"),
         (r#"Q.AMEND 9 {"SetAddress":{"node":1,"address":""}}"#, "its own address"),
         (r#"Q.AMEND 9 {"SetReplicas":{"prefix":"","n":0,"regions":{}}}"#, ""),
     ] {

@@ -161,9 +161,10 @@ fn replacing_keeps_later_writes_and_update_keeps_the_ttl_and_release_reports_a_l
             assert!(entry.values == [b"c"] && entry.ttl.is_some_and(|ttl| ttl.abs_diff(HOUR) < HOUR / 2), "{entry:?}");
         }
 
-        let mut first = client.try_lock("cas:lock", HOUR).await?.unwrap();
-        first.renew(Duration::from_millis(1)).await?;
-        while client.try_lock("cas:lock", HOUR).await?.is_none() {}
+        let first = client.try_lock("cas:lock", HOUR).await?.unwrap();
+        // A short `renew` could notice the loss itself, and `release` would then not report it.
+        client.delete("cas:lock").await?;
+        assert!(client.try_lock("cas:lock", HOUR).await?.is_some());
         assert!(is_conflict(&first.release().await) && client.try_lock("cas:lock", HOUR).await?.is_none());
         Ok(())
     };

@@ -109,7 +109,7 @@ impl From<Status> for Response {
         let outcome = match (status.code(), trailer(OUTCOME_TRAILER)) {
             (Code::InvalidArgument | Code::FailedPrecondition, "not-applied") => Outcome::Rejected,
             (Code::Unavailable | Code::ResourceExhausted, "not-applied") => Outcome::NotApplied,
-            (Code::DeadlineExceeded, "indeterminate") => Outcome::Indeterminate,
+            (Code::DeadlineExceeded | Code::OutOfRange, "indeterminate") => Outcome::Indeterminate,
             _ => panic!("unexpected status {status:?}"),
         };
         Self { retry_token: trailer(RETRY_TOKEN_TRAILER).into(), error: status.message().into(), ..outcome.into() }

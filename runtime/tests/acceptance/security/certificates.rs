@@ -25,8 +25,8 @@ fn expired(ca: &Ca, role: Role, name: &str) -> Issued {
 fn greet(client: &Client, node: &Node, hello: Hello) -> (Hello, bool) {
     let names = Names { cluster: CLUSTER_NAME.to_owned(), node: "n1".to_owned(), applicant: String::new() };
     let mut socket = client.connect(node.addresses.peer).unwrap();
-    // Field 5 of the offer announces cluster version 3. An empty handshake step has no proof and no refusal.
-    socket.write_all(&[&hello.encode_with_extension(&names, vec![5 << 3, 3])[..], &[0, 0]].concat()).unwrap();
+    // Field 5 of the offer announces cluster version 4. An empty handshake step has no proof and no refusal.
+    socket.write_all(&[&hello.encode_with_extension(&names, vec![5 << 3, 4])[..], &[0, 0]].concat()).unwrap();
     let (mut buffer, mut byte, mut step) = (BytesMut::new(), [0], [0; 2]);
     loop {
         socket.read_exact(&mut byte).expect("the node sends a hello");
