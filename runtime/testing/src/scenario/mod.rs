@@ -14,7 +14,7 @@
 //! | `expiry` | every way to set an expiry time |
 //! | `listing` | commands on many keys, and scans |
 //! | `records` | `MSET`s of the same keys, at once and in turn |
-//! | `claims` | deletes and conditions that compete for one value |
+//! | `single_winner` | deletes and conditions that compete for one value |
 //! | `ranges` | ordered reads of the keys with one hash tag |
 //! | `additions` | additions that are retried |
 //! | `updates` | concurrent calls of the Rust client's `update`, in every mode |
@@ -23,7 +23,6 @@
 //! | `sizes` | values that exceed the `storage.max_value` of some nodes |
 
 mod additions;
-mod claims;
 mod client_ids;
 mod connection;
 mod context;
@@ -38,6 +37,7 @@ mod registers;
 mod scripts;
 mod session;
 mod siblings;
+mod single_winner;
 mod sizes;
 mod updates;
 
@@ -150,7 +150,7 @@ async fn run_workloads(sim: Sim, plan: Plan) -> Findings {
         pipelines::run(&cx).boxed_local(),
         siblings::run(&cx).boxed_local(),
         updates::run(&cx).boxed_local(),
-        claims::run(&cx).boxed_local(),
+        single_winner::run(&cx).boxed_local(),
         records::run(&cx).boxed_local(),
     ];
     let chosen = (0..=cx.below(3)).map(|_| workloads.swap_remove(cx.below(workloads.len())));
