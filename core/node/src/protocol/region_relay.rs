@@ -4,7 +4,7 @@
 //! for the others nor waits for them.
 //!
 //! A failed relay is no worse than a lost message: the coordinator resends the write directly to any replica that does
-//! not respond.
+//! not respond. The later phases of that request use no relay, since each would wait for a resend of its own.
 //!
 //! State: none.
 
@@ -32,12 +32,10 @@ pub(crate) fn plan_relays(cx: &mut Context<'_>, tally: &Tally) -> BTreeMap<NodeI
         }
     }
     for mut replicas in regions.into_values().filter(|replicas| replicas.len() > 1) {
-        // A slow relay would hold up the others until the resend, which waits for its round trip. So would one that has
-        // just missed an answer, such as that to the first version of this write.
+        // A slow relay would hold up the others until the resend, which waits for its round trip.
         let round_trip = |node: &NodeId| cx.shared.round_trips.to(*node);
         let limit = replicas.iter().map(round_trip).min().unwrap_or_default() + cx.shared.config.resend_interval;
-        let rank = |node: &NodeId| (round_trip(node) >= limit, cx.shared.reachability.suspicion(*node));
-        let relay = (0..replicas.len()).min_by_key(|at| rank(&replicas[*at])).unwrap_or(0);
+        let relay = replicas.iter().position(|node| round_trip(node) < limit).unwrap_or(0);
         relays.insert(replicas.remove(relay), replicas);
     }
     sometimes!(cx, !relays.is_empty(), "relay: a write is sent once to a remote region");

@@ -89,7 +89,9 @@ impl<'de> Reader<'de> {
                 let _ready: Vec<(RequestId, Version)> = self.take()?;
                 Field::Missing
             }
-            ("SavedReplica", "deletions") | ("Write", "purpose" | "is_version_final" | "sent") => Field::Missing,
+            ("SavedReplica", "deletions")
+            | ("PendingRequest", "was_resent")
+            | ("Write", "purpose" | "is_version_final" | "sent") => Field::Missing,
             _ if self.release == Release::V050 => Field::Saved,
 
             ("SavedNode", "outages") => Field::End,

@@ -208,6 +208,7 @@ impl Coordinator {
             phase: Phase::AwaitTimestamp { floor: Version::ABSENT },
             phase_number: 0,
             unverified: None,
+            was_resent: false,
         });
         self.write_bytes += pending.write_bytes();
         let is_full = self.in_flight.len() == cx.shared.config.in_flight_max;
@@ -540,6 +541,7 @@ impl Coordinator {
             return;
         }
         pending.unanswered().for_each(|node| cx.shared.reachability.mark_slow(node));
+        pending.was_resent = true;
         match &pending.phase {
             Phase::Query(_) => sometimes!(cx, "coordinator: a query is resent to silent replicas"),
             Phase::Store { write_back: true, .. } => sometimes!(cx, "coordinator: a write-back is resent"),

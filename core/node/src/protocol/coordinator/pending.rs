@@ -59,6 +59,8 @@ pub(super) struct PendingRequest {
     pub(super) phase_number: u32,
     /// The record to store, while a query verifies its old values; see `old_values`.
     pub(super) unverified: Option<Box<Record>>,
+    /// Whether a resend interval has passed without an answer, in any phase.
+    pub(super) was_resent: bool,
 }
 
 /// The operation that a request performs.

@@ -249,7 +249,7 @@ fn send_store(cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally, rec
         RequestKind::Write(write) => write.timestamp_rule,
     };
 
-    let uses_relays = recipients == Recipients::All && cx.shared.cluster.has_regions();
+    let uses_relays = recipients == Recipients::All && cx.shared.cluster.has_regions() && !pending.was_resent;
     let mut relays = uses_relays.then(|| region_relay::plan_relays(cx, tally));
     let direct = match &relays {
         Some(relays) => tally.set_of(|target| relays.values().all(|relayed| !relayed.contains(&target.node))),
