@@ -221,6 +221,20 @@ fn upgrade_finalizes_only_after_every_disk_is_raised() {
 }
 
 #[test]
+fn add_waits_briefly_for_a_new_cluster_to_finalize_its_version() {
+    let mut new_cluster = survey(&initial_cluster(3), &[]);
+    (0..3).for_each(|at| node(&mut new_cluster, at).disk_version = NEWEST_VERSION);
+    let admission = [Instruction::AdmitNew("n4".into())];
+
+    for next in [survey(&cluster(3), &[]), new_cluster.clone()] {
+        let mut run = Run::new(Command::Add("n4".into()));
+        assert_eq!(run.instructions(&new_cluster), []);
+        assert_eq!(run.instructions(&next), admission);
+    }
+    assert_eq!(Run::new(Command::Add("n4".into())).instructions(&survey(&initial_cluster(3), &[])), admission);
+}
+
+#[test]
 fn levels_need_every_member_and_an_unchanged_layout() {
     let (state, levels) = (cluster(3), Amendment::SetLevels { prefix: "".into(), r: 1, w: 3, level: None });
     let [mut run, mut overtaken] = [(); 2].map(|()| Run::amending(&levels));

@@ -99,6 +99,10 @@ pub(super) fn health_problem(hosts: &Hosts, fleet: &Fleet, cluster: &ClusterStat
     if let Some(problem) = crowded_domain(hosts, cluster) {
         return Some(problem);
     }
+    let mut members = cluster.members().map(|member| index(member.id));
+    if let Some(change) = members.find_map(|at| hosts.settings_change(at, cluster)) {
+        return Some(format!("the Raft log still lacks {change:?}"));
+    }
     let is_finished =
         cluster.version() == fleet.newest_build && cluster.reservation().is_none() && cluster.is_balanced();
     (!is_finished).then(|| "an upgrade, a new keyspace or rebalancing is unfinished".to_owned())

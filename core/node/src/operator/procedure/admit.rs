@@ -4,6 +4,7 @@
 //! the next step may be what does: a cluster of three can remove a lost member only once it has a fourth.
 
 use super::{Outcome, Poll, Stopwatch};
+use crate::cluster::{NEWEST_VERSION, finalization_up_to};
 use crate::operator::instruction::{Instruction, check_growth, check_identity};
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
@@ -24,6 +25,7 @@ pub(super) struct Admission {
     /// Whether the node was told to restart without its data.
     is_rejoining: bool,
     asking: Stopwatch,
+    finalizing: Stopwatch,
     conflicting: Stopwatch,
     up_without_report: Stopwatch,
     /// The number of replicas that the member has yet to get, and the epoch for which it was planned.
@@ -117,6 +119,12 @@ impl Admission {
             let members = survey.members.iter().map(|member| (member.name.as_str(), member.address.as_str()));
             check_identity(&newcomer.name, &newcomer.address, members)?;
         }
+        // A new cluster finalizes its version by itself, but not once it has a member that has joined below that version.
+        let is_finalizing = is_about_to_finalize(survey);
+        let is_overdue = self.finalizing.has_lasted(is_finalizing, poll.now, timeouts.detection);
+        if is_finalizing && !is_overdue {
+            return poll.wait(None, Obstacle::no_majority(survey));
+        }
         let has_asked = self.asking.has_lasted(newcomer.is_some(), poll.now, timeouts.detection);
         // A cluster that has just been bootstrapped needs a moment to record that its count is the default.
         if let Some(state) = survey.state.as_ref().filter(|_| has_asked) {
@@ -179,4 +187,10 @@ impl Admission {
             && member.is_serving()
             && admitted.map(|incarnation| incarnation.admitted) <= member.epoch()
     }
+}
+
+/// Returns whether the disk of every member allows a higher cluster version.
+fn is_about_to_finalize(survey: &Survey) -> bool {
+    let disk_version = |id| Some(survey.member_with_id(id)?.node.as_ref()?.disk_version);
+    survey.state.as_ref().is_some_and(|state| finalization_up_to(state, NEWEST_VERSION, disk_version).is_some())
 }
