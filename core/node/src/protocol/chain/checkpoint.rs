@@ -9,10 +9,13 @@ use crate::state::context::Context;
 use crate::types::chain_update::{row_at, update_range};
 use crate::types::dedup::row_of;
 use crate::types::id::{Owner, PartitionRef};
-use crate::types::limits::{Limit, Limits};
+use crate::types::limits::Limit;
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::Instant;
 use alloc::vec::Vec;
+
+/// Upper bound on the size of a step in the WAL, apart from its key and value.
+const STEP_OVERHEAD_BYTES: usize = 48;
 
 impl Chain {
     /// Applies committed updates on partitions that have no new write to carry them. Handles few partitions at a time,
@@ -32,7 +35,7 @@ impl Chain {
     /// Applies one partition's committed updates to the data rows.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>, partition: PartitionRef) {
         let link = self.links.get_mut(&partition).expect("the caller has checked that the link exists");
-        let Some(steps) = apply_steps(link, &cx.shared.limits).and_then(NonEmpty::of) else { return };
+        let Some(steps) = apply_steps(cx, link, 0).and_then(NonEmpty::of) else { return };
         self.write_checkpoint(cx, partition, steps);
     }
 
@@ -69,22 +72,40 @@ impl Chain {
     }
 }
 
-/// Returns the steps that apply all committed updates and advance the checkpoint. Returns `None` if there are none or a
-/// checkpoint is already being written.
-pub(super) fn apply_steps(link: &mut Link, limits: &Limits) -> Option<Vec<Step>> {
-    let (from, up_to) = (link.checkpoint.settled, link.committed);
+/// Returns the steps that apply committed updates and advance the checkpoint: as many as have room for their client
+/// rows in a WAL record that holds `other_bytes`. Returns `None` if there are none or a checkpoint is already being written.
+pub(super) fn apply_steps(cx: &Context<'_>, link: &mut Link, other_bytes: usize) -> Option<Vec<Step>> {
+    let (from, mut up_to) = (link.checkpoint.settled, link.committed);
     if up_to == from
         || link.pending_checkpoint.is_some()
         || !matches!(link.stage, LinkState::Open | LinkState::Joining(_))
     {
         return None;
     }
-    let next = link.checkpoint_at(up_to, limits);
+
     let range = update_range(link.chain.group, link.chain.partition);
-    let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
-    steps.extend(checkpoint_steps(link.chain, &next));
-    link.pending_checkpoint = Some(next);
-    Some(steps)
+    loop {
+        let next = link.checkpoint_at(up_to, &cx.shared.limits);
+        let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
+        steps.extend(checkpoint_steps(link.chain, &next));
+        let bytes: usize = steps[1..].iter().map(step_bytes).sum();
+        if other_bytes + bytes <= cx.shared.config.record_bytes_max as usize || up_to == from + 1 {
+            link.pending_checkpoint = Some(next);
+            return Some(steps);
+        }
+        up_to = from.midpoint(up_to);
+    }
+}
+
+/// Returns an upper bound on the size in the WAL of a step that writes one row.
+pub(super) fn step_bytes(step: &Step) -> usize {
+    STEP_OVERHEAD_BYTES
+        + match step {
+            Step::Merge { row, record } => row.key.len() + record.encoded_bytes(),
+            Step::Put { row, value } => row.key.len() + value.len(),
+            Step::Delete { row } => row.key.len(),
+            _ => unreachable!("a page or a checkpoint writes single rows"),
+        }
 }
 
 /// Returns the steps that write a checkpoint and the client rows that change with it.

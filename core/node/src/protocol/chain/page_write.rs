@@ -4,6 +4,7 @@
 //! after the other, and a crash may end the write between any two. The order of the steps makes that safe: client rows,
 //! which a joiner without a base deletes; the base checkpoint; the data rows; and last the cursor that covers them.
 
+use super::checkpoint::step_bytes;
 use super::{Chain, StorePurpose};
 use crate::io::storage_op::{Step, StoreError, StoreOp};
 use crate::state::context::Context;
@@ -11,9 +12,6 @@ use crate::types::id::{Key, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-
-/// Upper bound on the size of a step in the WAL, apart from its key and value.
-const STEP_OVERHEAD_BYTES: usize = 48;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PageWrite {
@@ -74,12 +72,7 @@ impl PageWrite {
 fn fitting_steps(cx: &Context<'_>, steps: &[Step]) -> usize {
     let mut bytes = 0;
     let first_excess = steps.iter().position(|step| {
-        bytes += STEP_OVERHEAD_BYTES
-            + match step {
-                Step::Merge { row, record } => row.key.len() + record.encoded_bytes(),
-                Step::Put { row, value } => row.key.len() + value.len(),
-                _ => unreachable!("a page only adds rows"),
-            };
+        bytes += step_bytes(step);
         bytes > cx.shared.config.record_bytes_max as usize
     });
     first_excess.map_or(steps.len(), |count| count.max(1))

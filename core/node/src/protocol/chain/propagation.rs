@@ -1,6 +1,6 @@
 //! Propagation of updates: a member accepts each in order, persists it and forwards it, and the tail commits it.
 
-use super::checkpoint::apply_steps;
+use super::checkpoint::{apply_steps, step_bytes};
 use super::expiry;
 use super::link::LinkState;
 use super::members_min::{is_short, is_short_for_deletes};
@@ -107,7 +107,7 @@ impl Chain {
         let value = entry.update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
         if link.should_apply(&cx.shared.limits) {
-            steps.more = apply_steps(link, &cx.shared.limits).unwrap_or_default();
+            steps.more = apply_steps(cx, link, step_bytes(&steps.first)).unwrap_or_default();
         }
         let has_checkpoint = !steps.more.is_empty();
         cx.shared.restart.on_write();
