@@ -14,7 +14,6 @@ use crate::types::config::Member;
 use crate::types::id::PartitionRef;
 use crate::types::id::{GroupId, NodeId};
 use crate::types::keyspace::{Keyspace, Versions};
-use crate::types::version::Hlc;
 use alloc::vec::Vec;
 
 /// The members that the Raft leader treats differently from others that are up or down.
@@ -229,15 +228,16 @@ impl ClusterState {
         self.is_leaving(node) || self.weight(node) == 0
     }
 
-    /// Returns whether nothing that affects placement has changed since bootstrap.
+    /// Returns whether nothing that affects placement has changed since bootstrap. An exclusion from a chain does not:
+    /// it comes with a fault, which is the worst time to begin optional moves.
     fn has_bootstrap_placement(&self) -> bool {
-        let is_only_fenced = |config: &PartitionConfig| {
-            config.replicas().floor() > Hlc::ZERO
-                && config.replicas().replicas().eq(self.bootstrap_replicas(config.group, config.partition).replicas())
+        let has_bootstrap_nodes = |config: &PartitionConfig| {
+            let initial = self.bootstrap_replicas(config.group, config.partition);
+            config.replicas().replicas().all(|replica| initial.replica_on(replica.node).is_some())
         };
         let layout = self.layout();
         self.member_rows().next().is_none()
-            && self.rows.partitions.values().all(|config| is_only_fenced(config) || self.is_only_reordered(config))
+            && self.rows.partitions.values().all(has_bootstrap_nodes)
             && layout.weights.is_empty()
             && !layout.was_resized
     }

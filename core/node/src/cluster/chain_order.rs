@@ -68,13 +68,6 @@ impl ClusterState {
         }
     }
 
-    /// Returns whether a chain still has its bootstrap replicas, in any order.
-    pub(super) fn is_only_reordered(&self, config: &PartitionConfig) -> bool {
-        self.version() >= ClusterVersion(3)
-            && self.is_chain(config.group)
-            && config.replicas().replicas().all(|replica| replica.life == Self::BOOTSTRAP_EPOCH)
-    }
-
     /// Returns the serving members grouped by region, followed by the excluded replicas. Regions keep the order of their
     /// first members. Returns `None` if the chain has that order already or cannot be reordered.
     fn order_by_region(&self, replicas: Replicas<'_>) -> Option<Vec<ReplicaSlot>> {
