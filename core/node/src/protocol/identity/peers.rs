@@ -138,7 +138,10 @@ impl Identity {
             }
             IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member if about_identity => true,
             // A forwarded write is declined, because its sender may ask no other node until then.
-            IdentityStatus::Returning if is_forwarded_write && is_accepted_boot => true,
+            IdentityStatus::Returning if is_forwarded_write && is_accepted_boot => {
+                cx.observe_peer_hlc(from, message.clock);
+                true
+            }
             IdentityStatus::Returning => {
                 sometimes!(cx, "identity: data message before a restart is confirmed");
                 if !is_accepted_boot && (self.serves_region(cx) || is_forwarded_write) {
