@@ -189,6 +189,7 @@ impl Protocols {
             }
             if self.identity.admits(cx, from, &message) {
                 if message.epoch > cx.shared.cluster.epoch() {
+                    self.identity.on_peer_ahead(from, message.epoch);
                     self.config_log.on_peer_ahead(cx, from, message.epoch);
                 }
                 // The messages of the request path are not moved. Every disk version admits them.

@@ -83,7 +83,7 @@ pub(crate) struct Identity {
     recovered: LogPosition,
     /// The members that have accepted this boot.
     accepted_by: BTreeSet<NodeId>,
-    /// The highest epoch reported by those members, and the member that reported it.
+    /// The highest epoch reported by those members, and a member that has it.
     most_advanced_peer: (Epoch, NodeId),
     recorded_peers: BTreeMap<NodeId, KnownPeer>,
     /// Log state per peer and incarnation. A new incarnation has a new disk and a new log.
@@ -362,6 +362,14 @@ impl Identity {
             |purpose: &PendingWrite| matches!(purpose, PendingWrite::Return | PendingWrite::ForcedReturn(_));
         if self.status == IdentityStatus::Returning && is_this_node && !self.pending.values().any(is_pending) {
             self.persist_return(cx, PendingWrite::ForcedReturn(voter));
+        }
+    }
+
+    /// Makes a peer that has just been heard the source of the catch-up, if it has the changes. The last one may be cut off.
+    pub(crate) fn on_peer_ahead(&mut self, peer: NodeId, epoch: Epoch) {
+        let (needed, source) = &mut self.most_advanced_peer;
+        if self.status == IdentityStatus::Returning && epoch >= *needed && self.accepted_by.contains(&peer) {
+            *source = peer;
         }
     }
 
