@@ -4,7 +4,8 @@
 //! the node writes off the loss, the tables below show their rows of the same keys: old versions, and values that were
 //! deleted long ago. The node must take none of them for current.
 
-use quorate_node::storage::store::MapTree;
+use quorate_node::storage::store::{MapTree, header_row};
+use quorate_node::types::id::PartitionRef;
 use quorate_node::types::row::{Row, RowKind, RowValue};
 use serde::{Deserialize, Serialize};
 
@@ -29,11 +30,13 @@ impl EarlierTables {
         self.states.iter_mut().filter(|state| state.applied() > live.applied()).for_each(|state| *state = live.clone());
     }
 
-    /// Returns the partition rows from `first` to `last` in one of the states.
+    /// Returns the partition rows from `first` to `last` in one of the states. The header of an index is left out: the node
+    /// deletes it just before a write-off, and that deletion hides the earlier tables.
     pub(super) fn rows(&self, is_older: bool, first: &Row, last: &Row) -> Vec<(Row, RowValue)> {
         let state = &self.states[usize::from(!is_older)];
         let rows = RowKind::ALL.into_iter().filter(|kind| !kind.is_own()).flat_map(|kind| state.of_kind(kind));
         let rows = rows.map(|(range, key, value)| (range.row(key.clone()), value.clone()));
-        rows.filter(|(row, _)| first <= row && row <= last).collect()
+        let is_header = |row: &Row| *row == header_row(PartitionRef::new(row.range.group, row.range.partition));
+        rows.filter(|(row, _)| first <= row && row <= last && !is_header(row)).collect()
     }
 }

@@ -182,7 +182,8 @@ pub(super) fn index_range(PartitionRef { group, id: partition }: PartitionRef) -
     RowRange { kind: RowKind::Index, group, partition }
 }
 
-pub(super) fn header_row(partition: PartitionRef) -> Row {
+/// Returns the row of the header of a partition's index.
+pub fn header_row(partition: PartitionRef) -> Row {
     index_range(partition).row(Bytes::from_static(HEADER_KEY))
 }
 

@@ -42,7 +42,7 @@ mod step;
 mod tree;
 
 pub(crate) use expiry_index::{decode_expiry_entry, decode_expiry_time};
-pub use index::HashUpdate;
+pub use index::{HashUpdate, header_row};
 pub(crate) use index::{
     decode_hash_entry, decode_leaf, decode_tombstone_count, decode_tombstone_entry, hash_entry_scan, header_scan,
     is_index_complete, leaves_scan, tombstone_count_row, tombstone_scan,
