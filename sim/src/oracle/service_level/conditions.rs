@@ -40,6 +40,8 @@ pub(crate) struct Machine {
     pub(crate) is_full: bool,
     /// The sum of the steps of its wall clock.
     pub(crate) clock_step: i64,
+    /// Whether both its clocks have stopped for a while. The wall clock has caught up since, by a step.
+    pub(crate) was_suspended: bool,
     /// One bit for each running machine that it can exchange messages with, at the usual latency.
     pub(crate) links: u128,
     /// One bit for each that it reaches more slowly.

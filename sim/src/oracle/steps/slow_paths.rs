@@ -34,6 +34,8 @@ pub(super) struct SlowPathOracle {
     calls: BTreeMap<CallId, (Key, u64, u64)>,
     /// The last time at which a request could have failed before its deadline.
     last_setback_at: Option<u64>,
+    /// The last time at which a replica has acknowledged a write.
+    last_ack_at: Option<u64>,
     /// What the process has last said about its clock.
     is_clock_trusted: Option<bool>,
     was_disk_full: bool,
@@ -82,7 +84,12 @@ impl SlowPathOracle {
                 self.calls.remove(call);
                 false
             }
-            Input::Message { message, .. } => is_setback(&message.body),
+            Input::Message { message, .. } => {
+                if is_ack(&message.body) {
+                    self.last_ack_at = Some(check.now());
+                }
+                is_setback(&message.body)
+            }
             Input::DiskFull(is_full) => {
                 self.was_disk_full |= is_full;
                 true
@@ -128,15 +135,7 @@ impl SlowPathOracle {
         let Some((key, arrived_at, deadline)) = self.calls.remove(&call) else { return };
 
         // A node that doubts its clock cannot give a second version to a write that a newer one hides.
-        let lacks_version = self.is_clock_trusted == Some(false)
-            && matches!(
-                check.received(),
-                Some((
-                    _,
-                    Body::ReplicaReply(ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. })
-                        | Body::Region(RegionalReply::Stored { .. } | RegionalReply::Deleted { .. })
-                ))
-            );
+        let lacks_version = self.is_clock_trusted == Some(false) && self.last_ack_at >= Some(arrived_at);
         let has_setback = self.last_setback_at >= Some(arrived_at) || self.has_disk_trouble(check) || lacks_version;
         let has_cause = match response.outcome {
             Outcome::Unavailable(Unavailable::TimedOut { .. } | Unavailable::Behind) | Outcome::Unknown => {
@@ -217,6 +216,14 @@ fn has_local_cause(check: &Check<'_>, key: &Key, arrived_at: u64) -> bool {
         Versions::Head => check.now() >= arrived_at + check.view.config.resend_interval.as_micros(),
         Versions::Clock | Versions::Quorum => false,
     }
+}
+
+fn is_ack(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::ReplicaReply(ReplicaReply::Stored { .. } | ReplicaReply::Deleted { .. })
+            | Body::Region(RegionalReply::Stored { .. } | RegionalReply::Deleted { .. })
+    )
 }
 
 /// Returns whether a message reports a failure, or a result that its sender no longer has whole.

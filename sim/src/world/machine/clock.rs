@@ -66,6 +66,11 @@ impl HostClock {
         self.read(at).wall.as_micros() as i64 - (WALL_CLOCK_START + at) as i64
     }
 
+    /// Returns whether the clocks have stopped since the last [`Self::correct`].
+    pub(crate) fn was_suspended(&self) -> bool {
+        self.suspended_until > 0
+    }
+
     /// Returns what the time service has added to the wall clock since the last change.
     fn correction(&self, at: u64) -> u64 {
         if at >= self.suspended_until + Fault::WALL_CLOCK_CORRECTION { self.lost } else { 0 }

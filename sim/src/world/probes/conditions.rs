@@ -31,6 +31,7 @@ impl Hosts {
                 has_met_slow_disk: host.has_met_slow_disk || host.has_disk_failed(),
                 is_full: host.disk.is_full(),
                 clock_step: host.clock.lead(cx.now) - shape.clocks[node].skew,
+                was_suspended: host.clock.was_suspended(),
                 ..Machine::default()
             };
             for peer in (0..self.len()).filter(|&peer| charged >> peer & 1 == 0 && self.are_connected(node, peer)) {
