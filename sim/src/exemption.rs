@@ -107,6 +107,8 @@ exemptions! {
 
     /// A move by `down_after` loses the writes that only the absent member had to hold.
     SkippedSource "skipped-source" Stated counted,
+    /// A forced recovery continues from a complete copy, so it loses the writes that only a replica holds which was still rejoining. Such a write has lost every serving member that stored it.
+    UnfinishedJoin "unfinished-join" Stated counted,
     /// Bit rot in the last batch of a WAL, or in its commit marker, looks like a torn write.
     TailRot "tail-rot" Stated counted,
     /// A bootstrap needs every member, so no disk is lost before it ends.
@@ -150,6 +152,8 @@ exemptions! {
     LastChainMember "last-chain-member" Weakness counted,
     /// A chain write that returns what it has found may fail, or be indeterminate, if its head changes while it is open. Only the old head knew that value.
     ChangedHead "changed-head" Weakness counted,
+    /// A chain does not let its writes wait for a joiner with a slow disk. If only such a member can take a replica, the move ends in a pause between that chain's writes.
+    SlowJoiner "slow-joiner" Weakness counted,
 
     /// Single requests have no deadline in runs whose timeouts are scaled to their network, or that have full send queues, read errors, damaged values, slow reads, triggers or an operator. A lossy network lifts all deadlines while it lasts.
     UnmeasuredFaults "unmeasured-faults" Unchecked fixed,

@@ -16,7 +16,7 @@ impl ServiceLevelOracle {
     pub(super) fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), cluster: &ClusterState) {
         let bytes = request.bytes;
         if !request.is_read {
-            self.progress.on_write(keys[request.key].key.bytes().len() as u64, bytes);
+            self.progress.on_write(request.at, &keys[request.key], bytes);
         }
         if bytes >= LARGE_BYTES_MIN {
             let largest = self.large_keys.entry(request.key).or_default();

@@ -5,6 +5,7 @@
 
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONAL_VERSION, SECOND, index, members};
 use crate::exemption::Exemption;
+use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
 use quorate_node::Service;
 use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
@@ -51,6 +52,8 @@ pub(super) struct Progress {
     has_slow_work: bool,
     /// The bytes of all writes so far.
     pub(super) bytes: u64,
+    /// The time of each partition's last write.
+    written_at: BTreeMap<PartitionRef, u64>,
     /// The quota that the hints for all those writes would take.
     hint_bytes: u64,
     /// See `Node::set_down_after`; 0 if it is off.
@@ -83,13 +86,18 @@ impl Progress {
         let overdue = work.iter().enumerate().filter_map(|(number, &work)| {
             let (waited, is_slow) = (at - self.outstanding[&work], number >= fast_work);
             let allowance = if is_slow { SLOW_STEPS * conditions.slow_step() } else { 0 };
-            let late_by = waited.checked_sub(self.bound(conditions, work) + allowance + 1)?;
-            Some((late_by < self.comparison_delay(conditions, work), work, is_slow, waited))
+            let bound = self.bound(conditions, work) + allowance;
+            let late_by = waited.checked_sub(bound + 1)?;
+            let is_excused = match is_slow {
+                true => self.last_write_to_moving_chain(cluster, work).is_some_and(|written| at <= written + bound),
+                false => late_by < self.comparison_delay(conditions, work),
+            };
+            Some((is_excused, work, is_slow, waited))
         });
         // One that is excused must not hide another.
-        overdue.min().map_or(Ok(()), |(is_excused, work, is_slow, waited)| {
-            let guarantee = if is_slow { Guarantee::SlowMemberUsed } else { work.guarantee() };
-            report(guarantee, work, waited).excused_by(Exemption::AwaitedComparison, is_excused)
+        overdue.min().map_or(Ok(()), |(is_excused, work, is_slow, waited)| match is_slow {
+            true => report(Guarantee::SlowMemberUsed, work, waited).excused_by(Exemption::SlowJoiner, is_excused),
+            false => report(work.guarantee(), work, waited).excused_by(Exemption::AwaitedComparison, is_excused),
         })
     }
 
@@ -138,9 +146,16 @@ impl Progress {
             .chain(self.has_slow_work.then_some(Guarantee::SlowMemberUsed))
     }
 
-    pub(super) fn on_write(&mut self, key_bytes: u64, value_bytes: u64) {
+    pub(super) fn on_write(&mut self, at: u64, key: &KeyInfo, value_bytes: u64) {
+        self.written_at.insert(key.partition, at);
         self.bytes += value_bytes;
-        self.hint_bytes += key_bytes + value_bytes + HINT_OVERHEAD_BYTES;
+        self.hint_bytes += key.key.bytes().len() as u64 + value_bytes + HINT_OVERHEAD_BYTES;
+    }
+
+    /// Returns the time of a chain's last write, if the work moves one of its replicas.
+    fn last_write_to_moving_chain(&self, cluster: &ClusterState, work: Work) -> Option<u64> {
+        let (Work::DeadReplica { partition, .. } | Work::LeavingReplica { partition, .. }) = work else { return None };
+        self.written_at.get(&partition).copied().filter(|_| cluster.is_chain(partition.group))
     }
 
     /// Returns whether a holder may have stopped recording hints, for lack of space, or because of their size or age.

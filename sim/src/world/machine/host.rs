@@ -302,6 +302,11 @@ impl Host {
         }
     }
 
+    /// Returns the machine's rows. If it is down, the latest of them are only in its WAL.
+    pub(crate) fn latest_rows(&self) -> &MapTree {
+        self.rows_at_crash.as_ref().unwrap_or(self.tree().all())
+    }
+
     pub(crate) fn tree_mut(&mut self) -> &mut SimTree {
         match &mut self.process {
             Process::Up(running) => running.store.tree_mut(),

@@ -1,13 +1,14 @@
 //! The oracle for a chain that a forced recovery puts back into service. It compares the disks of its replicas.
 
 use super::fleet::{Fleet, index};
+use crate::exemption::Exemption;
 use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_node::cluster::ClusterState;
-use quorate_node::types::chain_update::{Update, update_range};
+use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
 use quorate_node::types::id::{NodeId, PartitionRef};
-use quorate_node::types::row::RowValue;
+use quorate_node::types::row::{RowRange, RowValue};
 
 /// Checks that the new head of each such chain has every acknowledged write that another intact replica has.
 pub(super) fn check_recovered_chains(
@@ -30,8 +31,11 @@ pub(super) fn check_recovered_chains(
         let acknowledged = cx.oracles.chains.last_acknowledged(key);
         let has_write = |node: &NodeId| newest_update(cx, hosts, index(*node), key) >= acknowledged;
         let is_intact = |node: &NodeId| !hosts.all[index(*node)].is_disk_damaged && !fleet.declared_lost.contains(node);
-        let holder = replicas.old_replicas().map(|replica| replica.node).filter(is_intact).find(has_write);
-        if let Some(holder) = holder.filter(|_| !has_write(&head)) {
+        let holders = replicas.old_replicas().map(|replica| replica.node).filter(is_intact).filter(has_write);
+        let holder = holders.map(|node| (has_gap(hosts, index(node), update_range(group, partition)), node)).min();
+        if let Some((has_gap, holder)) = holder.filter(|_| !has_write(&head))
+            && !(has_gap && cx.is_exempt(Exemption::UnfinishedJoin))
+        {
             let reason = format!(
                 "a forced recovery continues {} from {head}, which lacks the acknowledged update {acknowledged}, although \
                  the intact disk of {holder} has it",
@@ -42,11 +46,17 @@ pub(super) fn check_recovered_chains(
     }
 }
 
+/// Returns whether a machine has taken the updates of a chain before it had all earlier rows.
+fn has_gap(hosts: &Hosts, node: usize, updates: RowRange) -> bool {
+    match hosts.all[node].latest_rows().value(&row_at(updates, 0)) {
+        Some(RowValue::Bytes(bytes)) => ChainCheckpoint::decode(bytes).is_some_and(|it| it.lacks.is_some()),
+        Some(RowValue::Record(_)) | None => false,
+    }
+}
+
 /// Returns the sequence number of the last update of a key on a machine's disk, applied or not.
 fn newest_update(cx: &Context, hosts: &Hosts, node: usize, key: usize) -> u64 {
-    let (host, info) = (&hosts.all[node], &cx.keys[key]);
-    // The latest rows of a machine that is down are only in its WAL.
-    let rows = host.rows_at_crash.as_ref().unwrap_or(host.tree().all());
+    let (rows, info) = (hosts.all[node].latest_rows(), &cx.keys[key]);
 
     let record = match rows.value(&info.row()) {
         Some(RowValue::Record(record)) => Some(record),
