@@ -123,6 +123,19 @@ fn mark_default(state: &mut ClusterState) {
     commit(state, default_counts_change(state, NodeId(1), &["".into()]).unwrap());
 }
 
+#[test]
+fn recorded_settings_have_golden_bytes() {
+    let state = &mut cluster(2, 4);
+    let changes = [
+        ("chain_minimum", chain_minimum_change(state, NodeId(2), 3).unwrap()),
+        ("default_counts", default_counts_change(state, NodeId(1), &["".into()]).unwrap()),
+    ];
+    changes.iter().for_each(|(_, change)| commit(state, change.clone()));
+
+    let changes = changes.map(|(name, change)| (name, crate::types::codec::encode(&change)));
+    crate::tests::assert_golden("settings", changes.into_iter().chain([("layout", state.layout().encode())]));
+}
+
 fn counts(state: &ClusterState) -> Vec<[u8; 3]> {
     state.keyspaces().iter().map(|keyspace| [keyspace.n, keyspace.r, keyspace.w]).collect()
 }
