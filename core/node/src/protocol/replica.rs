@@ -8,8 +8,8 @@
 //! `waiting_bytes_max`. Beyond [`Config::REPLICA_SHARE`] times that limit, a peer's write is dropped without a reply,
 //! and its coordinator resends it. A resent write joins the first copy if that is still waiting for the disk.
 //!
-//! State: the requester of each storage operation in flight, and a `DeletionMemory`. It is lost in a crash, which is safe because a coordinator
-//! that gets no reply retries.
+//! State: the requester of each storage operation in flight, and a `DeletionMemory`. It is lost in a crash, which is
+//! safe because a coordinator that gets no reply retries.
 
 use crate::cluster::ClusterVersion;
 use crate::io::effect::Notice;

@@ -2,9 +2,9 @@
 //!
 //! Deadlines and leases use a clock that keeps running while the machine is suspended (`CLOCK_BOOTTIME`), because a
 //! lease must expire even on a suspended laptop. A hypervisor can stop that clock too, which is why leases are off by
-//! default. It is read once for each group of
-//! inputs, after all of them have arrived. A reading is never used for a later input: the process can be paused for hours
-//! in between, and with the stale reading the node would serve reads under a lease that another node holds by then.
+//! default. It is read once for each group of inputs, after all of them have arrived. A reading is never used for a later
+//! input: the process can be paused for hours in between, and with the stale reading the node would serve reads under a
+//! lease that another node holds by then.
 //!
 //! The wall clock is read once per event loop iteration and advanced with the monotonic clock in between. It only
 //! timestamps versions, whose rules tolerate clock jumps, and a jump is noticed by the next iteration at the latest.

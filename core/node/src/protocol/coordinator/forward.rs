@@ -1,11 +1,11 @@
 //! Write forwarding: a write for which this node cannot assign a version is coordinated by one of the key's replicas,
 //! the *delegate*.
 //!
-//! A node cannot assign a version if its disk is faulty, rejects a lease extension or takes half of the request's timeout for it,
-//! if its wall clock is untrusted, or if its restart hold lasts longer than that timeout. The write would then fail although any replica could assign
-//! one. With three replicas, forwarding adds a second round trip to an
-//! `lww` write, and a third round trip and two messages (twelve instead of ten) to a register write; and while the
-//! delegate is silent, no other node may be asked.
+//! A node cannot assign a version if its disk is faulty, rejects a lease extension or takes half of the request's timeout
+//! for it, if its wall clock is untrusted, or if its restart hold lasts longer than that timeout. The write would then fail
+//! although any replica could assign one. With three replicas, forwarding adds a second round trip to an `lww` write, and
+//! a third round trip and two messages (twelve instead of ten) to a register write; and while the delegate is silent, no
+//! other node may be asked.
 //!
 //! In a `siblings` keyspace only replicas assign dots (see `dots`), so every other node forwards its writes. A removal is
 //! forwarded to the key's first replica (see `removal`).
