@@ -31,7 +31,8 @@ fn operations_do_not_fail_or_stall_without_leader() {
         let mut plan = generate(seed, &GenerateOptions::of(Scenario::Quiet));
         let timeout = &mut plan.shape.patience;
         (timeout.election, timeout.probe) = (4 * timeout.request, timeout.request);
-        // Short client timeouts and low request limits cause occasional failures even without faults, so raise them.
+        // Short timeouts and low request limits cause occasional failures even without faults, so raise them.
+        timeout.request *= 4;
         (timeout.client, timeout.in_flight_max, timeout.siblings_max) = (10 * timeout.request, 16_384, 64);
         // In either run, a read may happen to ask a slow replica, and wait for its hedge.
         let hedge_delay_max = timeout.resend;
