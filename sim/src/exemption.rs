@@ -86,7 +86,7 @@ macro_rules! exemptions {
 exemptions! {
     /// A disk has lost durable data, and the members that confirm it had no time to save a later position. That excuses its node, the quorum keys that it has held or that have moved, and findings without a key. Chains are excused only if it is their last serving member or one of two old ones, if Raft has forked, if the disk lies about syncs, with read leases, or before cluster version 4.
     UndetectedLoss "undetected-loss" Impossible counted,
-    /// An operator has accepted a loss with `recover`, so reads may miss earlier writes. One that an intact replica holds must still survive.
+    /// An operator has accepted a loss with `recover`, so reads may miss earlier writes. One that an intact and complete replica holds must still survive.
     ForcedRecovery "forced-recovery" Impossible counted,
     /// Reads need not return a write once the disks that had to hold it are damaged.
     LostHolders "lost-holders" Impossible counted,

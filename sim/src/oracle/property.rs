@@ -388,7 +388,7 @@ guarantees! {
     MsetWinner "mset-winner" OneEffect ["LW03", "LW07"],
     /// Scenario `resp`: a pipeline shows nothing that the same commands could not show one at a time.
     PipelineOrder "pipeline-order" Linearizable ["PL01"],
-    /// A forced recovery keeps every acknowledged write that an intact disk of a remaining member holds.
+    /// A forced recovery keeps every acknowledged write that a remaining member holds in an intact and complete copy.
     RecoveryKeepsNewest "recovery-keeps-newest" NoLostAck ["SD02"],
     /// A cluster that has lowered its replica count for lack of members raises it once it has grown.
     GrownReplicas "grown-replicas" Liveness ["SD03"],

@@ -10,7 +10,8 @@ use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_
 use quorate_node::types::id::{NodeId, PartitionRef};
 use quorate_node::types::row::{RowRange, RowValue};
 
-/// Checks that the new head of each such chain has every acknowledged write that another intact replica has.
+/// Checks that the new head of each such chain has every acknowledged write that another intact replica has. A
+/// replica that has not finished rejoining falls under `Exemption::UnfinishedJoin`.
 pub(super) fn check_recovered_chains(
     cx: &mut Context,
     hosts: &Hosts,
