@@ -1,8 +1,8 @@
 //! The steps of wall clocks so far, whose timestamps outlive them.
 
-use super::conditions::{Conditions, SECOND};
+use super::conditions::{Conditions, Machine, SECOND};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time for which the last reading of an unreachable peer's clock still counts.
 pub(super) const READING_TTL: u64 = 10 * SECOND;
@@ -14,9 +14,29 @@ pub(super) struct ClockHistory {
     pub(super) far_off: BTreeMap<usize, (u64, Option<u64>)>,
     /// Whether any wall clock has stepped.
     pub(super) has_stepped: bool,
+    /// The nodes that have had time to compare clocks with all others since their last suspension.
+    confirmed: BTreeSet<usize>,
 }
 
 impl ClockHistory {
+    /// Records the end, at `at`, of the period that `conditions` describe.
+    pub(super) fn on_period_ended(&mut self, at: u64, conditions: &Conditions) {
+        let machines = || conditions.machines.iter().enumerate();
+        for (node, machine) in machines() {
+            let agrees = |(peer, other): (usize, &Machine)| conditions.are_linked(node, peer) && other.clock_step == 0;
+            if !machine.was_suspended {
+                self.confirmed.remove(&node);
+            } else if at >= conditions.since + READING_TTL && machines().all(agrees) {
+                self.confirmed.insert(node);
+            }
+        }
+    }
+
+    /// Returns whether a node may still take the correction after a suspension for a step to a wrong time.
+    pub(super) fn awaits_confirmation(&self, conditions: &Conditions, node: usize) -> bool {
+        conditions.machines[node].was_suspended && !self.confirmed.contains(&node)
+    }
+
     pub(super) fn record(&mut self, conditions: &Conditions) {
         for (node, machine) in conditions.machines.iter().enumerate() {
             let error = machine.clock_step.unsigned_abs();

@@ -32,8 +32,8 @@ impl Assessment<'_> {
 
     pub(super) fn is_clock_trusted(&self, node: usize) -> bool {
         let Self { conditions, cluster, clocks, .. } = *self;
-        let was_suspended = conditions.machines[node].was_suspended;
-        if !(clocks.has_stepped || was_suspended) || self.ignores(Exemption::WrongClock) {
+        let is_unconfirmed = clocks.awaits_confirmation(conditions, node);
+        if !(clocks.has_stepped || is_unconfirmed) || self.ignores(Exemption::WrongClock) {
             return true;
         }
         let step = |node: usize| conditions.machines[node].clock_step;
@@ -50,8 +50,7 @@ impl Assessment<'_> {
         let agreeing = region().filter(agrees).count();
         let has_regional_majority = agreeing > 1 && 2 * agreeing > region().count();
         let is_heard_by_others = conditions.component(node).iter().any(|&peer| step(peer) != step(node));
-        // A node cannot tell the correction after a suspension from a step to a wrong time.
-        if was_suspended || may_be_overruled && (is_heard_by_others || self.stable_for() <= READING_TTL) {
+        if is_unconfirmed || may_be_overruled && (is_heard_by_others || self.stable_for() <= READING_TTL) {
             false
         } else if conditions.machines[node].process == Some(0) {
             // Only a first process is sure to have had the agreement of a majority before the step.

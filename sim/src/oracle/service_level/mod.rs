@@ -253,6 +253,7 @@ impl ServiceLevelOracle {
                 self.refutations.on_restart(node);
             }
         }
+        self.clocks.on_period_ended(at, conditions);
         conditions.change(at, machines);
         self.clocks.record(conditions);
         self.transfers = Transfers::default();
