@@ -231,12 +231,21 @@ impl Audit {
     }
 
     /// Returns the coverage gaps of a sweep with these options: fault kinds that were planned but never fired. With the
-    /// default options, this includes kinds that were never planned and coverage points that were never reached.
+    /// default options, this includes kinds that were never planned and coverage points that were never reached, except
+    /// those that need the request path.
     pub fn uncovered(&self, options: &GenerateOptions) -> Vec<&'static str> {
         let is_default_sweep = *options == GenerateOptions::of(Scenario::Default);
         let is_uncovered = |count: FaultCounts| count.fired == 0 && (is_default_sweep || count.planned > 0);
         let faults = self.kinds().filter(|(_, count)| is_uncovered(*count)).map(|(kind, _)| kind.name());
-        faults.chain(if is_default_sweep { self.never_reached() } else { Vec::new() }).collect()
+        let points = self.never_reached().into_iter().filter(|point| is_default_sweep && !needs_request_path(point));
+        faults.chain(points).collect()
+    }
+
+    /// Returns the coverage gaps of a sweep of the scenario `resp`: fault kinds that were planned but never fired, and the
+    /// coverage points that only it can reach.
+    pub fn uncovered_in_request_path(&self) -> Vec<&'static str> {
+        let points = self.never_reached().into_iter().filter(|point| needs_request_path(point));
+        self.never_fired().into_iter().map(FaultKind::name).chain(points).collect()
     }
 
     /// Returns the fault kinds that were planned but never fired. A sweep that has any should not be trusted.
@@ -271,6 +280,11 @@ pub fn exemption_counts(audit: &Audit) -> impl Iterator<Item = (Exemption, u64)>
     counted.map(|it| (*it, audit.exemptions.get(it.name()).copied().unwrap_or(0)))
 }
 
+/// Returns whether a coverage point belongs to `Command::Remove`, which only the request path sends.
+fn needs_request_path(point: &str) -> bool {
+    point.starts_with("removal: ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -300,6 +314,14 @@ mod tests {
         audit.points.remove(point);
         assert_eq!(audit.uncovered(&options), [point]);
         assert_eq!(audit.uncovered(&GenerateOptions { nodes: Some(3), ..options }), Vec::<&str>::new());
+    }
+
+    #[test]
+    fn each_point_is_required_of_exactly_one_kind_of_sweep() {
+        let audit = Audit { counts: fully_covered().counts, ..Audit::default() };
+        let (default, resp) = (audit.uncovered(&GenerateOptions::default()), audit.uncovered_in_request_path());
+        assert!(!resp.is_empty() && resp.iter().all(|point| !default.contains(point)));
+        assert_eq!(default.len() + resp.len(), Audit::all_coverage_points().count());
     }
 
     #[test]

@@ -216,6 +216,19 @@ fn retry_below_the_floor_succeeds_only_if_its_value_is_still_stored() {
 }
 
 #[test]
+fn shared_version_below_the_floor_is_not_stored() {
+    let mut cluster = TestCluster::one_partition(Mode::Lww, false);
+    let version = call(&mut cluster, 1, put("{p64}first", "v")).version;
+    call(&mut cluster, 1, delete("{p64}deleted"));
+    collect(&mut cluster);
+
+    let command = Command::PutAt { value: "v".into(), version, context: None };
+    let response = call(&mut cluster, 2, KeyRequest { command, ..get("{p64}deleted") });
+    assert_eq!((response.outcome, holders(&cluster, "{p64}deleted")), (Outcome::Unmet { held: None }, vec![]));
+    assert_eq!(response.version.hlc, floor(&cluster, 2, "{p64}deleted"));
+}
+
+#[test]
 fn ttl_change_of_an_old_value_survives_a_fence() {
     let mut cluster = TestCluster::one_partition(Mode::Lww, false);
     let [a, ..] = cluster.roles();

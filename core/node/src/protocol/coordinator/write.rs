@@ -220,7 +220,6 @@ impl Coordinator {
     pub(super) fn begin_put_at(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
         let floor = Version { hlc: pending.gc_floor(cx), ..Version::ABSENT };
         if version.hlc <= floor.hlc {
-            sometimes!(cx, "coordinator: a shared version is at or below the GC floor");
             self.answer(cx, pending, ClientResponse::of(Outcome::Unmet { held: None }, floor));
             return self.finish(cx, pending);
         }

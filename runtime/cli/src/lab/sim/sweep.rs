@@ -112,7 +112,11 @@ pub(super) fn run(run: &SweepArgs, console: &Console) -> CommandResult {
         diverged: &diverged,
         verified,
         took: started.elapsed(),
-        uncovered: if run.require_coverage { summary.audit.uncovered(&sweep_options.options) } else { Vec::new() },
+        uncovered: match run.selection.scenario.resp() {
+            _ if !run.require_coverage => Vec::new(),
+            Some(_) => summary.audit.uncovered_in_request_path(),
+            None => summary.audit.uncovered(&sweep_options.options),
+        },
     };
     state.failures.write_list()?;
     let (scenario, (part, shards)) = (run.selection.scenario.name(), run.shard());

@@ -40,6 +40,22 @@ fn newer_version_of_one_key_moves_all_keys_once() {
 }
 
 #[test]
+fn version_below_the_gc_floor_is_replaced_once_and_never_acknowledged() {
+    let [first, floor, second] = [17, 20, 21].map(|it| format!("{it}.n2.i9.4").parse().unwrap());
+    let mut test = TestSession::new();
+    test.feed(b"mset a 1 b 2\r\n");
+    answer(&mut test, Outcome::Stored, first);
+    answer(&mut test, Outcome::Unmet { held: None }, floor);
+    assert_eq!(calls(&test), [("b".into(), None)]);
+
+    answer(&mut test, Outcome::Stored, second);
+    answer(&mut test, Outcome::Unmet { held: None }, second);
+    let reply = test.written();
+    assert!(reply.contains("gc.delay") && reply.contains("indeterminate"), "{reply}");
+    assert!(!reply.contains("nothing was written"), "{reply}");
+}
+
+#[test]
 fn failure_of_the_first_key_sends_no_other() {
     let mut test = TestSession::new();
     test.feed(b"mset a 1 b 2\r\n");
