@@ -39,7 +39,7 @@ impl FutureVersions {
             return;
         }
         self.bytes += entry_bytes(key);
-        // Evict first. If the new key were evicted at once for being the lowest, it could never be written.
+        // Evict first. If the new key were evicted at once for being the lowest, it would never be recorded.
         while limits.is_exceeded(Limit::FutureVersionBytes, self.bytes)
             && let Some((evicted, _)) = self.versions.pop_first()
         {
