@@ -71,9 +71,9 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     (
         "config new",
         &[
-            ("quorate config new --members n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", "three machines"),
+            ("quorate config new --members n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3", "three machines, with TLS"),
             ("quorate config new --members 127.0.0.1,127.0.0.1,127.0.0.1 --out try", "a test cluster on one machine"),
-            ("quorate config new --members 10.0.0.1,10.0.0.2,10.0.0.3 --tls", "with mutual TLS"),
+            ("quorate config new --members 10.0.0.1,10.0.0.2,10.0.0.3 --plaintext", "in a trusted network"),
         ],
     ),
     (

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::support::binary;
 
-const NEW_CLUSTER: &str = "config new --tls --cluster shop --members n1=127.0.0.1,n2=10.0.0.2,n3=db3.example.com";
+const NEW_CLUSTER: &str = "config new --cluster shop --members n1=127.0.0.1,n2=10.0.0.2,n3=db3.example.com";
 
 /// An empty working directory.
 struct Folder(TempDir);
@@ -141,7 +141,8 @@ fn new_cluster_with_tls_is_valid_for_every_member() {
     for file in ["clients.password", "users.toml", "tls/ca.key", "tls/node-n1.key", "tls/user-admin.key"] {
         assert_eq!(folder.mode(&format!("shop/{file}")), 0o600, "{file}");
     }
-    assert!(folder.run("config new --members 10.0.0.1 --out plain", 0).contains("--tls"));
+    assert!(folder.run("config new --members 10.0.0.1 --plaintext --out plain", 0).contains("unencrypted"));
+    assert!(!folder.path("plain/tls").exists());
     folder.run("serve --config plain/n1.toml --check-config", 0);
 }
 

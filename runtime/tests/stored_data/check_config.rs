@@ -47,6 +47,15 @@ fn mismatch_with_the_configuration_is_reported() {
 }
 
 #[test]
+fn open_port_of_an_earlier_release_is_reported_with_the_keys_that_keep_it_open() {
+    let fixture = Fixture::unpack("c465294b", "cluster");
+    let open = "--set listen.peer=0.0.0.0:7400";
+    check(&fixture, "n1", open, 2, "cluster.peer_auth = \"optional\"");
+    check(&fixture, "n1", open, 2, "tls.mode = \"off\"");
+    check(&fixture, "n1", &format!("{open} --set cluster.peer_auth=optional --set tls.mode=off"), 0, "is valid");
+}
+
+#[test]
 fn lost_log_is_reported() {
     let fixture = Fixture::unpack("303aaef", "refused-by-c59d46f");
     corrupt(&fixture.segments("n1")[0], 0);

@@ -8,13 +8,14 @@ use crate::shared::escape::escape;
 use crate::shared::exit::{Exit, Failure};
 
 /// The next step after a refusal, by a part of its message. The first match applies.
-const ADVICE: [(&str, &str); 10] = [
+const ADVICE: [(&str, &str); 11] = [
     ("requires TLS", "Pass the cluster's CA certificate with --tls-ca FILE"),
     ("does not speak TLS", "If the node has no [tls] section, omit --tls-ca"),
     ("is not signed by a trusted CA", "Check that --tls-ca is the CA certificate of this cluster"),
     ("is not valid for the host name", "Use an address in the node's certificate, or reissue it: quorate cert node"),
     ("this side's certificate", "Check --tls-cert, or issue a new certificate: quorate cert client NAME"),
     ("TLS failed", "Check --tls-ca, and the node's tls.cert_file"),
+    ("only its own account and root", "On that machine, you can also run this command with sudo"),
     ("NOAUTH", "Pass the password with --password-file, or a user's certificate with --tls-cert and --tls-key"),
     ("WRONGPASS", "Check --user and --password-file"),
     ("NOPERM user ", "Log in as a user who has this right, or grant it in the nodes' auth.users_file"),

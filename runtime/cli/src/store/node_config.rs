@@ -7,7 +7,7 @@ use quorate_server::config::{Config, Problems};
 use crate::shared::exit::Failure;
 use crate::shared::input_file::read_text;
 
-/// The user whose certificate `quorate config new --tls` writes next to that of the CA.
+/// The user whose certificate `quorate config new` writes next to that of the CA.
 pub(crate) const ADMIN: &str = "admin";
 
 /// The files with which an operator's command authenticates. Except for the CA, each is set only if it

@@ -1,5 +1,5 @@
-//! Authorization for the admin paths other than health checks, metrics and keys. A request must come from this machine,
-//! present the admin token, or come from a user in the users file who has the admin right.
+//! Authorization for the admin paths other than health checks, metrics and keys. A request must come from the node's
+//! own account or root, present the admin token, or come from a user in the users file who has the admin right.
 //!
 //! Tools send `Authorization: Bearer TOKEN`. Browsers use basic authentication, with the token as the password and any
 //! name. A wrong password gets the same answer for every name.
@@ -28,7 +28,7 @@ pub(super) async fn check_access(
     headers: &HeaderMap,
 ) -> Option<Response> {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if origin.is_local && is_ip_or_localhost(host) {
+    if is_ip_or_localhost(host) && origin.remote.check_account().is_ok() {
         return None;
     }
     let credentials = credentials(headers);
@@ -44,7 +44,7 @@ pub(super) async fn check_access(
             security.login_without_password(&origin.remote)
         }
         None if token.is_some() => return Some(challenge("admin token required\n")),
-        Some(_) | None => return Some(only_local(origin)),
+        Some(_) | None => return Some(only_own_account(origin)),
     };
     match login {
         // Every application may know the password of an unlisted `default`.
@@ -62,11 +62,15 @@ pub(super) async fn check_access(
     }
 }
 
-fn only_local(origin: &RequestOrigin) -> Response {
-    let message = if origin.is_local {
-        "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set auth.admin_token_file\n"
-    } else {
-        "this path is available only from the node's own machine; set auth.admin_token_file to allow remote access\n"
+fn only_own_account(origin: &RequestOrigin) -> Response {
+    let message = match origin.remote.check_account() {
+        Ok(()) => {
+            "use an IP address of this machine, such as 127.0.0.1, instead of a host name, or set auth.admin_token_file\n"
+                .to_owned()
+        }
+        Err(served) => {
+            format!("without a token, this node serves {served}; for other callers, set auth.admin_token_file\n")
+        }
     };
     (StatusCode::FORBIDDEN, message).into_response()
 }
@@ -85,15 +89,16 @@ fn is_ip_or_localhost(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::security::Remote;
     use axum::http::HeaderValue;
 
     #[tokio::test]
-    async fn only_local_requests_or_valid_token_are_authorized() {
+    async fn only_own_account_or_valid_token_is_authorized() {
         let security = Security::with_password(None);
         let token = Secret::new("hunter2");
         // Base64 for `any:hunter2` and `any:hunter3`.
         let (right, wrong) = ("Basic YW55Omh1bnRlcjI=", "Basic YW55Omh1bnRlcjM=");
-        for (is_local, host, authorization, with_token, without_token) in [
+        for (is_own, host, authorization, with_token, without_token) in [
             (true, "127.0.0.1:7401", None, 200, 200),
             (true, "[::1]:7401", None, 200, 200),
             (true, "localhost", None, 200, 200),
@@ -113,15 +118,11 @@ mod tests {
                 headers.insert(header::AUTHORIZATION, HeaderValue::from_static(value));
             }
             for (token, expected) in [(Some(&token), with_token), (None, without_token)] {
-                let rejection = check_access(
-                    &security,
-                    token,
-                    &RequestOrigin { is_local, remote: Arc::default(), account: Arc::default() },
-                    &headers,
-                )
-                .await;
+                let remote = Arc::new(if is_own { Remote::default() } else { Remote::of_another_account() });
+                let origin = RequestOrigin { remote, account: Arc::default() };
+                let rejection = check_access(&security, token, &origin, &headers).await;
                 let code = rejection.map_or(200, |response| response.status().as_u16());
-                assert_eq!(code, expected, "{is_local} {host} {authorization:?} {token:?}");
+                assert_eq!(code, expected, "{is_own} {host} {authorization:?} {token:?}");
             }
         }
     }

@@ -37,8 +37,6 @@ const HEAD_BYTES_MAX: usize = 128 << 10;
 /// The origin of a request.
 #[derive(Clone, Debug)]
 pub(super) struct RequestOrigin {
-    /// Whether the connection comes from this machine. A local proxy counts as local, whichever client it forwards for.
-    pub(super) is_local: bool,
     pub(super) remote: Arc<Remote>,
     pub(super) account: Arc<Account>,
 }
@@ -112,10 +110,8 @@ async fn serve_connection(
     activity: SharedActivity,
     (_open, persistent): (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
 ) {
-    let own_ip = socket.local_addr().ok().map(|address| address.ip());
     let Some((socket, remote)) = security.accept(socket, Port::Admin).await else { return };
-    let is_local = remote.ip().is_some_and(|ip| Some(ip) == own_ip || ip.to_canonical().is_loopback());
-    let origin = RequestOrigin { is_local, remote: Arc::new(remote), account: Arc::default() };
+    let origin = RequestOrigin { remote: Arc::new(remote), account: Arc::default() };
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         activity.lock().phase = Phase::Request;

@@ -84,14 +84,13 @@ pub(super) async fn log_in(
     let not_serving = || ServiceError::new(ErrorKind::Unavailable, "LOADING", "this node is not serving yet");
     let service = keys.service.get().ok_or_else(|| error_response(not_serving()))?;
     let security = &service.security;
-    // Without users, keys are as private as the status pages.
-    if !security.requires_client_authentication()
-        && let Some(refusal) = auth::check_access(security, keys.token.as_ref(), origin, headers).await
-    {
-        return Err(Box::new(refusal));
-    }
-    let login = security.authenticate(&origin.remote, auth::credentials(headers)).await;
-    let login = login.map_err(|error| error_response(error.into()))?;
+    let login = if let Some(login) = security.login_by_admin_access() {
+        // Without users, keys are as private as the status pages.
+        auth::check_access(security, keys.token.as_ref(), origin, headers).await.map_or(Ok(login), Err)?
+    } else {
+        let login = security.authenticate(&origin.remote, auth::credentials(headers)).await;
+        login.map_err(|error| error_response(error.into()))?
+    };
     let remote = Arc::clone(&origin.remote);
     Ok(Client { service: Arc::clone(service), api: Api::Http, login, remote, deadline: None })
 }

@@ -60,10 +60,11 @@ impl JoiningNode {
         {
             listen.advertise_peer = format!("{}:{port}", bracketed(host));
         }
-        // The node's certificate does not exist yet, so check everything but TLS.
+        // The node's certificate does not exist yet, so check everything but TLS and what it authenticates.
         let mut without_tls = config.clone();
         if !without_tls.sections.tls.cert_file.is_empty() {
             without_tls.sections.tls = TlsSection { mode: "off".to_owned(), ..TlsSection::default() };
+            "optional".clone_into(&mut without_tls.sections.cluster.peer_auth);
         }
         without_tls.check()?;
 

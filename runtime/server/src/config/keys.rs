@@ -153,7 +153,8 @@ sections! {
     /// `[tls]`: TLS on all ports.
     tls: TlsSection {
         /// `require`: TLS only. `off`: none. `accept` and `prefer`, for a migration: listeners take both kinds, and peers
-        /// are dialed without or with TLS. `auto`: `require` if any TLS file is set, otherwise `off`.
+        /// are dialed without or with TLS. `auto`: `require` if any TLS file is set; otherwise `off`, which a node that
+        /// listens beyond loopback must name.
         mode: String = "auto".to_owned(), ["auto", "off", "accept", "prefer", "require"];
         /// PEM file with this node's certificate, followed by any intermediate CAs.
         cert_file: String = String::new();
@@ -171,8 +172,8 @@ sections! {
         /// File with a secret shared by all members, readable only by its owner. The secret authenticates peers,
         /// and the CTX tokens that clients pass back.
         secret_file: String = String::new();
-        /// Which peers without TLS must prove the secret. `require`: all. `optional`: none, while the secret changes.
-        /// `auto`: those that ask to join; and all, once a node that started on an empty disk has seen every member's proof.
+        /// How peers without TLS authenticate. `require`: they prove the secret. `auto`: the same if there is a secret;
+        /// otherwise they must run under this node's account. `optional`: not at all, such as while the secret changes.
         peer_auth: String = "auto".to_owned(), ["auto", "optional", "require"];
         /// Number of partitions that the hash slots are divided into: a power of two from 16 to 16,384. Cannot be
         /// changed later.
@@ -316,12 +317,12 @@ sections! {
     /// `[auth]`: authentication.
     auth: AuthSection {
         /// File with the password of the user `default`, readable only by its owner. This key or auth.users_file is
-        /// required if clients connect from other machines.
+        /// required if clients connect from other machines or accounts.
         password_file: String = String::new();
         /// TOML file with users and their rights, readable only by its owner.
         users_file: String = String::new();
-        /// File with the token that browsers and tools on other machines must present to see this node's status page.
-        /// Without it, the page is available only locally. Health checks and metrics are open to anyone who can reach
+        /// File with the token that browsers and tools must present to see this node's status page, unless they run
+        /// on its machine, under its account or as root. Health checks and metrics are open to anyone who can reach
         /// `listen.admin`.
         admin_token_file: String = String::new();
     }

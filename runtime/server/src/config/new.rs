@@ -51,7 +51,8 @@ impl NewCluster {
     /// Path of the deny list of a cluster with TLS.
     pub const DENY_FILE: &str = "tls/deny.txt";
 
-    /// Describes a cluster of `members`, each given as its name and the host at which the others reach it.
+    /// Describes a cluster of `members`, each given as its name and the host at which the others reach it. It uses
+    /// TLS if any host is not a loopback address.
     ///
     /// # Errors
     /// Returns [`Problems`] if the configuration would be invalid, for example because of a duplicate name.
@@ -63,7 +64,7 @@ impl NewCluster {
             let ports = PORTS.map(|port| port.saturating_add(step));
             placed.push(Member { name: name.clone(), host: host.clone(), ports });
         }
-        let cluster = Self {
+        let mut cluster = Self {
             name: name.to_owned(),
             members: placed,
             planned_nodes: 0,
@@ -71,6 +72,7 @@ impl NewCluster {
             default_mode: Mode::Lww,
             allows_non_atomic_multi: false,
         };
+        cluster.uses_tls = cluster.is_beyond_loopback();
         cluster.check()?;
         Ok(cluster)
     }
@@ -79,6 +81,17 @@ impl NewCluster {
     #[must_use]
     pub fn with_tls(self) -> Self {
         Self { uses_tls: true, ..self }
+    }
+
+    /// Makes the members use no TLS, even between machines.
+    #[must_use]
+    pub fn with_plaintext(self) -> Self {
+        Self { uses_tls: false, ..self }
+    }
+
+    /// Returns whether the members require TLS.
+    pub fn uses_tls(&self) -> bool {
+        self.uses_tls
     }
 
     /// Sets the mode of the keys that have none of the other keyspaces' prefixes.
@@ -114,13 +127,17 @@ impl NewCluster {
         config.sections.tls = Default::default();
         config.sections.auth = Default::default();
         config.sections.cluster.secret_file = String::new();
-        config.sections.cluster.peer_auth = "auto".to_owned();
         config.check().map(|_| ())
     }
 
-    /// Returns whether the members require secrets: with TLS, or if any of them is reachable from other machines.
-    pub fn needs_secrets(&self) -> bool {
-        self.uses_tls || self.members.iter().any(|member| !is_loopback(&member.host))
+    /// Returns whether any member is reachable from other machines.
+    pub fn is_beyond_loopback(&self) -> bool {
+        self.members.iter().any(|member| !is_loopback(&member.host))
+    }
+
+    /// Returns whether the members require a password and an admin token: with TLS, or beyond loopback.
+    pub fn needs_logins(&self) -> bool {
+        self.uses_tls || self.is_beyond_loopback()
     }
 
     /// Returns how many arbitrary members may fail while every key stays readable and writable.
@@ -177,7 +194,7 @@ impl NewCluster {
     pub fn file(&self, member: usize) -> String {
         let Member { name, host, ports: [client, peer, admin] } = &self.members[member];
         let listen = listening_host(host);
-        let mut auth = if self.needs_secrets() {
+        let mut auth = if self.needs_logins() {
             AUTH_TEMPLATE.replace("{password_file}", PASSWORD_FILE).replace("{token_file}", TOKEN_FILE)
         } else {
             String::new()
@@ -188,14 +205,14 @@ impl NewCluster {
                 .replace("{deny_file}", Self::DENY_FILE)
                 .replace("{dir}", Self::TLS_DIR)
                 .replace("{me}", name);
+        } else if self.is_beyond_loopback() {
+            auth += PLAINTEXT_TEMPLATE;
         }
-        let peer_authentication = match (self.uses_tls, self.needs_secrets()) {
-            (true, _) => "Both sides present a node certificate.",
-            (false, true) => "They prove the cluster secret, but are not encrypted.",
-            (false, false) => "They are not authenticated: expose this port only to members.",
+        let peer_authentication = if self.uses_tls {
+            "Both sides present a node certificate."
+        } else {
+            "They prove the cluster secret, but are not encrypted."
         };
-        let secret =
-            if self.needs_secrets() { SECRET_TEMPLATE.replace("{secret_file}", SECRET_FILE) } else { String::new() };
         let mut text = HEADER_TEMPLATE.to_owned();
         for (placeholder, value) in [
             ("{id}", format!("{name:?}")),
@@ -210,7 +227,7 @@ impl NewCluster {
             ("{peer_authentication}", peer_authentication.to_owned()),
             ("{auth}", auth),
             ("{redis}", if self.allows_non_atomic_multi { NON_ATOMIC_MULTI_TEMPLATE } else { "" }.to_owned()),
-            ("{secret}", secret),
+            ("{secret_file}", SECRET_FILE.to_owned()),
             ("{partitions}", self.partitions().to_string()),
             ("{rf}", self.replicas_entry()),
             ("{cluster}", format!("{:?}", self.name)),
@@ -266,13 +283,15 @@ cluster_client = "{cluster_client}"
 peer = "{peer}"
 # Health checks, metrics and the status page, {scheme}://{admin}/ui/.
 admin = "{admin}"
-# gRPC clients; off unless set. Other machines may connect only with TLS, unless tls.mode is "off".
+# gRPC clients; off unless set.
 # grpc = "{grpc}"
 {auth}{redis}
 [cluster]
 # Nodes with different cluster names never communicate.
 name = {cluster}
-{secret}# Number of partitions, and initial number of replicas of each. The partitions cannot be changed later:
+# Authenticates peers without TLS, and the CTX tokens that clients pass back. Same on all members.
+secret_file = "{secret_file}"
+# Number of partitions, and initial number of replicas of each. The partitions cannot be changed later:
 # allow 16 or more for each node that the cluster may grow to.
 partitions = {partitions}
 {rf}
@@ -285,7 +304,7 @@ const AUTH_TEMPLATE: &str = r#"
 [auth]
 # Password for clients (the user `default`). Same on all members; readable only by its owner.
 password_file = "{password_file}"
-# Token that a browser or tool on another machine must present to see the status page.
+# Token that a browser or tool of another machine or account must present to see the status page.
 admin_token_file = "{token_file}"
 "#;
 
@@ -309,10 +328,10 @@ ca_file = "{dir}/ca.crt"
 deny_file = "{deny_file}"
 "#;
 
-const SECRET_TEMPLATE: &str = r#"# Authenticates peers without TLS, and the CTX tokens that clients pass back. Same on all members.
-secret_file = "{secret_file}"
-# Refuse every peer without TLS that does not prove the secret.
-peer_auth = "require"
+const PLAINTEXT_TEMPLATE: &str = r#"
+[tls]
+# Passwords and data cross the network unencrypted.
+mode = "off"
 "#;
 
 /// Returns the address to listen on for a node advertised at `host`. A host name often resolves to loopback on the
@@ -339,9 +358,7 @@ mod tests {
     #[test]
     fn all_files_describe_the_same_cluster() {
         let cluster = cluster(&[("n1", "127.0.0.1"), ("n2", "127.0.0.1"), ("third", "::1")]).unwrap();
-        let settings: Vec<_> = (0..3)
-            .map(|at| Config::load(Some(("q.toml", &cluster.file(at))), [], &[]).unwrap().check().unwrap())
-            .collect();
+        let settings: Vec<_> = (0..3).map(|at| load(&cluster.file(at)).check().unwrap()).collect();
         assert!(settings.array_windows().all(|[a, b]| a.founding == b.founding));
         assert_eq!(settings[2].name, "third");
         assert_eq!(settings[2].sections.listen.client, "[::1]:6379");
@@ -350,12 +367,13 @@ mod tests {
             "a second member on the same host gets its own ports"
         );
         assert!(settings.iter().all(|settings| settings.warnings.is_empty()), "{:?}", settings[0].warnings);
-        assert!(!cluster.needs_secrets() && !cluster.file(0).contains("password"));
+        assert!(!cluster.needs_logins() && !cluster.file(0).contains("password"));
         assert_eq!(cluster.failures_tolerated(), 1);
     }
 
+    /// Leaves out the secret, whose file does not exist.
     fn load(file: &str) -> Config {
-        Config::load(Some(("q.toml", file)), [], &[]).unwrap()
+        Config::load(Some(("q.toml", file)), [], &["cluster.secret_file=".to_owned()]).unwrap()
     }
 
     #[test]
@@ -381,9 +399,9 @@ mod tests {
     }
 
     #[test]
-    fn remote_members_require_secrets() {
+    fn remote_members_require_logins_and_tls() {
         let cluster = cluster(&[("a", "10.0.0.1"), ("b", "db2.example.com")]).unwrap();
-        assert!(cluster.needs_secrets());
+        assert!(cluster.needs_logins() && cluster.uses_tls());
         assert!(cluster.file(0).contains("client = \"10.0.0.1:6379\"") && cluster.file(0).contains(PASSWORD_FILE));
         assert!(
             cluster.file(1).contains("client = \"0.0.0.0:6379\""),

@@ -3,7 +3,7 @@
 use super::addresses::{is_loopback, split_address};
 use super::keys::Sections;
 use crate::secret::Secret;
-use crate::security::{PeerAuth, Sources, TlsMode, read_private_file};
+use crate::security::{Sources, TlsMode, read_private_file};
 use crate::tls::NodeFiles;
 
 /// Returns the security settings of the node named `node`.
@@ -17,11 +17,7 @@ pub(super) fn sources(sections: &Sections, node: &str, password: Option<Secret>,
         users_file: sections.auth.users_file.clone(),
         password,
         secret,
-        peer_auth: match sections.cluster.peer_auth.as_str() {
-            "optional" => PeerAuth::Optional,
-            "require" => PeerAuth::Require,
-            _ => PeerAuth::Auto,
-        },
+        is_peer_auth_optional: sections.cluster.peer_auth == "optional",
     }
 }
 
@@ -47,10 +43,11 @@ pub(super) fn check(sections: &Sections, problems: &mut Vec<String>) -> Vec<Stri
     if cluster.peer_auth == "require" && cluster.secret_file.is_empty() {
         problems.push("cluster.peer_auth is \"require\", but cluster.secret_file is missing".to_owned());
     }
-    let is_open = auth.password_file.is_empty() && auth.users_file.is_empty();
+
+    let has_logins = !auth.password_file.is_empty() || !auth.users_file.is_empty();
     let addresses = [("client", &listen.client), ("peer", &listen.peer), ("admin", &listen.admin)];
     let optional = [("grpc", &listen.grpc), ("cluster_client", &listen.cluster_client)];
-    let mut warnings = Vec::new();
+    let (mut warnings, mut confidential) = (Vec::new(), Vec::new());
     for (port, address) in addresses.into_iter().chain(optional.into_iter().filter(|(_, address)| !address.is_empty()))
     {
         let setting = format!("listen.{port} is {address:?}");
@@ -58,31 +55,38 @@ pub(super) fn check(sections: &Sections, problems: &mut Vec<String>) -> Vec<Stri
             problems.push(format!("{setting}; expected host:port, such as 127.0.0.1:6379"));
             continue;
         };
+        if is_loopback(&host) || (port == "admin" && !admin.enabled) {
+            continue;
+        }
+
         match port {
-            _ if is_loopback(&host) => {}
-            "client" | "cluster_client" | "grpc" if is_open => problems.push(format!(
+            "admin" => warnings.push(format!("{setting}: anyone who can reach it can read health checks and metrics")),
+            "peer" if mode == TlsMode::Require => {}
+            "peer" if cluster.peer_auth == "optional" => warnings.push(format!(
+                "{setting}: peer connections are not authenticated, so expose this port only to a trusted network"
+            )),
+            "peer" if cluster.secret_file.is_empty() => problems.push(format!(
+                "{setting} without a cluster secret or required TLS, so other machines could read and write all data; \
+                 set cluster.secret_file, or cluster.peer_auth = \"optional\" to allow that"
+            )),
+            "client" | "cluster_client" | "grpc" if !has_logins => problems.push(format!(
                 "{setting} without a password, so other machines could read and write all data; set \
                  auth.password_file or auth.users_file, or listen on 127.0.0.1"
             )),
-            // Released configurations must keep starting, so only this port can insist on an explicit choice.
-            "grpc" if mode == TlsMode::Off && tls.mode != "off" => problems
-                .push(format!("{setting} without TLS; configure [tls], or set tls.mode = \"off\" to allow plaintext")),
-            "client" | "cluster_client" if mode == TlsMode::Off && tls.mode != "off" => warnings.push(format!(
-                "{setting} without TLS, so passwords and data cross the network unencrypted; configure [tls]"
-            )),
-            "peer"
-                if mode != TlsMode::Require && (cluster.secret_file.is_empty() || cluster.peer_auth == "optional") =>
-            {
-                warnings.push(format!(
-                    "{setting}: peer connections are not authenticated, so expose this port only to a trusted network, \
-                     or configure [tls] or cluster.secret_file"
-                ));
-            }
-            "admin" if admin.enabled => {
-                warnings.push(format!("{setting}: anyone who can reach it can read health checks and metrics"));
-            }
             _ => {}
         }
+        // If no credentials exist, other machines get only probes and metrics from the admin port.
+        if port != "admin" || has_logins || !auth.admin_token_file.is_empty() {
+            confidential.push(format!("listen.{port}"));
+        }
+    }
+
+    if mode == TlsMode::Off && tls.mode != "off" && !confidential.is_empty() {
+        problems.push(format!(
+            "other machines can reach {} without TLS, so passwords and data would cross the network unencrypted; \
+             configure [tls], or set tls.mode = \"off\" to allow that",
+            confidential.join(", ")
+        ));
     }
     warnings
 }

@@ -167,7 +167,8 @@ fn errors_name_the_key_to_change() {
         ("[cluster]\npeer_auth = \"require\"", "cluster.peer_auth is \"require\", but cluster.secret_file is missing"),
         (
             "[listen]\ngrpc = \"0.0.0.0:7402\"\n[auth]\nusers_file = \"users.toml\"",
-            "listen.grpc is \"0.0.0.0:7402\" without TLS; configure [tls], or set tls.mode = \"off\" to allow plaintext",
+            "other machines can reach listen.grpc without TLS, so passwords and data would cross the network \
+             unencrypted; configure [tls], or set tls.mode = \"off\" to allow that",
         ),
         (
             "[gossip]\ninterval = \"1s\"",
@@ -204,7 +205,12 @@ fn errors_name_the_key_to_change() {
         ("[[keyspace]]\n[[keyspace]]", "two [[keyspace]] entries have the same prefix; prefixes must be unique"),
         ("[listen]\nclient = \"6379\"", "listen.client is \"6379\"; expected host:port, such as 127.0.0.1:6379"),
         (
-            "[listen]\nclient = \"0.0.0.0:6379\"",
+            "tls.mode = 'off'\nlisten.peer = '0.0.0.0:7400'",
+            "listen.peer is \"0.0.0.0:7400\" without a cluster secret or required TLS, so other machines could read and \
+             write all data; set cluster.secret_file, or cluster.peer_auth = \"optional\" to allow that",
+        ),
+        (
+            "tls.mode = 'off'\n[listen]\nclient = \"0.0.0.0:6379\"",
             "listen.client is \"0.0.0.0:6379\" without a password, so other machines could read and write all data; \
              set auth.password_file or auth.users_file, or listen on 127.0.0.1",
         ),
@@ -377,7 +383,7 @@ fn remote_client_port_requires_private_nonempty_password_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("password");
     let shown = path.display().to_string();
-    let text = format!("[listen]\nclient = \"0.0.0.0:6379\"\n[auth]\npassword_file = {shown:?}");
+    let text = format!("[auth]\npassword_file = {shown:?}");
     let mode = |mode| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
     std::fs::write(&path, "pw\n").unwrap();
     mode(0o644);
@@ -392,9 +398,12 @@ fn remote_client_port_requires_private_nonempty_password_file() {
     assert_eq!(checked(&text).unwrap_err().to_string(), empty);
 }
 
+const TRUSTED_NETWORK: &str = "tls.mode = 'off'\ncluster.peer_auth = 'optional'\n";
+
 #[test]
 fn exposed_peer_and_admin_ports_produce_warnings() {
-    let checked = checked("[listen]\npeer = \"0.0.0.0:7400\"\nadmin = \"0.0.0.0:7401\"").unwrap();
+    let checked =
+        checked(&format!("{TRUSTED_NETWORK}listen = {{ peer = '0.0.0.0:7400', admin = '0.0.0.0:7401' }}")).unwrap();
     assert_eq!(checked.warnings.len(), 2);
 }
 
@@ -416,7 +425,7 @@ fn existing_cluster_keeps_a_name_that_a_new_one_may_not_have() {
 }
 
 fn joining(settings: &str) -> Result<Settings, Problems> {
-    checked(&format!("node.id = 'n4'\ncluster.seeds = '127.0.0.1:7400'\n{settings}"))
+    checked(&format!("{TRUSTED_NETWORK}node.id = 'n4'\ncluster.seeds = '127.0.0.1:7400'\n{settings}"))
 }
 
 #[test]

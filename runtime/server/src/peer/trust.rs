@@ -1,4 +1,5 @@
 //! Decides whether a peer may connect, and stay connected, given its certificate and its proof of the cluster secret.
+//! A node with neither TLS nor a secret trusts only its own account.
 //!
 //! A certificate binds a node's name, not its id, because a node gets its id only when it joins. The member list maps
 //! one to the other.
@@ -73,11 +74,16 @@ impl PeerCredentials {
             }
         }
         let name = name.escape_debug();
-        if let Some(problem) = self.proof.problem()
-            && self.remote.is_plaintext()
-            && security.requires_proof(self.is_joining)
-        {
-            return Err(format!("{name} {problem}; see cluster.secret_file and cluster.peer_auth"));
+        if self.remote.is_plaintext() && !security.is_peer_auth_optional() {
+            const KEYS: &str = "see cluster.secret_file and cluster.peer_auth";
+            if let Some(problem) = self.proof.problem() {
+                return Err(format!("{name} {problem}; {KEYS}"));
+            }
+            if self.proof == Proof::NotChecked
+                && let Err(served) = self.remote.check_account()
+            {
+                return Err(format!("{name} has met a node without a cluster secret, which serves {served}; {KEYS}"));
+            }
         }
         if self.requested_name.is_some() && self.is_open_to_clients && security.requires_client_authentication() {
             return Err(format!(

@@ -23,7 +23,6 @@ mod identity_record;
 mod join;
 mod lease_settings;
 mod logging;
-mod peer_auth;
 mod permissions;
 mod preflight;
 mod quarantine;
@@ -279,7 +278,6 @@ async fn serve_local<T>(
     if matches!(settings.engine, EngineSettings::Lsm(_)) {
         describe_damage(settings.data_dir()).iter().for_each(|damage| warn!(ev = "disk.corrupt", "{damage}"));
     }
-    let awaits_proofs = peer_auth::restore(&settings, &security);
     let wakeup = Arc::new(Notify::new());
     let mut stop = pin!(stop);
     let start = async {
@@ -323,9 +321,6 @@ async fn serve_local<T>(
     spawn_local(join::find_later_members(Rc::clone(&host), Arc::clone(&security), settings.clone()));
     if matches!(settings.engine, EngineSettings::Lsm(_)) {
         spawn_local(default_user::record_once_listed(settings.data_dir().to_owned(), Arc::clone(&security)));
-    }
-    if awaits_proofs {
-        spawn_local(peer_auth::require_once_all_have_proved(Rc::clone(&host), Arc::clone(&security), settings.clone()));
     }
     spawn_local(Rc::clone(&cluster).resolve_host_names());
     let _grpc = grpc_listener

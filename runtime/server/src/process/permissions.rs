@@ -11,8 +11,7 @@ use tracing::warn;
 const NOT_OWNER: u32 = 0o077;
 /// The names that a node creates, in full and by prefix; some have a `.copy`. The data directory may hold other files,
 /// and keeps its mode.
-const OWN_NAMES: [&str; 8] =
-    ["log", "tree", "FORMAT", "members", "addresses", "lease-settings", "peer-auth", "cluster-identity"];
+const OWN_NAMES: [&str; 7] = ["log", "tree", "FORMAT", "members", "addresses", "lease-settings", "cluster-identity"];
 const OWN_PREFIXES: [&str; 2] = ["tree.", "aside-"];
 
 /// Makes every file that this process creates private, including those that the LSM library creates.

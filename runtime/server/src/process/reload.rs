@@ -13,7 +13,7 @@ use crate::security::{Security, TlsMode};
 /// need a restart. `host` is `None` while the node is still starting.
 pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, security: &Security) {
     let before = running.sections.clone();
-    let Sections { log, limits, tls, auth, cluster, timeouts, redis, .. } = new.sections.clone();
+    let Sections { log, listen, limits, tls, auth, cluster, timeouts, redis, .. } = new.sections.clone();
     if let Some(host) = host {
         limit_clients(host, limits.max_clients);
         host.set_limits(new.session, limits.waiting.bytes(), limits.peer_buffer.bytes());
@@ -33,7 +33,8 @@ pub(super) fn apply(running: &mut Settings, new: Settings, host: Option<&Host>, 
     if !drops_tls || matches!(security.tls_mode(), TlsMode::Off | TlsMode::Accept) {
         running.sections.tls = tls;
     }
-    if new.secret.is_some() || cluster.peer_auth == "optional" || running.secret.is_none() {
+    // A requirement that relies on a secret or an address that needs a restart would lock out all members.
+    if cluster.peer_auth == "optional" || (&new.secret, &listen.peer) == (&running.secret, &before.listen.peer) {
         running.sections.cluster.peer_auth = cluster.peer_auth;
     }
     // The new file may rely on a password or a listen address that needs a restart, so never end up without logins.

@@ -4,8 +4,8 @@
 //! still accepted here, so that each protocol can tell the other side why it is refused.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
+use std::net::IpAddr;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
+use super::account::Ends;
 use super::password::Credentials;
 use super::sources::TlsMode;
 use super::state::Security;
@@ -32,7 +33,9 @@ pub(crate) const CLIENT_KEEPALIVE: Duration = Duration::from_secs(300);
 /// What is known about the other side of a connection. The default describes a connection within this process.
 #[derive(Debug, Default)]
 pub(crate) struct Remote {
-    address: Option<SocketAddr>,
+    ends: Option<Ends>,
+    /// The result of [`Self::check_account`].
+    account: OnceLock<Result<(), String>>,
     certificate: Option<RemoteCertificate>,
     /// The gauge that counts this connection, if it is a network connection without TLS.
     plaintext: Option<Gauge>,
@@ -41,8 +44,22 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
+    #[cfg(test)]
+    pub(crate) fn of_another_account() -> Self {
+        let mut remote = Self::default();
+        remote.account = OnceLock::from(Err("others".to_owned()));
+        remote
+    }
+
     pub(crate) fn ip(&self) -> Option<IpAddr> {
-        self.address.map(|address| address.ip())
+        self.ends.map(|ends| ends.remote.ip())
+    }
+
+    /// Fails unless the other side runs on this machine, under the node's account or as root. The error completes the
+    /// sentence "this node serves ...". A dialer must first read from the socket, which has no owner until it is accepted.
+    pub(crate) fn check_account(&self) -> Result<(), &str> {
+        let result = self.account.get_or_init(|| self.ends.map_or(Ok(()), Ends::check_account));
+        result.as_ref().copied().map_err(String::as_str)
     }
 
     pub(crate) fn is_plaintext(&self) -> bool {
@@ -72,28 +89,27 @@ impl Security {
     /// fails, which is logged and counted. The caller must then call [`Self::check`].
     pub(crate) async fn accept(&self, socket: TcpStream, port: Port) -> Option<(Socket, Remote)> {
         // Setup fails only if the other side has already disconnected.
-        let address = socket.peer_addr().ok()?;
-        configure(&socket, port).ok()?;
+        let ends = configure(&socket, port).ok()?;
         let policy = self.policy();
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
-        let Some(tls) = &policy.tls else { return self.describe(Socket::Left(socket), address, port).ok() };
+        let Some(tls) = &policy.tls else { return self.describe(Socket::Left(socket), ends, port).ok() };
         let mut first = [0];
         match timeout_at(deadline, socket.peek(&mut first)).await {
             // A TCP health check.
             Ok(Ok(0) | Err(_)) => return None,
             Ok(Ok(_)) if first == [HANDSHAKE_RECORD] => {}
             // A TLS client speaks first, but a plaintext one may stay idle in a connection pool.
-            Ok(Ok(_)) | Err(_) => return self.describe(Socket::Left(socket), address, port).ok(),
+            Ok(Ok(_)) | Err(_) => return self.describe(Socket::Left(socket), ends, port).ok(),
         }
         let (reason, socket) = match timeout_at(deadline, tls.acceptor(port).accept(socket).into_fallible()).await {
-            Ok(Ok(stream)) => match self.describe(Socket::Right(Box::new(stream.into())), address, port) {
+            Ok(Ok(stream)) => match self.describe(Socket::Right(Box::new(stream.into())), ends, port) {
                 Ok(accepted) => return Some(accepted),
                 Err(error) => (error.to_string(), None),
             },
             Ok(Err((error, socket))) => (explain(error).to_string(), Some(socket)),
             Err(_) => (format!("the TLS handshake took more than {} s", HANDSHAKE_TIMEOUT.as_secs()), None),
         };
-        self.report_refusal(port, Some(address.ip()), &reason);
+        self.report_refusal(port, Some(ends.remote.ip()), &reason);
         if let Some(mut socket) = socket {
             let linger = async {
                 socket.shutdown().await?;
@@ -112,18 +128,17 @@ impl Security {
 
     /// Performs the TLS handshake with a peer if the mode says so. A failed handshake never falls back to plaintext.
     pub(crate) async fn connect_to_peer(&self, socket: TcpStream) -> io::Result<(Socket, Remote)> {
-        let (policy, address) = (self.policy(), socket.peer_addr()?);
-        configure(&socket, Port::Peer)?;
+        let (policy, ends) = (self.policy(), configure(&socket, Port::Peer)?);
         let socket = match policy.dialing_tls() {
             None => Socket::Left(socket),
             Some(tls) => timeout(HANDSHAKE_TIMEOUT, tls.connect(socket))
                 .await
                 .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"))??,
         };
-        self.describe(socket, address, Port::Peer)
+        self.describe(socket, ends, Port::Peer)
     }
 
-    fn describe(&self, socket: Socket, address: SocketAddr, port: Port) -> io::Result<(Socket, Remote)> {
+    fn describe(&self, socket: Socket, ends: Ends, port: Port) -> io::Result<(Socket, Remote)> {
         let (certificate, plaintext) = match &socket {
             Socket::Left(_) => {
                 let gauge = self.metrics.plaintext_connections.get_or_create(&[("port", port.name())]).clone();
@@ -132,7 +147,8 @@ impl Security {
             }
             Socket::Right(stream) => (RemoteCertificate::of(stream.get_ref().1).map_err(io::Error::other)?, None),
         };
-        Ok((socket, Remote { address: Some(address), certificate, plaintext, last_login: Mutex::default() }))
+        let (account, last_login) = Default::default();
+        Ok((socket, Remote { ends: Some(ends), account, certificate, plaintext, last_login }))
     }
 
     /// Checks a connection against the current mode, CA bundle and deny list, and the holder of its certificate against
@@ -179,12 +195,12 @@ impl Security {
     }
 }
 
-fn configure(socket: &TcpStream, port: Port) -> io::Result<()> {
+fn configure(socket: &TcpStream, port: Port) -> io::Result<Ends> {
     socket.set_nodelay(true)?;
     // Peer sockets have much shorter timeouts of their own.
     if port != Port::Peer {
         let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE / 3);
         SockRef::from(socket).set_tcp_keepalive(&keepalive.with_retries(3))?;
     }
-    Ok(())
+    Ok(Ends { local: socket.local_addr()?, remote: socket.peer_addr()? })
 }

@@ -1,4 +1,4 @@
-//! Logins: by certificate, by password, or without either if the node requires none.
+//! Logins: by certificate, by password, or by the caller's account if the node has no users.
 //!
 //! A password is first compared with those already known, which is fast. Only then is it hashed, on another thread.
 //! Failures are logged, counted and rate-limited by address, and give the same error for any user name.
@@ -15,7 +15,7 @@ use tracing::warn;
 use super::connections::Remote;
 use super::password::{Credentials, StoredHash};
 use super::state::{Security, lock};
-use super::users::{DEFAULT, Login, Password, Right, User};
+use super::users::{Evidence, Login, Password, Right, User};
 use crate::secret::Secret;
 
 /// How long a login waits for the rate limit and for other hashes.
@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The reason why a client is not logged in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LoginError {
-    /// It presented no credentials. The text, which may be empty, says why its certificate is not enough.
+    /// It presented no credentials. The text, which may be empty, says why its certificate or account is not enough.
     Missing(String),
     /// The user is unknown or the password is wrong.
     Wrong,
@@ -65,9 +65,17 @@ impl Security {
     /// Returns the login of a connection that has presented no password.
     pub(crate) fn login_without_password(&self, remote: &Remote) -> Result<Login, LoginError> {
         let users = &self.policy().users;
-        let certified = || users.get(&remote.identity()?.name).filter(|user| user.accepts_certificate);
-        if let Some(user) = if users.is_open { users.get(DEFAULT) } else { certified() } {
-            return Ok(Login { user: Arc::clone(user), used_password: false });
+        if let Some(user) = users.open_user() {
+            let advice = "for other callers, set auth.password_file";
+            let refusal =
+                |served| LoginError::Missing(format!("without a password, this node serves {served}; {advice}"));
+            remote.check_account().map_err(refusal)?;
+            return Ok(Login { user: Arc::clone(user), evidence: Evidence::Connection });
+        }
+
+        let holder = remote.identity().and_then(|holder| users.get(&holder.name));
+        if let Some(user) = holder.filter(|user| user.accepts_certificate) {
+            return Ok(Login { user: Arc::clone(user), evidence: Evidence::Connection });
         }
         Err(LoginError::Missing(match remote.identity() {
             Some(holder) => format!("auth.users_file has no user with certificate = true for {holder}"),
@@ -76,21 +84,30 @@ impl Security {
         }))
     }
 
+    /// Returns the login of a caller who has access to the status pages, if the node has no users.
+    pub(crate) fn login_by_admin_access(&self) -> Option<Login> {
+        Some(Login { user: Arc::clone(self.policy().users.open_user()?), evidence: Evidence::AdminAccess })
+    }
+
     /// Returns the login with the user's current rights. A password login ends if the user is removed or gets another
     /// password.
     pub(crate) fn refresh(&self, login: Option<&Login>, remote: &Remote) -> Option<Login> {
-        let Some(Login { user, used_password: true }) = login else { return self.login_without_password(remote).ok() };
-        let users = &self.policy().users;
-        let current = users.get(&user.name).filter(|current| current.password == user.password)?;
-        Some(Login { user: Arc::clone(current), used_password: true })
+        login.map_or_else(|| self.login_without_password(remote), |login| self.confirm(login, remote)).ok()
     }
 
     /// Like [`Self::refresh`], with the error that a new request with the same credentials would get.
     pub(crate) fn confirm(&self, login: &Login, remote: &Remote) -> Result<Login, LoginError> {
-        if !login.used_password {
-            return self.login_without_password(remote);
+        match login.evidence {
+            Evidence::Connection => self.login_without_password(remote),
+            Evidence::AdminAccess => {
+                self.login_by_admin_access().map_or_else(|| self.login_without_password(remote), Ok)
+            }
+            Evidence::Password => {
+                let users = &self.policy().users;
+                let current = users.get(&login.user.name).filter(|current| current.password == login.user.password);
+                Ok(Login { user: Arc::clone(current.ok_or(LoginError::Wrong)?), evidence: Evidence::Password })
+            }
         }
-        self.refresh(Some(login), remote).ok_or(LoginError::Wrong)
     }
 
     /// Starts a login with a password.
@@ -201,7 +218,7 @@ impl Security {
         let user = users.named_by(credentials);
         match (self.guess(address, || user.is_some_and(|user| user.recognizes(&credentials.password))), user) {
             (Err(delay), _) => Step::Wait(delay),
-            (Ok(true), Some(user)) => Step::Done(Ok(Login { user: Arc::clone(user), used_password: true })),
+            (Ok(true), Some(user)) => Step::Done(Ok(Login { user: Arc::clone(user), evidence: Evidence::Password })),
             (Ok(_), _) => match users.hash_for(user) {
                 Some(hash) => Step::Hash(user.cloned(), hash),
                 None => Step::Done(Err(self.report_failure(address, &describe(user)))),
@@ -242,7 +259,7 @@ impl Security {
         match tokio::task::spawn_blocking(verify).await {
             Ok(Some(user)) => {
                 address.inspect(|address| lock(&self.throttle).refund(*address));
-                Ok(Login { user, used_password: true })
+                Ok(Login { user, evidence: Evidence::Password })
             }
             Ok(None) => Err(self.report_failure(address, &describe(user.as_ref()))),
             // The runtime is shutting down.

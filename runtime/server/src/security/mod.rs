@@ -9,6 +9,7 @@
 //! | `policy` | the settings in effect, and which changed files replace them |
 //! | `state` | `Security` itself, which watches the files |
 //! | `connections` | accepts and dials connections, and checks their certificates |
+//! | `account` | tells whether a caller runs under the node's own account |
 //! | `users` | users and their rights |
 //! | `users_file` | parses `auth.users_file` |
 //! | `password` | Argon2 password hashes, and the credentials that a client presents |
@@ -17,6 +18,7 @@
 //! | `throttle` | the rate limit for failed logins |
 //! | `metrics` | counters of refusals, and certificate expiry |
 
+mod account;
 mod connections;
 mod hash_queue;
 mod login;
@@ -35,7 +37,7 @@ pub(crate) use metrics::SecurityMetrics;
 pub(crate) use password::Credentials;
 pub use password::hash_password;
 pub(crate) use policy::check_files;
-pub(crate) use sources::{PeerAuth, Sources, TlsMode, read_private_file};
+pub(crate) use sources::{Sources, TlsMode, read_private_file};
 pub(crate) use state::Security;
 pub(crate) use users::{DefaultUser, Login, Right, User};
 pub use users_file::check_users_file;

@@ -37,19 +37,7 @@ impl TlsMode {
     }
 }
 
-/// Which peers without TLS must prove the cluster secret, if this node has one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum PeerAuth {
-    /// None.
-    Optional,
-    /// Those that ask to join; and all, once a node that started on an empty disk has seen every member's proof.
-    #[default]
-    Auto,
-    /// All.
-    Require,
-}
-
-/// The security settings of a node. The default disables everything.
+/// The security settings of a node. The default has neither TLS nor credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sources {
     pub(crate) cluster: String,
@@ -61,7 +49,8 @@ pub(crate) struct Sources {
     pub(crate) users_file: String,
     pub(crate) password: Option<Secret>,
     pub(crate) secret: Option<Secret>,
-    pub(crate) peer_auth: PeerAuth,
+    /// Whether anything that reaches the peer port without TLS may act as a member.
+    pub(crate) is_peer_auth_optional: bool,
 }
 
 /// The contents of a file, `None` if it is not in use, or the reason why it cannot be read.

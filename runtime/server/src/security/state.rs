@@ -1,7 +1,7 @@
 //! The current security state of a node, and the watching of its files.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ use super::hash_queue::HashQueue;
 use super::metrics::SecurityMetrics;
 use super::password::fingerprint;
 use super::policy::Policy;
-use super::sources::{Contents, File, PeerAuth, Sources, TlsMode, bytes};
+use super::sources::{Contents, File, Sources, TlsMode, bytes};
 use super::throttle::Throttle;
 use super::users::DefaultUser;
 use crate::log_limiter::LogLimiter;
@@ -32,8 +32,6 @@ pub(crate) struct Security {
     policy: Mutex<Arc<Policy>>,
     /// Counts the changes of the policy, so that a connection can tell cheaply that its login is up to date.
     generation: AtomicU64,
-    /// Whether all members have proved the secret, which `PeerAuth::Auto` then requires.
-    has_all_proofs: AtomicBool,
     /// The fingerprints of the password and the cluster secret. Neither changes without a restart.
     fingerprints: OnceLock<[String; 2]>,
     log_limiter: Mutex<LogLimiter>,
@@ -54,7 +52,6 @@ impl Security {
         let security = Self {
             policy: Mutex::new(Arc::new(policy)),
             generation: AtomicU64::new(0),
-            has_all_proofs: AtomicBool::new(false),
             fingerprints: OnceLock::new(),
             log_limiter: Mutex::new(LogLimiter::new(LOG_INTERVAL)),
             throttle: Mutex::default(),
@@ -172,20 +169,8 @@ impl Security {
         self.policy().sources.secret.clone()
     }
 
-    /// Returns whether a peer without TLS must prove the cluster secret.
-    pub(crate) fn requires_proof(&self, is_joining: bool) -> bool {
-        let Sources { secret, peer_auth, .. } = &self.policy().sources;
-        secret.is_some()
-            && match peer_auth {
-                PeerAuth::Optional => false,
-                PeerAuth::Auto => is_joining || self.has_all_proofs.load(Ordering::Relaxed),
-                PeerAuth::Require => true,
-            }
-    }
-
-    /// Records that every member has proved the cluster secret.
-    pub(crate) fn set_has_all_proofs(&self) {
-        self.has_all_proofs.store(true, Ordering::Relaxed);
+    pub(crate) fn is_peer_auth_optional(&self) -> bool {
+        self.policy().sources.is_peer_auth_optional
     }
 
     /// Returns whether clients must log in.

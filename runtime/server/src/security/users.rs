@@ -1,6 +1,6 @@
 //! Users and their rights. Whatever is not granted is denied.
 //!
-//! Without a password and a users file, every client is the user `default`, which has all rights. With
+//! Without a password and a users file, the node's own account is the user `default`, which has all rights. With
 //! `auth.password_file`, `default` needs that password. The users file adds users, and may restrict `default`.
 //!
 //! The absence of an entry thus grants rights, and a file can lose entries by accident. So a reload never gives an
@@ -96,15 +96,24 @@ impl User {
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     pub(crate) user: Arc<User>,
-    /// False if a certificate identified the user, or if no authentication is required.
-    pub(super) used_password: bool,
+    pub(super) evidence: Evidence,
+}
+
+/// What a login rests on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    Password,
+    /// The certificate of the connection or, on a node without logins, its owner.
+    Connection,
+    /// Access to the status pages, which covers the keys on a node without logins.
+    AdminAccess,
 }
 
 /// All users of a node.
 #[derive(Debug)]
 pub(super) struct Users {
     by_name: BTreeMap<Vec<u8>, Arc<User>>,
-    /// Whether clients need no authentication.
+    /// Whether there is neither a password nor a users file.
     pub(super) is_open: bool,
     /// Describes a loss of entries that needs the operator.
     pub(super) problem: Option<&'static str>,
@@ -162,6 +171,11 @@ impl Users {
         }
         let by_name = users.into_iter().map(|user| (user.name.clone().into_bytes(), Arc::new(user))).collect();
         Ok(Self { by_name, is_open, problem })
+    }
+
+    /// Returns the user of a node without logins.
+    pub(super) fn open_user(&self) -> Option<&Arc<User>> {
+        self.get(DEFAULT).filter(|_| self.is_open)
     }
 
     pub(super) fn has_unlisted_default(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Reports damage to the small files of a data directory. The modules that own the files repair them.
 //!
 //! The manifest of the tree is not listed, because `recovery` reports it. Neither are the files whose content does not
-//! matter: `log/LOCK`, the guards, `tree.reserve`, `tree.scrub`, `tree.suspect` and `peer-auth`.
+//! matter: `log/LOCK`, the guards, `tree.reserve`, `tree.scrub` and `tree.suspect`.
 
 use std::path::Path;
 

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::sync::Arc;
 
 use tempfile::TempDir;
 
 use crate::support::binary::run_line;
-use crate::support::{Addresses, Node, binary, free_address, wait_until};
+use crate::support::{Addresses, Node, binary, files, free_address, wait_until};
 
 const MEMBERS: &str = "n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 
@@ -27,6 +28,32 @@ fn generated_files_are_valid_from_any_working_directory() {
     fs::remove_file(password).unwrap();
     let (code, output) = run_line(folder.path(), "serve --config conf/n1.toml --check-config");
     assert!(code == 2 && output.contains("auth.password_file conf/clients.password cannot be read"), "{output}");
+}
+
+#[test]
+fn one_printed_copy_gives_a_machine_all_its_files_and_no_other_key() {
+    for out in [".", "it's here"] {
+        let folder = TempDir::new().unwrap();
+        let arguments = ["config", "new", "--members", MEMBERS, "--out", out];
+        let output = binary::command().args(arguments).current_dir(folder.path()).output().unwrap();
+        let output = String::from_utf8(output.stdout).unwrap();
+        let copies: Vec<_> = output.lines().filter(|line| line.starts_with("  tar ")).collect();
+        assert_eq!(copies.len(), 3, "{output}");
+
+        // Each machine is a directory.
+        let ssh = r#"ssh() { mkdir "$1" && cd "$1" && sh -c "$2"; }"#;
+        let script = format!("set -e\n{ssh}\n{}", copies.join("\n"));
+        assert!(Command::new("sh").args(["-c", &script]).current_dir(folder.path()).status().unwrap().success());
+
+        for number in 1..=3 {
+            let machine = folder.path().join(format!("10.0.0.{number}")).join(out);
+            let (code, output) = run_line(&machine, &format!("serve --config n{number}.toml --check-config"));
+            assert_eq!(code, 0, "{output}");
+            let mut keys = files::paths_under(&machine);
+            keys.retain(|path| path.extension().is_some_and(|extension| extension == "key"));
+            assert_eq!(keys, [machine.join(format!("tls/node-n{number}.key"))]);
+        }
+    }
 }
 
 #[test]
@@ -57,7 +84,7 @@ fn files_are_overwritten_only_with_force_and_password_is_kept() {
     fs::write(folder.path().join("n2.toml"), "mine").unwrap();
     fs::remove_file(folder.path().join("n1.toml")).unwrap();
     let (code, output) = run_line(folder.path(), &format!("config new --members {MEMBERS}"));
-    assert!(code == 2 && output.contains("n2.toml, n3.toml: already exists"), "{output}");
+    assert!(code == 2 && output.contains("n2.toml, n3.toml, tls/") && output.contains("already exists"), "{output}");
     assert!(!folder.path().join("n1.toml").exists(), "no file may be written");
     assert_eq!(read("n2.toml"), "mine");
     let (code, output) = run_line(folder.path(), &format!("config new --members {MEMBERS} --force"));
@@ -68,10 +95,10 @@ fn files_are_overwritten_only_with_force_and_password_is_kept() {
 
 #[test]
 fn directory_of_a_joining_node_is_complete_and_can_be_moved() {
-    for tls in ["", " --tls"] {
+    for (flag, has_tls) in [(" --plaintext", false), ("", true)] {
         let folder = TempDir::new().unwrap();
         let run = |line: &str| run_line(folder.path(), line);
-        assert_eq!(run(&format!("config new --members {MEMBERS} --cluster prod --out conf{tls}")).0, 0);
+        assert_eq!(run(&format!("config new --members {MEMBERS} --cluster prod --out conf{flag}")).0, 0);
         let join = "config join n4=db4.example.com --config conf/n1.toml --set node.zone=b";
         let (code, output) = run(join);
         assert!(code == 0 && output.contains("quorate cluster add n4 --config conf/n1.toml"), "{output}");
@@ -93,8 +120,8 @@ fn directory_of_a_joining_node_is_complete_and_can_be_moved() {
 
         // A joined node's file serves as the template too, but its directory has no CA key.
         let (code, output) = run("config join n6=10.0.0.6 --config moved/n4.toml");
-        assert_eq!((code == 0, output.contains("--ca-dir")), (tls.is_empty(), !tls.is_empty()), "{output}");
-        assert_eq!(folder.path().join("n6").exists(), tls.is_empty());
+        assert_eq!((code == 0, output.contains("--ca-dir")), (!has_tls, has_tls), "{output}");
+        assert_eq!(folder.path().join("n6").exists(), !has_tls);
         for invalid in ["../n7=10.0.0.7", "10.0.0.7", "n7=0.0.0.0", "n7=10.0.0.7 --set node.regoin=eu"] {
             let (code, output) = run(&format!("config join {invalid} --config moved/n4.toml --no-cert --out invalid"));
             assert!(code == 2 && !folder.path().join("invalid").exists(), "{invalid}: {output}");

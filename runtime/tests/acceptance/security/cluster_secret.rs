@@ -57,8 +57,7 @@ fn only_a_node_with_the_secret_replaces_a_stopped_member() {
     }
     start_all(&mut nodes);
     Client::default().assert_served(&nodes[0].addresses);
-    wait_until("all members have proved the secret", || nodes.iter().all(|node| node.path("data/peer-auth").exists()));
-    let [n1, n2, n3] = &mut nodes;
+    let [n1, _, n3] = &mut nodes;
     n3.stop();
     wait_until("n3 is down", || !n1.sees("n3"));
     for secret in [None, Some("another secret")] {
@@ -66,12 +65,6 @@ fn only_a_node_with_the_secret_replaces_a_stopped_member() {
         assert_kept_out(n1, n3.substitute(), secret);
     }
 
-    // The members cannot collect all proofs again while n3 is down, so they must remember the requirement.
-    for node in [&mut *n1, n2] {
-        node.stop();
-        node.spawn();
-        wait_until("the node is ready", || node.page("/readyz").is_some());
-    }
     for secret in [None, Some("another secret")] {
         // A node that bootstraps presents itself as a member, and does not ask to join.
         let mut candidate = n3.substitute();

@@ -12,6 +12,8 @@ mod request_ids;
 mod revocation;
 mod rights;
 mod rotation;
+#[cfg(target_os = "linux")]
+mod strangers;
 mod users;
 
 use crate::support::{Cluster, Node};

@@ -1,9 +1,11 @@
 //! `quorate config`, and its subcommand `new`, which generates the configuration files for a new cluster.
 
+mod copy;
 mod join;
 mod member;
 mod tls;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -12,11 +14,13 @@ use quorate_node::types::keyspace::Mode;
 use quorate_server::config::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE};
 use serde_json::{Value, json};
 
+use super::cert::HOLDER_DAYS;
 use super::new_file::{self, PRIVATE, PUBLIC, refuse_existing};
 use crate::shared::console::{Console, Format, ResultFile};
 use crate::shared::exit::{CommandResult, Exit, Failure, OrExit};
 use crate::shared::files::Files;
 use crate::shared::units;
+use copy::copy_command;
 use member::{Member, PerHost};
 use tls::{Certificate, Certificates};
 
@@ -35,11 +39,9 @@ enum Action {
 
 /// Write a ready-to-run configuration file for each member of a new cluster
 ///
-/// If the members are reachable from other machines, this also writes a client password, an admin token for the status
-/// page and a shared secret for the members. Copy these files to each machine, next to its configuration file.
-///
-/// With --tls, it always writes these secrets, and also a users file, a CA, and certificates for the members and for
-/// the user `admin`.
+/// The members share a new secret. If they are reachable from other machines, they also require TLS and logins: this
+/// writes a CA, certificates for the members and for the user `admin`, a users file, a client password and an admin
+/// token for the status page. It prints one command for each machine, which copies the files that belong there.
 #[derive(Args, Debug)]
 struct New {
     /// Comma-separated members, each with its name and the address at which the others reach it; names are optional
@@ -66,9 +68,12 @@ struct New {
     /// Has no effect, because the port for Redis cluster clients is always open
     #[arg(long = "cluster-clients")]
     _cluster_clients: bool,
-    /// Require TLS on all ports, with mutual authentication between the members
+    /// Require TLS and logins even if all members have loopback addresses
     #[arg(long)]
     tls: bool,
+    /// Use no TLS, so that passwords and data cross the network unencrypted
+    #[arg(long, conflicts_with = "tls")]
+    plaintext: bool,
     /// Overwrite existing configuration files and node certificates; secrets, users, the deny list and the CA are kept
     #[arg(long)]
     force: bool,
@@ -98,12 +103,14 @@ impl New {
             .map_err(|problems| Failure::usage(format!("invalid cluster: {problems}")))?;
         let cluster = cluster.with_planned_nodes(self.planned_nodes.into());
         let cluster = if self.tls { cluster.with_tls() } else { cluster };
+        let cluster = if self.plaintext { cluster.with_plaintext() } else { cluster };
         let cluster = if let Some(mode) = self.default_mode { cluster.with_default_mode(mode) } else { cluster };
         let cluster = if self.non_atomic_multi { cluster.with_non_atomic_multi() } else { cluster };
         let configs: Vec<PathBuf> = cluster.members().map(|(name, _)| self.config_path(name)).collect();
         let shared = self.shared_files(&cluster)?;
         let tls_dir = self.output_path(NewCluster::TLS_DIR);
-        let certificates = self.tls.then(|| Certificates::issue(&tls_dir, &self.cluster, &cluster)).transpose()?;
+        let certificates =
+            cluster.uses_tls().then(|| Certificates::issue(&tls_dir, &self.cluster, &cluster)).transpose()?;
         if !self.force {
             refuse_existing(configs.iter().chain(certificates.iter().flat_map(Certificates::new_paths)), "--out")?;
         }
@@ -149,13 +156,15 @@ impl New {
             let path = self.output_path(name);
             SharedFile { is_new: path.symlink_metadata().is_err(), path, description, contents, mode }
         };
+        let secret =
+            |name, description| new_secret().or_exit(Exit::Io).map(|text| file(name, description, text, PRIVATE));
         let mut files = Vec::new();
-        if cluster.needs_secrets() {
-            for (name, description) in SECRETS {
-                files.push(file(name, description, new_secret().or_exit(Exit::Io)?, PRIVATE));
-            }
+        if cluster.needs_logins() {
+            files.push(secret(PASSWORD_FILE, "the password for all clients")?);
+            files.push(secret(TOKEN_FILE, "the admin token, for remote access to the status page")?);
         }
-        if self.tls {
+        files.push(secret(SECRET_FILE, "the shared secret, for members only")?);
+        if cluster.uses_tls() {
             files.push(file(NewCluster::USERS_FILE, "the users and their rights", USERS.to_owned(), PRIVATE));
             files.push(file(NewCluster::DENY_FILE, "the revoked certificates", DENY_LIST.to_owned(), PUBLIC));
         }
@@ -219,26 +228,22 @@ impl New {
             let (is_new_ca, is_new_admin) = (ca.issued.is_some(), admin.issued.is_some());
             lines.extend([
                 file_line(&ca.files.certificate, is_new_ca, "the CA certificate, also for all clients"),
-                format!(
-                    "copy each member's own files and all the other files above to its machine, with {}/ next to its \
-                     configuration file",
-                    NewCluster::TLS_DIR
-                ),
                 "copy these files to no member:".to_owned(),
                 file_line(&ca.files.key, is_new_ca, "the CA's key, with which quorate cert issues certificates"),
                 file_line(&admin.files.certificate, is_new_admin, "the certificate of the user admin"),
                 file_line(&admin.files.key, is_new_admin, "its key, for the operator"),
+                format!("renew the certificates of members and users within {HOLDER_DAYS} days, with quorate cert"),
             ]);
             let [ca, certificate, key] =
                 [&ca.files.certificate, &admin.files.certificate, &admin.files.key].map(|path| path.display());
             status += &format!(" --tls-ca {ca} --tls-cert {certificate} --tls-key {key}");
-        } else if cluster.needs_secrets() {
-            lines.push("copy each member's file and all the secret files into one directory on its machine".to_owned());
-            lines.push(
-                "passwords and data cross the network unencrypted; recommended: run this again with --tls --force"
-                    .to_owned(),
-            );
+        } else if cluster.needs_logins() {
+            lines.push("because of --plaintext, passwords and data cross the network unencrypted".to_owned());
             status += &format!(" --token-file {}", self.output_path(TOKEN_FILE).display());
+        }
+        if cluster.is_beyond_loopback() {
+            lines.push("copy to each machine:".to_owned());
+            lines.extend(self.copy_commands(cluster, shared, certificates).map(|command| format!("  {command}")));
         }
         let (first, _) = cluster.members().next().expect("a cluster has members");
         let serve = format!("quorate serve --config {}", self.config_path(first).display());
@@ -247,18 +252,32 @@ impl New {
         lines.push(format!("check the cluster:  {status}"));
         lines.join("\n") + "\n"
     }
+
+    /// Returns a command for each host, which copies the shared files and those of the host's members.
+    fn copy_commands(
+        &self,
+        cluster: &NewCluster,
+        shared: &[SharedFile],
+        certificates: Option<&Certificates>,
+    ) -> impl Iterator<Item = String> {
+        let relative = |path: &Path| path.strip_prefix(self.output_path("")).unwrap_or(path).display().to_string();
+        let ca = certificates.map(|certificates| &certificates.ca.files.certificate);
+        let common: Vec<_> = shared.iter().map(|file| &file.path).chain(ca).map(|path| relative(path)).collect();
+
+        let mut files_by_host = BTreeMap::new();
+        for (at, (name, host)) in cluster.members().enumerate() {
+            let files = files_by_host.entry(host).or_insert_with(|| common.clone());
+            files.push(relative(&self.config_path(name)));
+            let own = certificates.into_iter().flat_map(|certificates| certificates.nodes[at].files.paths());
+            files.extend(own.map(|path| relative(path)));
+        }
+        files_by_host.into_iter().map(|(host, files)| copy_command(&self.out, &files, host))
+    }
 }
 
 fn file_line(path: &Path, is_new: bool, description: &str) -> String {
     format!("  {}  {}: {description}", path.display(), if is_new { "new" } else { "kept" })
 }
-
-/// The secret files, with their descriptions, for clusters that are reachable from other machines.
-const SECRETS: [(&str, &str); 3] = [
-    (PASSWORD_FILE, "the password for all clients"),
-    (TOKEN_FILE, "the admin token, for remote access to the status page"),
-    (SECRET_FILE, "the shared secret, for members only"),
-];
 
 const USERS: &str = r#"# Users and their rights; whatever is not granted is denied. Same on all members; readable only by its owner.
 # Nodes load changes within seconds. `read` and `write` list key prefixes, and "" matches all keys.
@@ -276,6 +295,7 @@ admin = true
 name = "default"
 read = [""]
 write = [""]
+scripts = true
 
 # Another user needs a password (quorate user hash) or a certificate (quorate cert client NAME):
 # [[user]]
@@ -296,7 +316,7 @@ const SECRET_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 const SECRET_LENGTH: usize = 32;
 
 /// Returns a new random secret, as one line.
-fn new_secret() -> anyhow::Result<String> {
+pub(super) fn new_secret() -> anyhow::Result<String> {
     let mut random_bytes = [0; SECRET_LENGTH];
     getrandom::fill(&mut random_bytes).context("cannot get random numbers from the operating system")?;
     let secret = random_bytes.map(|byte| char::from(SECRET_ALPHABET[usize::from(byte) % SECRET_ALPHABET.len()]));

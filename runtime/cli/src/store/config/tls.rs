@@ -1,4 +1,4 @@
-//! The CA and the certificates that `quorate config new --tls` writes.
+//! The CA and the certificates that `quorate config new` writes.
 
 use std::path::{Path, PathBuf};
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use futures::future::try_join_all;
 use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_server::config::SECRET_FILE;
 use quorate_server::internal::status::StatusDocument;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
@@ -21,7 +22,9 @@ use super::regions::{Region, region_of};
 use super::transport::Endpoint;
 use crate::shared::current_exe;
 use crate::store::access::Access;
+use crate::store::config::new_secret;
 use crate::store::http;
+use crate::store::new_file::{self, PRIVATE};
 
 /// The parameters of a demo cluster.
 #[derive(Clone, Debug)]
@@ -100,6 +103,9 @@ impl Cluster {
         let links = Links::start(&peers, one_way_delay).await.context("cannot start the relays between the nodes")?;
         // The ports were held until now so that nothing else, including the relays, could take them.
         drop(reservations);
+        // The relays run under the nodes' account and forward any caller, so the nodes must not trust that account.
+        let secret = folder.join(SECRET_FILE);
+        new_file::write(&secret, new_secret()?, PRIVATE, false).map_err(|failure| failure.error)?;
         let mut nodes = Vec::new();
         for (me, name) in names.into_iter().enumerate() {
             let folder = folder.join(&name);
@@ -444,6 +450,7 @@ fn configuration(layout: &Layout, ports: &[Ports], me: usize, links: &Links, fol
          grpc = \"127.0.0.1:{grpc}\"\n\n\
          [cluster]\n\
          name = \"{CLUSTER_NAME}\"\n\
+         secret_file = \"../{SECRET_FILE}\"\n\
          partitions = 64\n\
          rf = {rf}\n\
          chain_members_min = 2\n\

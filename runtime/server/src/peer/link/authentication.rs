@@ -93,13 +93,6 @@ impl Peers {
         }
     }
 
-    /// Returns whether every other member is connected and has proved the cluster secret.
-    pub(crate) fn has_proof_of_all_members(&self) -> bool {
-        let has_proof =
-            |link: &Link| link.connection.as_ref().is_some_and(|current| current.credentials.proof == Proof::Valid);
-        self.links.values().all(|link| link.is_non_member || has_proof(link))
-    }
-
     /// Describes each connected member whose release cannot prove the cluster secret.
     pub(crate) fn authentication_notes(&self) -> Vec<String> {
         let is_old = |link: &Link| {

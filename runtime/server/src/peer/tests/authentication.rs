@@ -6,11 +6,11 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::secret::Secret;
-use crate::security::{PeerAuth, SecurityMetrics, Sources, TlsMode};
+use crate::security::{SecurityMetrics, Sources, TlsMode};
 use crate::tls::{Authority, Identity, NodeFiles, Role};
 
-fn with_secret(peer_auth: PeerAuth) -> Arc<Security> {
-    let sources = Sources { secret: Some(Secret::new("secret")), peer_auth, ..Sources::default() };
+fn with_secret(is_peer_auth_optional: bool) -> Arc<Security> {
+    let sources = Sources { secret: Some(Secret::new("secret")), is_peer_auth_optional, ..Sources::default() };
     Security::load(sources, SecurityMetrics::default()).unwrap()
 }
 
@@ -54,8 +54,7 @@ fn dialer_refuses_the_certificate_of_another_node() {
 #[test]
 fn replayed_handshake_is_refused() {
     run(async {
-        let (one, two) =
-            (start_with(1, with_secret(PeerAuth::Require)).await, start_with(2, with_secret(PeerAuth::Require)).await);
+        let (one, two) = (start_with(1, with_secret(false)).await, start_with(2, with_secret(false)).await);
         let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
         introduce([&one, &two]);
         let relay_address = relay.local_addr().unwrap().to_string();
@@ -85,8 +84,8 @@ fn replayed_handshake_is_refused() {
 #[test]
 fn member_of_release_0_1_0_is_accepted_only_while_no_proof_is_required() {
     run(async {
-        for (peer_auth, is_accepted) in [(PeerAuth::Auto, true), (PeerAuth::Require, false)] {
-            let two = start_with(2, with_secret(peer_auth)).await;
+        for is_optional in [true, false] {
+            let two = start_with(2, with_secret(is_optional)).await;
             two.peers(|peers| peers.set_member_names([(NodeId(1), "n1".to_owned())].into()));
             two.peers(|peers| peers.set_members([(NodeId(1), "127.0.0.1:1")]));
             let old = Stream::plain(TcpStream::connect(&two.address).await.unwrap()).unwrap();
@@ -95,8 +94,8 @@ fn member_of_release_0_1_0_is_accepted_only_while_no_proof_is_required() {
                 two.peers(|peers| peers.authentication_notes().len() == 1 && peers.authentication_problems().is_empty())
             };
             let is_refused = || two.has_problem("cannot prove the cluster secret");
-            until("the member is named", || if is_accepted { is_noted() } else { is_refused() }).await;
-            assert_eq!(two.peers(|peers| peers.is_connected(NodeId(1))), is_accepted);
+            until("the member is named", || if is_optional { is_noted() } else { is_refused() }).await;
+            assert_eq!(two.peers(|peers| peers.is_connected(NodeId(1))), is_optional);
         }
     });
 }

@@ -87,7 +87,11 @@ pub(super) fn auth(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &R
 fn log_in(exchange: &mut Exchange, command: LoginCommand, (user, password): (&[u8], &[u8])) {
     if exchange.auth.is_open() {
         // As in Redis, a user without a password accepts any.
-        let result = if user == b"default" { Ok(()) } else { Err(LoginError::Wrong.into()) };
+        let result = match exchange.auth.user() {
+            Some(_) if user == b"default" => Ok(()),
+            Some(_) => Err(LoginError::Wrong.into()),
+            None => Err(exchange.auth.missing_login()),
+        };
         return finish_login(exchange, (command, result));
     }
     if let Some(result) = exchange.auth.start(command, Credentials::new(user, password)) {
