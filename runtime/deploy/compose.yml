@@ -12,9 +12,8 @@ x-replica: &replica
   configs:
     - source: quorate
       target: /etc/quorate/quorate.toml
-  secrets: [password, admin-token, cluster-secret]
   healthcheck:
-    test: [CMD, curl, --fail, --silent, "http://127.0.0.1:7401/readyz?synced"]
+    test: [CMD, curl, --fail, --silent, --cacert, /run/secrets/ca.crt, "https://127.0.0.1:7401/readyz?synced"]
     interval: 2s
     start_period: 1m
 
@@ -27,6 +26,13 @@ services:
       default:
         aliases: [quorate, quorate-0.quorate]
     volumes: ["data-0:/var/lib/quorate"]
+    secrets:
+      - password
+      - admin-token
+      - cluster-secret
+      - ca.crt
+      - { source: node-quorate-0.crt, target: node.crt }
+      - { source: node-quorate-0.key, target: node.key }
   quorate-1:
     <<: *replica
     hostname: quorate-1
@@ -34,6 +40,13 @@ services:
       default:
         aliases: [quorate, quorate-1.quorate]
     volumes: ["data-1:/var/lib/quorate"]
+    secrets:
+      - password
+      - admin-token
+      - cluster-secret
+      - ca.crt
+      - { source: node-quorate-1.crt, target: node.crt }
+      - { source: node-quorate-1.key, target: node.key }
   quorate-2:
     <<: *replica
     hostname: quorate-2
@@ -41,6 +54,13 @@ services:
       default:
         aliases: [quorate, quorate-2.quorate]
     volumes: ["data-2:/var/lib/quorate"]
+    secrets:
+      - password
+      - admin-token
+      - cluster-secret
+      - ca.crt
+      - { source: node-quorate-2.crt, target: node.crt }
+      - { source: node-quorate-2.key, target: node.key }
 
 volumes:
   data-0:
@@ -58,3 +78,17 @@ secrets:
     file: secrets/admin-token
   cluster-secret:
     file: secrets/cluster-secret
+  ca.crt:
+    file: secrets/ca.crt
+  node-quorate-0.crt:
+    file: secrets/node-quorate-0.crt
+  node-quorate-0.key:
+    file: secrets/node-quorate-0.key
+  node-quorate-1.crt:
+    file: secrets/node-quorate-1.crt
+  node-quorate-1.key:
+    file: secrets/node-quorate-1.key
+  node-quorate-2.crt:
+    file: secrets/node-quorate-2.crt
+  node-quorate-2.key:
+    file: secrets/node-quorate-2.key

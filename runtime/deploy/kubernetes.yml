@@ -20,11 +20,14 @@ data:
     replace_after = "5s"
     chain_members_min = 2
     secret_file = "/etc/quorate-secrets/cluster-secret"
-    peer_auth = "require"
 
     [auth]
     password_file = "/etc/quorate-secrets/password"
     admin_token_file = "/etc/quorate-secrets/admin-token"
+
+    [tls]
+    # The environment names the certificate and key of each pod.
+    ca_file = "/etc/quorate-secrets/ca.crt"
 ---
 # For the replicas. They become ready only after they have found each other.
 apiVersion: v1
@@ -107,6 +110,14 @@ spec:
             # With the namespace, so that cluster clients in other namespaces can resolve the members.
             - name: QUORATE_CLUSTER_DNS_NAME
               value: quorate-headless.$(POD_NAMESPACE).svc
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: QUORATE_TLS_CERT_FILE
+              value: /etc/quorate-secrets/node-$(POD_NAME).crt
+            - name: QUORATE_TLS_KEY_FILE
+              value: /etc/quorate-secrets/node-$(POD_NAME).key
           ports:
             - name: client
               containerPort: 6379
@@ -118,6 +129,7 @@ spec:
               containerPort: 7401
           livenessProbe:
             httpGet:
+              scheme: HTTPS
               path: /livez
               port: admin
             timeoutSeconds: 5
@@ -125,6 +137,7 @@ spec:
           # A replica that is being rebuilt is not ready, so it holds up the rolling update and uses up the budget.
           readinessProbe:
             httpGet:
+              scheme: HTTPS
               path: /readyz?synced
               port: admin
             periodSeconds: 2
@@ -132,7 +145,8 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [quorate, cluster, can-stop, --within, 10m, --timeout, 10s]
+                command: [quorate, cluster, can-stop, --within, 10m, --timeout, 10s,
+                  --config, /etc/quorate/quorate.toml, --admin, "127.0.0.1:7401"]
           resources:
             requests:
               cpu: 500m

@@ -2,6 +2,7 @@
 
 import contextlib
 import socket
+import ssl
 from collections.abc import Sequence
 
 
@@ -25,9 +26,11 @@ def encode(words: Sequence[object]) -> bytes:
 class Client(contextlib.ExitStack):
     """One connection, which is closed at the end of a `with` block."""
 
-    def __init__(self, address: tuple[str, int], timeout: float | None = 60) -> None:
+    def __init__(self, address: tuple[str, int], timeout: float | None = 60, tls: ssl.SSLContext | None = None) -> None:
         super().__init__()
         self.socket = self.enter_context(socket.create_connection(address, timeout))
+        if tls:
+            self.socket = self.enter_context(tls.wrap_socket(self.socket))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.replies = self.enter_context(self.socket.makefile("rb"))
 
