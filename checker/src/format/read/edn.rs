@@ -51,9 +51,9 @@ const IS_TOKEN_END: [bool; 256] = {
     ends
 };
 
-/// Unicode whitespace that editors may leave between forms: no-break space, byte order mark, line and paragraph
-/// separators, and zero-width space.
-const UNICODE_SPACES: [&[u8]; 5] = [b"\xc2\xa0", b"\xef\xbb\xbf", b"\xe2\x80\xa8", b"\xe2\x80\xa9", b"\xe2\x80\x8b"];
+/// Unicode whitespace that editors may leave between forms: no-break space, line and paragraph separators, and
+/// zero-width space.
+const UNICODE_SPACES: [&[u8]; 4] = [b"\xc2\xa0", b"\xe2\x80\xa8", b"\xe2\x80\xa9", b"\xe2\x80\x8b"];
 
 impl<'a> Edn<'a> {
     /// Converts the form to a history value.
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
                 b';' => self.skip_line(),
                 // A shebang line, such as `#!/usr/bin/env`.
                 b'#' if self.bytes.get(self.at + 1) == Some(&b'!') => self.skip_line(),
-                byte @ (0xc2 | 0xe2 | 0xef) => {
+                byte @ (0xc2 | 0xe2) => {
                     let rest = &self.bytes[self.at..];
                     match UNICODE_SPACES.iter().find(|space| rest.starts_with(space)) {
                         Some(space) => self.at += space.len(),

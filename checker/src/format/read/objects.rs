@@ -59,7 +59,6 @@ impl<'a> ObjectSplitter<'a> {
                 b']' if self.open_lists.pop().is_some() => {}
                 b'#' => self.skip_comment(),
                 b'/' if self.bytes.get(self.at + 1) == Some(&b'/') => self.skip_comment(),
-                0xef if self.bytes[self.at..].starts_with(b"\xef\xbb\xbf") => self.at += 2,
                 b'{' => return self.object().map(Some),
                 _ => return Err(self.error_here("expected the start of an object")),
             }

@@ -151,11 +151,10 @@ fn scan(mut text: &[u8], chunk: &mut Chunk) {
     }
 }
 
-/// Returns whether a line that failed to parse can be skipped: a comment, a byte order mark, or padding left by a file
-/// system.
+/// Returns whether a line that failed to parse can be skipped: a comment, or padding left by a file system.
 #[cold]
 fn is_ignorable_line(line: &[u8]) -> bool {
-    let line = line.trim_prefix(b"\xef\xbb\xbf").trim_ascii();
+    let line = line.trim_ascii();
     line.starts_with(b"#") || line.starts_with(b"//") || line.iter().all(|byte| matches!(byte, 0 | 0x1a))
 }
 
