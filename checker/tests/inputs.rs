@@ -124,10 +124,10 @@ fn ambiguous_times_are_rejected() {
 
 #[test]
 fn values_are_opaque_unless_the_model_needs_numbers() {
-    for (one, other) in [("007", "7"), ("7.0", "7"), ("1e3", "1000"), ("0e12", "0e34"), ("-0", "0"), ("a\x1b[1m", "a")]
-    {
+    for (one, other) in [("007", "7"), ("7.0", "7"), ("1e3", "1000"), ("0e12", "0e34"), ("-0", "0")] {
         expect(table(&format!("put;{one} put;{other} get;{one}")), "", 1, "overlap");
     }
+    expect(table("put;\"a\x1b[1m\" put;a get;\"a\x1b[1m\""), "", 1, "overlap");
     expect(table("put;7 get;7.0"), "", 0, "guessed that an unquoted 7.0 means 7");
     expect(table("add;007 add;+1 add;\"2\" get;1e1"), "", 0, "linearizable");
     expect(table("add;007 get;008"), "", 1, "at most 7");
@@ -141,7 +141,6 @@ fn values_are_opaque_unless_the_model_needs_numbers() {
 
 #[test]
 fn spelling_does_not_matter_outside_keys_and_values() {
-    expect("value,op,start,end\n1,\x1b[32mput\x1b[0m,1,2", "", 0, "1 operation");
     expect(format!("{{\"quorate_history\":1.0}}\n{}", native(&["'f':'PUT','v':1"])), "", 0, "1 operation");
 }
 
@@ -285,6 +284,70 @@ fn every_format_may_be_encoded_or_split_into_zstd_frames() {
             expect(bytes, flags, 1, "FAIL");
         }
     }
+}
+
+/// Returns `input` with `text` at the start of its last line, and the start of the error that names that line.
+fn with_last_line_prefix(input: &str, text: &str) -> (String, String) {
+    let (before, last) = input.trim_end().rsplit_once('\n').unwrap();
+    (format!("{before}\n{text}{last}\n"), format!("line {}: ", input.trim_end().lines().count()))
+}
+
+#[test]
+fn malformed_text_is_refused_by_its_line() {
+    for (input, flags) in stale_read(TIMES) {
+        let (input, line) = with_last_line_prefix(&input, "@");
+        for mark in ["", "\u{feff}"] {
+            let latin1: Vec<u8> =
+                (mark.to_owned() + &input).bytes().map(|b| if b == b'@' { 0xe9 } else { b }).collect();
+            expect(latin1, flags, 2, &format!("{line}invalid UTF-8 (column 1)"));
+        }
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let utf16 = |text: &str| -> Vec<u8> {
+                text.encode_utf16()
+                    .map(|unit| if unit == b'@'.into() { 0xd800 } else { unit })
+                    .flat_map(to_bytes)
+                    .collect()
+            };
+            expect(utf16(&format!("\u{feff}{input}")), flags, 2, &format!("{line}invalid UTF-16"));
+
+            let sound = utf16(&format!("\u{feff}{}", input.replace('@', "")));
+            expect(&sound[..sound.len() - 1], flags, 2, &format!("{line}invalid UTF-16"));
+            expect(&sound[2..], flags, 2, "UTF-16 without a byte order mark");
+        }
+    }
+}
+
+#[test]
+fn long_stream_is_decoded_across_buffers() {
+    let value = "é€😀".repeat(40_000);
+    let write = format!("{{'p':0,'f':'put','v':'{value}','inv':1}}\n{{'p':0,'ret':2}}\n");
+    let read = format!("{{'p':0,'f':'get','inv':3}}\n{{'p':0,'ret':4,'v':'{value}'}}\n");
+    let input = format!("\u{feff}{write}{read}").replace('\'', "\"");
+    let utf16: Vec<u8> = input.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (sound, damage, says) in [(input.as_bytes(), &[0xff][..], "UTF-8"), (&utf16, &[0, 0xdc], "UTF-16")] {
+        expect(sound, "--stream", 0, "2 operations");
+        expect([sound, damage].concat(), "--stream", 2, &format!("line 5: invalid {says}"));
+    }
+}
+
+#[test]
+fn terminal_output_is_refused_by_its_line() {
+    let events = "0\t:invoke\t:write\t1\n0\t:ok\t:write\t1\n";
+    for (input, flags) in stale_read(TIMES).into_iter().chain([(events.to_string(), "")]) {
+        for noise in ["```\n", "ann@host:~$ cat history\n", "[ann@host ~]$ cat history\n", "\x1b[32m"] {
+            let (input_with_noise, line) = with_last_line_prefix(&input, noise);
+            expect(input_with_noise, flags, 2, &line);
+            // Lines above the column names of a table are its title.
+            if input.starts_with(['{', '0']) {
+                expect(format!("# a comment\n{noise}{input}"), flags, 2, "line 2: ");
+            }
+        }
+    }
+
+    let log = events.replace("0\t", "INFO jepsen.util - 0\t");
+    expect(log.replace(":ok", "\x1b[32m:ok\x1b[0m"), "", 2, "line 2: the line contains a terminal escape code");
+    expect(log.replace(":ok\t:write", "\0\0\0"), "", 2, "line 2: the line contains a zero byte");
+    expect(table("put;1 get;\x1b[1m1"), "", 2, "line 3: the line contains a terminal escape code");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! support code.
 
 mod agreement;
+mod archives;
 mod brute_force;
 mod cancellation;
 mod cases;

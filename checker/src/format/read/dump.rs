@@ -21,7 +21,7 @@ pub(crate) fn for_each_entry(
     notation: &TimeNotation,
     mut each: impl FnMut(DumpEntry),
 ) -> Result<(), ReadError> {
-    let bytes = text::strip_noise(bytes, Format::Jsonl, &mut Vec::new())?;
+    let bytes = text::normalize(bytes, Format::Jsonl, &mut Vec::new())?;
     let mut objects = ObjectSplitter::new(&bytes);
     while let Some((line, object)) = objects.next_object()? {
         let mut scanner = Scanner::new(object);

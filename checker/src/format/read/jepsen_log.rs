@@ -15,6 +15,7 @@ use super::event::{Event, EventExtras, Phase, ValueField, event_kind};
 use super::events::{FormatDefaults, JEPSEN_TIME_UNIT, PairedHistory, pair_events};
 use super::limits::ReadLimits;
 use super::micro_operations::normalize_micro_operations;
+use super::text::{ESCAPE, escape_code_error};
 use super::unknown_fields::IgnoredFields;
 use super::{NilReads, Order, ReadError, ReadOptions};
 use crate::history::value::FastSet;
@@ -29,6 +30,14 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     let mut ignored = IgnoredFields::default();
     for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let number = number as u64 + 1;
+        // Either byte can make an event look like one of the lines that are skipped.
+        if line.contains(&ESCAPE) {
+            return Err(escape_code_error(number));
+        }
+        if line.contains(&0) {
+            return Err(ReadError::at(number, "the line contains a zero byte; the file is damaged or is not text"));
+        }
+
         match event(line, number, &seen_processes, &mut ignored)? {
             Line::Other if bare && !follows_error && !line.trim_ascii().is_empty() => {
                 return Err(ReadError::at(number, "the line is not an event (column 1)"));
@@ -72,8 +81,12 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
 /// Returns whether the first line is an event without a logger prefix, as in `history.txt`.
 fn is_bare(text: &[u8]) -> bool {
     let first = text.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty()).unwrap_or_default();
-    find_event_type(first)
-        .is_some_and(|(at, _)| first[..at].iter().filter(|byte| byte.is_ascii_whitespace()).count() == 1)
+    is_bare_event(first)
+}
+
+fn is_bare_event(line: &[u8]) -> bool {
+    find_event_type(line)
+        .is_some_and(|(at, _)| line[..at].iter().filter(|byte| byte.is_ascii_whitespace()).count() == 1)
 }
 
 /// Returns whether `line` is the last line of `text` and is an event that was truncated after the logger name.
@@ -91,12 +104,17 @@ pub(crate) fn is_log(text: &[u8]) -> bool {
         .any(|line| LOGGERS.iter().any(|logger| line.windows(logger.len()).any(|window| window == *logger)))
 }
 
-/// Returns whether some line looks like an event.
+/// Returns whether the text begins with an event, or its first event has a logger prefix.
+///
+/// Only a log has other lines before its events. Above `history.txt` or `history.edn`, such a line is an error.
 pub(crate) fn has_events(text: &[u8]) -> bool {
     let (seen_processes, mut ignored) = (FastSet::default(), IgnoredFields::default());
-    text.split(|byte| *byte == b'\n').any(|line| {
+    let first = text.split(|byte| *byte == b'\n').enumerate().find(|(_, line)| {
         find_event_type(line).is_some_and(|_| !matches!(event(line, 1, &seen_processes, &mut ignored), Ok(Line::Other)))
-    })
+    });
+    let is_bare_map =
+        |line: &[u8]| line.iter().take_while(|byte| **byte != b'{').all(|byte| !byte.is_ascii_whitespace());
+    first.is_some_and(|(index, line)| index == 0 || !is_bare_event(line) && !is_bare_map(line.trim_ascii_start()))
 }
 
 enum Line<'a> {

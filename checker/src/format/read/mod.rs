@@ -96,7 +96,10 @@ impl From<io::Error> for ReadError {
         if error.kind() == io::ErrorKind::OutOfMemory {
             return ReadError::Ended("memory");
         }
-        Interrupted::from_io_error(&error).map_or(ReadError::Io(error), |Interrupted(cause)| ReadError::Ended(cause))
+        match Interrupted::from_io_error(&error) {
+            Some(Interrupted(cause)) => ReadError::Ended(cause),
+            None => error.downcast().unwrap_or_else(ReadError::Io),
+        }
     }
 }
 
@@ -404,8 +407,11 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     if format.is_none() && text::skip_preamble(&bytes).is_empty() {
         return Ok(finish(History::new(), Format::Jsonl, notes, options));
     }
-    let format = format.ok_or_else(|| ReadError::at(1, "the input is not a history in any supported format"))?;
-    let bytes = text::strip_noise(&bytes, format, &mut notes)?;
+    let format = format.ok_or_else(|| {
+        let line = text::line_at(&bytes, bytes.len() - text::skip_preamble(&bytes).len());
+        ReadError::at(line, "the input is not a history in any supported format")
+    })?;
+    let bytes = text::normalize(&bytes, format, &mut notes)?;
     let (mut joined, format) = match format {
         Format::Jsonl => {
             let mut read = jsonl::read_objects(&bytes, options.order, limits)?;

@@ -1,55 +1,122 @@
-//! Removes noise that terminals, editors and other tools add around or inside a text file.
+//! Decodes an input to UTF-8, and normalizes its line endings, padding and leading comments.
 //!
-//! Nothing that could be an event is removed. Anything skipped is reported in a note, and line numbers are preserved.
+//! Text is UTF-8, unless a byte order mark says that it is UTF-16. Malformed text is an error that names its line.
+//! Nothing that could be an event is removed, and line numbers are preserved.
 
 use std::borrow::Cow;
+use std::io::{self, BufReader, Read};
 
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+use super::archive::Input;
 use super::{Format, ReadError};
 
-pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// The first byte of a terminal's colour codes.
+pub(super) const ESCAPE: u8 = 0x1b;
 /// Trailing padding: the DOS end-of-file byte, and the zeros that file systems leave after an incomplete write.
 const PADDING: [u8; 2] = [0x1a, 0];
 
-/// Returns the text from where its data begins, after any whitespace, fences, prompts and comments.
-pub(crate) fn skip_preamble(text: &[u8]) -> &[u8] {
+/// Fails at the first U+FFFD, which `encoding_rs_io` writes in place of malformed UTF-16 without reporting it.
+///
+/// The library does not split a character if the buffer has room for it, so read this through a `BufReader`.
+struct StrictUtf16<R> {
+    decoder: R,
+    lines_before: u64,
+}
+
+impl<R: Read> Read for StrictUtf16<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let length = self.decoder.read(into)?;
+        let text = str::from_utf8(&into[..length]).expect("the decoder writes whole characters");
+        if let Some(at) = text.find(char::REPLACEMENT_CHARACTER) {
+            let line = self.lines_before + line_at(text.as_bytes(), at);
+            let error = ReadError::at(line, "invalid UTF-16, or the replacement character U+FFFD");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, error));
+        }
+
+        self.lines_before += text.matches('\n').count() as u64;
+        Ok(length)
+    }
+}
+
+/// Removes the byte order mark of `input`, which begins with `prefix`, and converts UTF-16 to UTF-8.
+///
+/// Other input passes unchanged. The parsers validate it with [`find_invalid_utf8`], on all their threads.
+pub(super) fn decode<'a>(input: Input<'a>, prefix: &[u8], notes: &mut Vec<String>) -> Result<Input<'a>, ReadError> {
+    if let [0, 1..=u8::MAX, ..] | [1..=u8::MAX, 0, ..] = prefix {
+        return Err(ReadError::at(1, "the input is binary, or UTF-16 without a byte order mark; save it as UTF-8"));
+    }
+
+    let decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+    if Encoding::for_bom(prefix).is_none_or(|(encoding, _)| encoding == UTF_8) {
+        return Ok(Box::new(decoder));
+    }
+    notes.push("read as UTF-16".to_string());
+    Ok(Box::new(BufReader::new(StrictUtf16 { decoder, lines_before: 0 })))
+}
+
+/// Returns the line of the first byte that is not UTF-8, and a description of the problem.
+pub(super) fn find_invalid_utf8(text: &[u8]) -> Option<(u64, String)> {
+    let at = str::from_utf8(text).err()?.valid_up_to();
+    let before = text[..at].rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+    let column = String::from_utf8_lossy(before).chars().count() + 1;
+    Some((line_at(text, at), format!("invalid UTF-8 (column {column}); the file is damaged or in another encoding")))
+}
+
+/// Returns the 1-based line of the byte at offset `at`.
+pub(super) fn line_at(text: &[u8], at: usize) -> u64 {
+    1 + text[..at].iter().filter(|byte| **byte == b'\n').count() as u64
+}
+
+/// Returns the error for a line that contains [`ESCAPE`].
+pub(super) fn escape_code_error(line: u64) -> ReadError {
+    ReadError::at(line, "the line contains a terminal escape code; save the history without colours")
+}
+
+/// Validates a whole text. Removes its padding and its leading comments, and turns bare CRs into line feeds.
+pub(super) fn normalize<'a>(
+    bytes: &'a [u8],
+    format: Format,
+    notes: &mut Vec<String>,
+) -> Result<Cow<'a, [u8]>, ReadError> {
+    let end = bytes.iter().rposition(|byte| !PADDING.contains(byte)).map_or(0, |at| at + 1);
+    if bytes.len() - end > 1 {
+        notes.push(format!("skipped {} bytes of trailing padding", bytes.len() - end));
+    }
+    let mut text = Cow::Borrowed(&bytes[..end]);
+
+    if text.contains(&b'\r') && !text.contains(&b'\n') {
+        notes.push("lines end with a bare CR".to_string());
+        text.to_mut().iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+    }
+    if let Some((line, reason)) = find_invalid_utf8(&text) {
+        return Err(ReadError::at(line, reason));
+    }
+
+    // Spaces preserve the line and column numbers.
+    let begin = text.len() - skip_preamble(&text).len();
+    if format != Format::JepsenLog && !text[..begin].trim_ascii().is_empty() {
+        text.to_mut()[..begin].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
+    }
+    Ok(text)
+}
+
+/// Returns the text from where its data begins, after any whitespace and comments.
+pub(super) fn skip_preamble(text: &[u8]) -> &[u8] {
     let mut rest = text;
     loop {
-        rest = trim_leading_noise(rest);
+        let before = rest.len();
+        rest = rest.trim_ascii_start().trim_prefix("\u{a0}".as_bytes()).trim_prefix("\u{200b}".as_bytes());
+        if rest.len() < before {
+            continue;
+        }
         let line = rest.split(|byte| *byte == b'\n' || *byte == b'\r').next().unwrap_or_default();
-        if line.is_empty() || !(is_fence(line) || is_prompt(line) || is_comment(line)) {
+        if !is_comment(line) {
             return rest;
         }
         rest = &rest[line.len()..];
     }
-}
-
-fn trim_leading_noise(text: &[u8]) -> &[u8] {
-    let mut rest = text;
-    loop {
-        let before = rest.len();
-        rest = rest.trim_ascii_start();
-        for space in [BYTE_ORDER_MARK, b"\xc2\xa0", b"\xe2\x80\x8b"] {
-            rest = rest.trim_prefix(space);
-        }
-        if let Some((sequence, _)) = split_escape_sequence(rest) {
-            rest = &rest[sequence..];
-        }
-        if rest.len() == before {
-            return rest;
-        }
-    }
-}
-
-/// If `text` starts with a terminal escape sequence, returns its length and the text after it.
-fn split_escape_sequence(text: &[u8]) -> Option<(usize, &[u8])> {
-    let inside = text.strip_prefix(b"\x1b[")?;
-    let final_byte = inside.iter().position(|byte| !matches!(byte, b'0'..=b'?'))?;
-    inside[final_byte].is_ascii_alphabetic().then(|| (final_byte + 3, &inside[final_byte + 1..]))
-}
-
-/// Returns whether the line is a Markdown code fence.
-fn is_fence(line: &[u8]) -> bool {
-    line.starts_with(b"```") || line.starts_with(b"~~~")
 }
 
 fn is_comment(line: &[u8]) -> bool {
@@ -58,113 +125,4 @@ fn is_comment(line: &[u8]) -> bool {
         || line.starts_with(b"# ")
         || line.starts_with(b"## ")
         || line.starts_with(b"#!")
-}
-
-/// Returns whether the line is a shell prompt, with or without a command, and has no character that could belong to an
-/// event.
-fn is_prompt(line: &[u8]) -> bool {
-    let line = String::from_utf8_lossy(line);
-    if line.contains(['{', '}', '[', '(', '"', '\t', ',']) {
-        return false;
-    }
-    let prefix_before = |prompt_char: char| {
-        let (before, typed) = line.split_once(prompt_char)?;
-        (typed.is_empty() || typed.starts_with(' ')).then(|| before.to_string())
-    };
-    let is_prompt_prefix =
-        |before: String| before.is_empty() || before.contains(['@', '~']) && before.split(' ').count() < 4;
-    line.starts_with("PS ") && line.contains('>')
-        || ['$', '%', '#'].into_iter().filter_map(prefix_before).any(is_prompt_prefix)
-}
-
-/// Returns the text with its noise removed.
-pub(crate) fn strip_noise<'a>(
-    bytes: &'a [u8],
-    format: Format,
-    notes: &mut Vec<String>,
-) -> Result<Cow<'a, [u8]>, ReadError> {
-    let mut text = Cow::Borrowed(bytes);
-    let end = bytes.iter().rposition(|byte| !PADDING.contains(byte)).map_or(0, |at| at + 1);
-    if bytes.len() - end > 1 {
-        notes.push(format!("skipped {} bytes of trailing padding", bytes.len() - end));
-    }
-    text = Cow::Borrowed(match text {
-        Cow::Borrowed(bytes) => &bytes[..end],
-        Cow::Owned(_) => unreachable!("the text has not been copied yet"),
-    });
-    // A table's values need no quotes, so only a code at the start of a line shows that it was copied from a terminal.
-    let starts_a_line = || text.split(|byte| *byte == b'\n').any(|line| split_escape_sequence(line).is_some());
-    if text.contains(&0x1b) && (format != Format::Csv || starts_a_line()) {
-        let plain = without_escapes(&text);
-        if plain.len() < text.len() {
-            notes.push("skipped terminal colour codes".to_string());
-            text = Cow::Owned(plain);
-        }
-    }
-    if text.contains(&b'\r') && !text.contains(&b'\n') {
-        notes.push("lines end with a bare CR".to_string());
-        text.to_mut().iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
-    }
-    if format != Format::JepsenLog {
-        blank_wrapping(&mut text, notes)?;
-    }
-    Ok(text)
-}
-
-/// Removes terminal escape sequences, except inside quotes, where they belong to a value.
-pub(super) fn without_escapes(text: &[u8]) -> Vec<u8> {
-    let mut plain = Vec::with_capacity(text.len());
-    let mut rest = text;
-    let (mut is_quoted, mut is_escaped) = (false, false);
-    while let Some(byte) = rest.first() {
-        match split_escape_sequence(rest).filter(|_| !is_quoted) {
-            Some((_, after)) => rest = after,
-            None => {
-                is_quoted = *byte != b'\n' && is_quoted != (*byte == b'"' && !is_escaped);
-                is_escaped = *byte == b'\\' && !is_escaped;
-                plain.push(*byte);
-                rest = &rest[1..];
-            }
-        }
-    }
-    plain
-}
-
-/// Replaces prompts and fences around the data with spaces, which preserves line and column numbers.
-fn blank_wrapping(text: &mut Cow<'_, [u8]>, notes: &mut Vec<String>) -> Result<(), ReadError> {
-    let begin = text.len() - skip_preamble(text).len();
-    let head = &text[..begin];
-    let is_wrapping = |line: &&[u8]| is_fence(line.trim_ascii()) || is_prompt(line.trim_ascii());
-    let fenced = head.split(|byte| *byte == b'\n').any(|line| is_fence(line.trim_ascii()));
-    let mut skipped = head.split(|byte| *byte == b'\n').filter(is_wrapping).count();
-    let before = 0..begin;
-    let mut blanks = vec![before];
-    let (mut at, mut line_number, mut closed) =
-        (begin, 1 + head.iter().filter(|byte| **byte == b'\n').count() as u64, false);
-    for line in text[begin..].split(|byte| *byte == b'\n') {
-        let content = line.trim_ascii();
-        if closed && !content.is_empty() && !is_prompt(content) && !is_comment(content) {
-            return Err(ReadError::at(line_number, "unexpected text after the code fence that closes the history"));
-        }
-        closed |= fenced && is_fence(content);
-        if closed && !content.is_empty() {
-            skipped += 1;
-            blanks.push(at..at + line.len());
-        }
-        at += line.len() + 1;
-        line_number += 1;
-    }
-    let last_begin = text.trim_ascii_end().iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-    if last_begin > begin && !closed && is_prompt(text[last_begin..].trim_ascii()) {
-        skipped += 1;
-        blanks.push(last_begin..text.len());
-    }
-    if skipped > 0 {
-        notes.push(format!("skipped {skipped} lines of shell prompts or code fences around the history"));
-    }
-    let is_needed = |blank: &std::ops::Range<usize>| text[blank.clone()].iter().any(|byte| !byte.is_ascii_whitespace());
-    for blank in blanks.into_iter().filter(|blank| is_needed(blank)).collect::<Vec<_>>() {
-        text.to_mut()[blank].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
-    }
-    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Decompresses every frame of a zstd file.
 //!
-//! Parallel compressors and appending recorders write several frames, and `ruzstd`'s reader ends after the first.
+//! Parallel compressors and appending recorders write several frames, and `ruzstd`'s reader ends after the first. It
+//! also leaves the comparison of a frame's checksum to its caller.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -16,6 +17,11 @@ pub(super) struct MultiFrameDecoder<R> {
 impl<R: Read> MultiFrameDecoder<R> {
     pub(super) fn new(source: R) -> Self {
         MultiFrameDecoder { source: BufReader::new(source), frame: FrameDecoder::new() }
+    }
+
+    /// Valid once the whole frame has been read. A frame need not have a checksum.
+    fn has_wrong_checksum(&self) -> bool {
+        self.frame.get_checksum_from_data().is_some_and(|stored| Some(stored) != self.frame.get_calculated_checksum())
     }
 
     fn start_frame(&mut self) -> io::Result<()> {
@@ -36,6 +42,8 @@ impl<R: Read> Read for MultiFrameDecoder<R> {
                 self.frame
                     .decode_blocks(&mut self.source, BlockDecodingStrategy::UptoBlocks(1))
                     .map_err(io::Error::other)?;
+            } else if self.has_wrong_checksum() {
+                return Err(io::Error::other("checksum mismatch"));
             } else if self.source.fill_buf()?.is_empty() {
                 return Ok(0);
             } else {

@@ -34,7 +34,7 @@ use super::clock_time::RawTime;
 use super::events::{FormatDefaults, pair_events};
 use super::limits::ReadLimits;
 use super::missing_keys::{EmptyKey, check_keys};
-use super::text::without_escapes;
+use super::text::{ESCAPE, escape_code_error};
 use super::time_scale::TimeScale;
 use super::{Keys, NilReads, Order, ParsedHistory, ReadError, ReadOptions, no_effect};
 use crate::history::value::FastSet;
@@ -112,6 +112,10 @@ fn for_each_row(
     loop {
         let line = rows.line;
         let Some(mut fields) = rows.next_row()? else { return grouping.finish("time").map(|()| spellings) };
+        // Keys and values are opaque, so a colour code would make two of one.
+        if fields.iter().any(|field| !field.quoted && field.text.as_bytes().contains(&ESCAPE)) {
+            return Err(escape_code_error(line));
+        }
         quoted_empty.apply(&mut fields, table);
         let is_empty = |field: &Field| field.text.is_empty() && !field.quoted;
         if fields.iter().all(is_empty) {
@@ -124,7 +128,6 @@ fn for_each_row(
             let reason = format!("the row has {} fields, but there are {} columns", fields.len(), table.columns.len());
             return Err(ReadError::at(line, reason));
         }
-        remove_colours(&mut fields, table);
         let row = Row { table, fields: &fields };
         if table.allows_decimal_comma {
             row.time_texts().into_iter().for_each(|text| grouping.observe(text, line));
@@ -132,17 +135,6 @@ fn for_each_row(
         row.value_fields().for_each(|field| spellings.observe(field));
         each(row, line)?;
         row.check_unused_fields(&mut incremented_keys).map_err(|reason| ReadError::at(line, reason))?;
-    }
-}
-
-/// Removes terminal colour codes, except from keys and values, which are opaque.
-fn remove_colours(fields: &mut [Field], table: &Table) {
-    for (field, column) in fields.iter_mut().zip(&table.columns) {
-        let is_opaque =
-            matches!(column, Column::Key | Column::Value | Column::Output | Column::Expected | Column::Seen);
-        if !is_opaque && field.text.contains('\x1b') {
-            field.text = String::from_utf8_lossy(&without_escapes(field.text.as_bytes())).into_owned();
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Parallel parsing: splits the input into chunks at line boundaries and scans them on a thread pool.
 
 use super::{Chunk, scan};
-use crate::format::read::ReadError;
 use crate::format::read::limits::ReadLimits;
+use crate::format::read::{ReadError, text};
 use rayon::prelude::*;
 use std::io::{ErrorKind, Read};
 
@@ -42,9 +42,9 @@ pub(crate) fn for_each_chunk(
         chunks += filled;
         let filled = &mut buffers[..filled];
         if let [(text, chunk)] = filled {
-            scan(text.bytes(), chunk);
+            check_and_scan(text.bytes(), chunk);
         } else {
-            filled.par_iter_mut().for_each(|(text, chunk)| scan(text.bytes(), chunk));
+            filled.par_iter_mut().for_each(|(text, chunk)| check_and_scan(text.bytes(), chunk));
         }
         for (_, chunk) in filled {
             each(chunk, lines)?;
@@ -55,6 +55,14 @@ pub(crate) fn for_each_chunk(
         }
     }
     Ok(())
+}
+
+/// Scans a chunk. It ends with a line, so no character is split between two chunks.
+fn check_and_scan(bytes: &[u8], chunk: &mut Chunk) {
+    match text::find_invalid_utf8(bytes) {
+        None => scan(bytes, chunk),
+        error => *chunk = Chunk { error, ..Chunk::default() },
+    }
 }
 
 /// A reusable buffer for the bytes of one chunk.
