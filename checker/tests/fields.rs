@@ -122,7 +122,8 @@ const IRRELEVANT: [Declaration; 11] = [
     }),
     (
         "`error`, except that a `get` or `cas` that failed because the key does not exist has seen absent, and that a \
-      failed `cas` may name a mismatch. A failed `dequeue` or `acquire` says nothing about its object.",
+      failed `cas` may name a mismatch. A `dequeue` that failed with the error `empty` has seen an empty queue. \
+      Any other failed `dequeue` or `acquire` says nothing about its object.",
         |change| {
             let is_miss = change.value.contains("not exist") && (change.function, change.outcome) == ("get", "fail");
             change.field == "error" && !is_miss

@@ -167,6 +167,11 @@ impl Operation {
         self.error().is_some_and(is_missing_key)
     }
 
+    /// Returns whether it is a dequeue whose error says that the queue is empty.
+    pub(crate) fn has_empty_queue_error(&self) -> bool {
+        self.kind == Kind::Dequeue && self.error().is_some_and(is_empty_queue)
+    }
+
     /// Returns the latest time at which it can take effect: its return if it succeeded or failed, otherwise [`NEVER`].
     pub fn end(&self) -> Time {
         match self.outcome {
@@ -247,10 +252,20 @@ fn is_mismatch(error: &str) -> bool {
 
 /// Returns whether an error says that the key does not exist. A bare "not found" counts, but not "leader not found".
 fn is_missing_key(error: &str) -> bool {
-    let letters: String = error.chars().filter(char::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase()).collect();
-    let name = letters.strip_prefix("error").or(letters.strip_prefix("err")).unwrap_or(&letters);
+    let name = plain_error_name(error);
     ["keydoesnotexist", "keynotfound", "nosuchkey"].iter().any(|known| name.starts_with(known))
-        || ["notfound", "nokey"].contains(&name)
+        || ["notfound", "nokey"].contains(&name.as_str())
+}
+
+/// Returns whether an error says that the queue is empty. A bare "empty" counts, but not "empty response".
+fn is_empty_queue(error: &str) -> bool {
+    ["empty", "queueempty", "queueisempty", "emptyqueue"].contains(&plain_error_name(error).as_str())
+}
+
+/// Returns the letters of an error in lower case, without a leading "error" or "err".
+fn plain_error_name(error: &str) -> String {
+    let letters: String = error.chars().filter(char::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase()).collect();
+    letters.strip_prefix("error").or(letters.strip_prefix("err")).unwrap_or(&letters).to_string()
 }
 
 /// Returns whether the linearizability check skips the operation because of its consistency level.

@@ -135,6 +135,10 @@ pub(crate) fn complete(
     }
     match (operation.kind, operation.outcome) {
         (Kind::Cas, _) => return complete_swap(operation, id, value, tracker),
+        // Older logs put the error name in the value position.
+        (Kind::Dequeue, Outcome::Fail) if matches!(value, Value::Token(_)) && operation.error().is_none() => {
+            operation.set_error(Some(&value.to_string()));
+        }
         (_, Outcome::Fail) => {}
         (kind, Outcome::Unknown) => {
             // An indeterminate completion may still carry the value. A token in that position is an error name.

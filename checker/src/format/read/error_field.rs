@@ -1,5 +1,6 @@
 //! What the error field of an operation says about its outcome.
 
+use super::result_fields::has_seen_empty_queue;
 use crate::Value;
 use crate::history::{History, Kind, Operation, Outcome, is_no_error};
 
@@ -20,7 +21,8 @@ pub(super) fn error_text(error: &Value) -> String {
 
 /// Returns a warning if a write is ok although it has an error. For a read, an error often only says "not found".
 pub(super) fn contradiction(history: &History) -> Option<String> {
-    let is_ok_write = |write: &&Operation| write.outcome == Outcome::Ok && write.kind != Kind::Read;
+    let is_ok_write =
+        |write: &&Operation| write.outcome == Outcome::Ok && write.kind != Kind::Read && !has_seen_empty_queue(write);
     let (line, error) =
         history.operations().iter().filter(is_ok_write).find_map(|write| Some((write.line, write.error()?)))?;
     let error = Value::text(error);

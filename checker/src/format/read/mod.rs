@@ -355,6 +355,7 @@ pub(crate) fn read_within(
     let mut recorded = parse(input, options, limits)?;
     recorded.notes.extend(error_field::contradiction(&recorded.history));
     recorded.notes.extend(result_fields::missing_key_note(&recorded.history));
+    recorded.notes.extend(result_fields::empty_queue_note(&recorded.history));
     if options.columns.is_some() && recorded.format != Format::Csv {
         recorded.notes.push(no_effect("--columns", "the format is not csv"));
     }

@@ -7,19 +7,21 @@ use super::micro_operations::is_transaction;
 use crate::Value;
 use crate::format::print::pluralize;
 use crate::history::log_messages::Seek;
-use crate::history::{History, Kind, Operation, Outcome};
+use crate::history::{History, Kind, NEVER, Operation, Outcome};
 
 /// What other programs print for a missing value.
 const NULL_WORDS: [&str; 9] = ["null", "nil", "none", "(nil)", "<nil>", "nan", "na", "n/a", "\\N"];
 
-/// Turns a read that found no key into a read of absent. Fails if an operation that is ok has a field that would be
-/// dropped.
+/// Turns a read that found no key, and a dequeue that found no element, into one that returned absent. Fails if an
+/// operation that is ok has a field that would be dropped.
 #[inline]
 pub(super) fn reconcile(operation: &mut Operation) -> Result<(), String> {
     if operation.kind == Kind::Read && operation.has_missing_key_error() && !is_transaction(&operation.value) {
         if operation.outcome == Outcome::Fail || operation.outcome == Outcome::Ok && operation.value == Value::Any {
             (operation.outcome, operation.value) = (Outcome::Ok, Value::Absent);
         }
+    } else if operation.outcome == Outcome::Fail && operation.ret != NEVER && operation.has_empty_queue_error() {
+        (operation.outcome, operation.value) = (Outcome::Ok, Value::Absent);
     } else if operation.outcome != Outcome::Ok {
         return Ok(());
     }
@@ -71,6 +73,21 @@ pub(super) fn missing_key_note(history: &History) -> Option<String> {
     let line = reads.next()?.line;
     let count = pluralize(1 + reads.count(), "read");
     Some(format!("{count} of a key that does not exist (first on line {line}): checked as having read absent"))
+}
+
+/// Returns a note that counts the dequeues whose error says that the queue is empty.
+pub(super) fn empty_queue_note(history: &History) -> Option<String> {
+    if !history.contains_kind(Kind::Dequeue) {
+        return None;
+    }
+    let mut dequeues = history.operations().iter().filter(|dequeue| has_seen_empty_queue(dequeue));
+    let line = dequeues.next()?.line;
+    let count = pluralize(1 + dequeues.count(), "dequeue");
+    Some(format!("{count} with the error empty (first on line {line}): checked as having seen an empty queue"))
+}
+
+pub(super) fn has_seen_empty_queue(operation: &Operation) -> bool {
+    operation.has_empty_queue_error() && operation.outcome == Outcome::Ok && operation.value.is_absent()
 }
 
 pub(super) fn is_null_word(text: &str) -> bool {
