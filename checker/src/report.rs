@@ -101,6 +101,8 @@ anomalies! {
     Duplicate "duplicate",
     /// A version is older than one that was observed earlier.
     VersionBack "version-back",
+    /// Two writes were acknowledged with the same version.
+    VersionTwice "version-twice",
     /// Two clients held a lock at the same time.
     HeldTwice "held-twice",
     /// A lock was released by a client that did not hold it.

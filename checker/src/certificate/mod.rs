@@ -231,7 +231,7 @@ impl<'a> KeyVerifier<'a> {
                 Kind::Acquire => {
                     *holder = Some(operation.client);
                     let has_token = operation.outcome == Outcome::Ok && self.model == ModelKind::FencedLock;
-                    if let Some(token) = value.as_integer().filter(|_| has_token) {
+                    if let Some(token) = value.as_ordinal().filter(|_| has_token) {
                         return last.replace(token).is_none_or(|last| last < token);
                     }
                 }

@@ -36,7 +36,7 @@ impl KeyVerifier<'_> {
             }
             Anomaly::VersionBack => match calls {
                 [later, earlier] => {
-                    let version = |id: OperationId| self.history.operation(id).version().and_then(Value::as_integer);
+                    let version = |id: OperationId| self.history.operation(id).version().and_then(Value::as_ordinal);
                     let writes = self.history.operation(*later).kind != Kind::Read;
                     let goes_backwards =
                         version(*later) < version(*earlier) || writes && version(*later) == version(*earlier);
@@ -44,6 +44,17 @@ impl KeyVerifier<'_> {
                         && goes_backwards
                         && calls.iter().all(ok)
                         && interval(self.history, *earlier).1 < interval(self.history, *later).0
+                }
+                _ => false,
+            },
+            Anomaly::VersionTwice => match calls {
+                [one, other] => {
+                    let version = |id: OperationId| self.history.operation(id).version().and_then(Value::as_ordinal);
+                    let is_write = |id: &OperationId| ok(id) && self.history.operation(*id).kind != Kind::Read;
+                    one != other
+                        && version(*one).is_some()
+                        && version(*one) == version(*other)
+                        && calls.iter().all(is_write)
                 }
                 _ => false,
             },

@@ -115,7 +115,8 @@ pub(crate) fn explain_conflict(history: &History, conflict: &Conflict) -> String
         | Anomaly::HeldTwice
         | Anomaly::NotHeld
         | Anomaly::TokenBack
-        | Anomaly::VersionBack => explain_overlap(history, ids),
+        | Anomaly::VersionBack
+        | Anomaly::VersionTwice => explain_overlap(history, ids),
         Anomaly::NoOrder if ids.len() <= LISTED_MAX => explain_overlap(history, ids),
         Anomaly::NoOrder => format!(
             "no order of the operations up to {} explains every result; the last to return was: {}",

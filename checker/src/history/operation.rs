@@ -139,6 +139,11 @@ impl Operation {
         self.extras().version.as_ref()
     }
 
+    /// Returns the version if it must not be older than any seen before: the operation succeeded at a strong level.
+    pub(crate) fn promised_version(&self) -> Option<&Value> {
+        self.version().filter(|_| self.outcome == Outcome::Ok && !self.level.is_eventual())
+    }
+
     /// Returns the error as the history states it (`:timeout`, `empty`), if one was recorded.
     pub fn error(&self) -> Option<&str> {
         self.extras().error.as_ref().map(|error| error.as_str())

@@ -122,6 +122,12 @@ impl Value {
         }
     }
 
+    /// Returns the number in a version or a fencing token. Unlike data, these may be quoted, as 64-bit integers often
+    /// are in JSON.
+    pub(crate) fn as_ordinal(&self) -> Option<i128> {
+        self.as_integer().or_else(|| std::str::from_utf8(self.as_bytes()?).ok()?.parse().ok())
+    }
+
     /// Creates an integer value. A number too large for `i64` is stored as a token.
     pub fn integer(number: i128) -> Self {
         i64::try_from(number).map_or_else(|_| Value::token(&number.to_string()), Value::Int)

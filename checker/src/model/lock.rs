@@ -73,7 +73,7 @@ pub(crate) fn compile(history: &History, ids: &[OperationId], fenced: bool) -> R
             (Kind::Acquire, Outcome::Unknown) => Op::Acquire(operation.client, None),
             (Kind::Acquire, Outcome::Ok) if fenced => match &operation.value {
                 Value::Absent | Value::Any => Op::Acquire(operation.client, None),
-                token => Op::Acquire(operation.client, Some(token.as_integer().ok_or(*id)?)),
+                token => Op::Acquire(operation.client, Some(token.as_ordinal().ok_or(*id)?)),
             },
             (Kind::Acquire, Outcome::Ok) => Op::Acquire(operation.client, None),
             (Kind::Release, _) => Op::Release(operation.client),

@@ -169,7 +169,7 @@ impl ModelKind {
         } else if any(&[Kind::Append]) {
             ModelKind::Kv
         } else if any(&[Kind::Acquire, Kind::Release]) {
-            let tokens = operations().any(|call| call.kind == Kind::Acquire && call.value.as_integer().is_some());
+            let tokens = operations().any(|call| call.kind == Kind::Acquire && call.value.as_ordinal().is_some());
             if tokens { ModelKind::FencedLock } else { ModelKind::Mutex }
         } else if any(&[Kind::Drain]) {
             ModelKind::TotalQueue

@@ -99,7 +99,7 @@ fn sections(key: &KeyContext<'_>, fenced: bool) -> Result<Vec<Section>, EarlyExi
                     return Err(violation(key, Anomaly::HeldTwice, &earlier, &second_acquire));
                 }
                 (Kind::Acquire, None) => {
-                    let token = operation.value.as_integer().filter(|_| fenced);
+                    let token = operation.value.as_ordinal().filter(|_| fenced);
                     let from = key.end(*id);
                     held = Some(Section { acquire: *id, release: NO_OPERATION, from, until: NEVER, token });
                 }
