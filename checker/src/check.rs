@@ -17,6 +17,7 @@ use crate::model::read_groups::{AttributionError, ReadGroups};
 use crate::model::rules::{Identity, Role, Rules, role};
 use crate::options::{Budget, Options};
 use crate::report::{Anomaly, Blocked, Conflict, KeyReport, Method, Report, Verdict, Violation};
+use crate::tally::Tally;
 use crate::workloads::WorkloadResult;
 use crate::workloads::total_queue::{self, TotalQueueOutcome, UnknownDequeue};
 use crate::{explain, workloads};
@@ -49,8 +50,15 @@ pub fn check_history_with(history: &History, options: &Options, done: &(dyn Fn(u
     } else {
         (0..count).map(check_one).collect()
     };
-    let verdict = keys.iter().map(|key| key.verdict).max().unwrap_or(Verdict::Ok);
-    Report { verdict, keys, operations: history.len() }
+
+    let found = keys.iter().map(|key| key.verdict).max().unwrap_or(Verdict::Ok);
+    let (verdict, unchecked) = if options.allow_unchecked {
+        (found, Vec::new())
+    } else {
+        let tally = Tally::of_keys(history, &keys, options);
+        (tally.conclude(found, options), tally.gaps())
+    };
+    Report { verdict, keys, operations: history.len(), unchecked }
 }
 
 fn check_key(

@@ -41,6 +41,7 @@ mod options;
 mod percentile;
 mod report;
 mod run;
+mod tally;
 pub mod txn;
 mod workloads;
 
@@ -51,8 +52,8 @@ pub use explain::describe;
 pub use explain::timeline::{label, timeline};
 pub use format::read::archive::read_unpacked;
 pub use format::read::{
-    Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, check_stream, read, read_edn_value,
-    read_jsonl, read_with,
+    Format, Keys, NilReads, Order, ReadError, ReadOptions, Recorded, StreamReport, read, read_edn_value, read_jsonl,
+    read_with,
 };
 pub use format::write::{write_jepsen_edn, write_jsonl};
 pub use history::value::{Short, Value};
@@ -67,6 +68,7 @@ pub use model::rules::{FailedCas, Identity};
 pub use options::{Budget, Options, Stop};
 pub use report::{Anomaly, Blocked, KeyReport, Method, Report, Verdict, Violation};
 pub use run::criterion::RequestedLevel;
+pub use run::stream::check_stream;
 pub use run::{
     CheckedHistory, FileReport, FileVerdict, Finding, Progress, RunError, RunOptions, RunReport, Source, run,
     run_with_prefixes, strongest,

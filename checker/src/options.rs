@@ -60,6 +60,9 @@ pub struct Options {
     pub strict: bool,
     /// Whether versions must increase in real-time order.
     pub versions_grow: bool,
+    /// Whether a history may pass although a check had nothing to work on, or had to skip a value. Knossos passes a
+    /// register on which every operation timed out; by default that verdict is unknown.
+    pub allow_unchecked: bool,
     /// Resource limits of the search.
     pub budget: Budget,
     /// Flag that cancels the check early.
@@ -77,6 +80,7 @@ impl Default for Options {
             certificates: false,
             strict: false,
             versions_grow: false,
+            allow_unchecked: false,
             budget: Budget::default(),
             stop: Stop::default(),
             parallel: true,
@@ -86,8 +90,11 @@ impl Default for Options {
 
 impl Options {
     /// Returns options for use inside a deterministic run: one thread, no time limit, and a budget of `states` states.
+    ///
+    /// A run checks parts of its history, in which a fault may leave nothing, so `allow_unchecked` is set.
     pub fn deterministic(states: u64) -> Self {
-        Options { budget: Budget { states, bytes: 256 << 20, time: None }, parallel: false, ..Options::default() }
+        let budget = Budget { states, bytes: 256 << 20, time: None };
+        Options { budget, parallel: false, allow_unchecked: true, ..Options::default() }
     }
 
     pub(crate) fn rules(&self) -> Rules {

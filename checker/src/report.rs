@@ -208,12 +208,15 @@ pub struct KeyReport {
 /// The result for a whole history.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The worst verdict of all keys.
+    /// The worst verdict of all keys. It is unknown instead of ok if something is `unchecked`.
     pub verdict: Verdict,
     /// One report per key, in key order.
     pub keys: Vec<KeyReport>,
-    /// Number of operations checked.
+    /// Number of operations in the history.
     pub operations: usize,
+    /// What the model or an option had to check but could not, in one sentence each. Empty with
+    /// [`Options::allow_unchecked`](crate::Options::allow_unchecked).
+    pub unchecked: Vec<String>,
 }
 
 impl Report {

@@ -81,7 +81,7 @@ fn stopped_stream_reports_partial_result() {
     let violating =
         "{\"p\":\"a\",\"f\":\"get\",\"k\":\"k\",\"inv\":0}\n{\"p\":\"a\",\"ret\":1,\"r\":\"ok\",\"v\":\"never\"}\n";
     let check = |text: &str, stop: Stop| {
-        let options = Options { stop, ..Options::default() };
+        let options = Options { stop, allow_unchecked: true, ..Options::default() };
         let report = check_stream(text.as_bytes(), &options).expect("the history is well-formed");
         (report.verdict, report.ended, report.operations > 0)
     };

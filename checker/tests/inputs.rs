@@ -170,7 +170,7 @@ fn read_of_a_missing_key_has_read_absent() {
         expect(after_put(error), "", 1, "1 read of a key that does not exist (first on line 2)");
     }
     for error in ["leader not found", "not found in the routing table", "timeout"] {
-        expect(after_put(error), "", 0, "left out: 1 read without a result");
+        expect(after_put(error), "", 3, "left out: 1 read without a result");
     }
     let swap = "'f':'cas','from':1,'to':2,'r':'fail','error':'key-does-not-exist'";
     expect(native(&["'f':'put','v':1", swap]), "", 1, "could not swap");
@@ -186,7 +186,7 @@ fn value_that_a_failed_swap_saw_counts_whatever_its_error() {
         ];
         lines.join("\n").replace('\'', "\"")
     };
-    for flags in ["", "--stream", "--failed-cas never", "--level eventual"] {
+    for flags in ["", "--stream", "--failed-cas never", "--level eventual --allow-unchecked"] {
         expect(events("9"), flags, 1, "FAIL");
         expect(events("1"), flags, 0, "OK");
         expect(events("null"), flags, 0, "OK");
@@ -429,8 +429,14 @@ fn init_is_suggested_for_a_streamed_file() {
 
 #[test]
 fn flags_without_effect_get_a_warning() {
-    let register = ["--order times", "--keys one", "--nil any", "--versions-grow", "--registers sequential"];
-    let lists = ["--model set", "--nil any", "--minimize", "--init-edn 0", "--registers sequential"];
+    let register = ["--order times", "--keys one", "--nil any", "--registers sequential"];
+    let lists = [
+        "--model multi-register --level serializable",
+        "--nil any",
+        "--minimize",
+        "--init-edn 0",
+        "--registers sequential",
+    ];
     for (input, all_flags) in [
         (table("put;1"), &register[..]),
         (native(&["'f':'put','v':1"]), &register),

@@ -32,6 +32,7 @@ mod scaled;
 mod support_page;
 mod transaction_rules;
 mod transactions;
+mod unchecked;
 mod weaker_levels;
 mod which;
 mod workloads;

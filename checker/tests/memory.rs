@@ -153,7 +153,7 @@ fn buffered_text_and_parsed_events_count_toward_budget() {
     for (name, text) in [("forms", forms.clone()), ("whole", format!("{{:history [{forms}]}}"))] {
         let source = dir.source(name, text);
         assert!(is_out_of_memory(&run_with_budget(&source, 500_000)), "{name}");
-        assert_eq!(run_with_budget(&source, 8_000_000).exit_code(), 0, "{name}");
+        assert!(run_with_budget(&source, 8_000_000).files[0].outcome.is_ok(), "{name}");
     }
 }
 
@@ -198,7 +198,7 @@ fn stream_over_budget_is_unknown_unless_already_violated() {
         "{\"p\":\"a\",\"f\":\"get\",\"k\":\"k\",\"inv\":0}\n{\"p\":\"a\",\"ret\":1,\"r\":\"ok\",\"v\":\"never\"}\n";
     let check = |text: &str, bytes| {
         let options = Options::default();
-        let options = Options { budget: Budget { bytes, ..options.budget }, ..options };
+        let options = Options { budget: Budget { bytes, ..options.budget }, allow_unchecked: true, ..options };
         check_stream(text.as_bytes(), &options).map(|report| report.verdict)
     };
     assert_matches!(check(&many, 100_000), Err(ReadError::Memory { .. }));

@@ -35,7 +35,7 @@ fn expect(input: &str, options: &RunOptions, prefixes: &[&str], exit: u8, says: 
 fn each_prefix_can_be_checked_at_its_own_level() {
     let input = events(&OPERATIONS);
     expect(&input, &options("--level eventual"), &[], 2, "not defined");
-    expect(&input, &options("--level eventual"), &["lww:"], 0, "3 operations, 1 key, 3 clients");
+    expect(&input, &options("--level sequential"), &["lww:"], 0, "3 operations, 1 key, 3 clients");
     expect(&input, &options(""), &["cas:", "lock:"], 0, "left out: 3 operations on keys with other prefixes");
     expect(&input, &options(""), &["l"], 1, "1 of 2 keys not linearizable");
 }

@@ -40,7 +40,8 @@ fn timed_check(path: &Path, certificates: bool) -> Result<TimedCheck, String> {
     let recorded = read(file, None, None).map_err(|error| format!("{name}: {error}"))?;
     let read_time = started.elapsed();
     let started = Instant::now();
-    let options = Options { certificates, ..recorded.options() };
+    // Knossos and Porcupine pass a history in which no operation succeeded.
+    let options = Options { certificates, allow_unchecked: true, ..recorded.options() };
     let report = check_history(&recorded.history, &options);
     Ok(TimedCheck { recorded, options, report, read_time, check_time: started.elapsed() })
 }

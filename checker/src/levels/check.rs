@@ -135,12 +135,18 @@ impl<'a> LevelChecker<'a> {
     fn check_strict_copy(&self, steps: Option<&Steps>) -> Report {
         let Budget { states, bytes, time } = self.options.budget;
         let Some(bytes) = bytes.checked_sub(ReadLimits::history_bytes(self.history)) else {
-            return Report { verdict: Verdict::Unknown, keys: Vec::new(), operations: 0 };
+            return Report { verdict: Verdict::Unknown, keys: Vec::new(), operations: 0, unchecked: Vec::new() };
         };
         let budget = Budget { states: states.min(STATES_MAX), bytes, time: time.map(|time| time / 4) };
         check_history(
             &strict_copy(self.history, steps),
-            &Options { budget, certificates: false, versions_grow: false, ..self.options.clone() },
+            &Options {
+                budget,
+                certificates: false,
+                versions_grow: false,
+                allow_unchecked: true,
+                ..self.options.clone()
+            },
         )
     }
 

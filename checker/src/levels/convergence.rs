@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use super::final_reads::final_reads_of;
 use super::origin::counter_value;
 use super::table::Object;
 use super::{LevelFailure, LevelViolation};
@@ -15,10 +16,38 @@ use crate::Value;
 use crate::explain::describe;
 use crate::history::{History, Kind, Operation, OperationId, Outcome};
 use crate::model::rules::Rules;
+use crate::report::KeyReport;
+use crate::tally::{Check, Tally, Usage};
 
 /// Returns whether the history marks the operation as a final read, whatever its outcome.
-pub(crate) fn is_marked_final(operation: &Operation) -> bool {
+pub(super) fn is_marked_final(operation: &Operation) -> bool {
     operation.is_final && operation.kind == Kind::Read
+}
+
+/// Counts the keys whose final value the level `eventual` examines.
+pub(crate) fn count_final_values(history: &History, keys: &[KeyReport], tally: &mut Tally) {
+    let by_key = history.by_key();
+    for key in keys {
+        let ids = by_key.of(key.key);
+        let mut operations = ids.iter().map(|id| history.operation(*id));
+        let has_final_read = match Object::of(history, ids, key.model) {
+            Object::Register | Object::Text => operations.clone().any(is_marked_final),
+            Object::GrowOnlySet | Object::Set | Object::Counter => !final_reads_of(history, ids).is_empty(),
+            // The elements of a queue are accounted for instead. The other objects do not have this level.
+            Object::Queue | Object::UnorderedQueue | Object::TotalQueue => continue,
+            Object::Registers | Object::Mutex | Object::FencedLock | Object::Named => continue,
+        };
+
+        // Replicas cannot diverge on a key that was never written.
+        match operations.find(|write| write.kind != Kind::Read && write.outcome != Outcome::Fail) {
+            _ if has_final_read => tally.record_checked(Check::Convergence, 1),
+            None => tally.require(Check::Convergence),
+            Some(write) => {
+                let usage = Usage::Skipped("convergence needs a read marked final for each key that was written");
+                tally.record(Check::Convergence, usage, write.line);
+            }
+        }
+    }
 }
 
 /// Checks one register, text, set or counter.

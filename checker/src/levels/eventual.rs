@@ -22,8 +22,8 @@ use super::relation::Relation;
 use super::topological::Node;
 use crate::Value;
 use crate::explain::describe;
-use crate::format::read::ReadError;
 use crate::format::read::dump::{DumpEntry, for_each_entry};
+use crate::format::read::{IgnoredFields, ReadError};
 use crate::format::write::{push_json_operation, push_quoted};
 use crate::history::{History, KeyId, KeySelection, Kind, NEVER, OperationId, Outcome, TIME_MIN, Time, TimeNotation};
 use crate::options::Options;
@@ -70,25 +70,26 @@ impl Dump {
 
     /// Parses a dump from JSON lines.
     pub fn read(input: impl Read) -> Result<Self, ReadError> {
-        Dump::read_in(input, &TimeNotation::default(), KeySelection::default())
+        Dump::read_in(input, &TimeNotation::default(), KeySelection::default()).map(|(dump, _)| dump)
     }
 
-    /// Parses the selected keys of a dump whose times are written like those of a history.
+    /// Parses the selected keys of a dump whose times are written like those of a history. Also returns its unknown
+    /// fields.
     pub(crate) fn read_in(
         mut input: impl Read,
         notation: &TimeNotation,
         selection: KeySelection<'_>,
-    ) -> Result<Self, ReadError> {
+    ) -> Result<(Self, IgnoredFields), ReadError> {
         let (mut dump, mut bytes) = (Dump::new(), Vec::new());
         input.read_to_end(&mut bytes)?;
-        for_each_entry(&bytes, notation, |DumpEntry { at, replica, key, values }| {
+        let ignored = for_each_entry(&bytes, notation, |DumpEntry { at, replica, key, values }| {
             let at = at.unwrap_or(NEVER);
             dump.add_replica_at(at, &replica);
             if selection.contains(&key) {
                 values.into_iter().for_each(|value| dump.add_at(at, &replica, &key, value));
             }
         })?;
-        Ok(dump)
+        Ok((dump, ignored))
     }
 
     /// Returns the final snapshot.
@@ -133,6 +134,8 @@ pub struct EndReport {
     pub verdict: Verdict,
     /// The violations found.
     pub findings: Vec<Finding>,
+    /// The number of values that the replicas hold in the final snapshot, or `None` if it has no replica.
+    pub values: Option<usize>,
     /// Acknowledged writes that must have survived.
     pub must_survive: Vec<OperationId>,
     /// Acknowledged writes that a newer write, or a concurrent one that won, may have replaced.
@@ -147,6 +150,7 @@ pub fn check_end(history: &History, dump: &Dump, conflicts: Conflicts, options: 
     let mut report = EndReport {
         verdict: Verdict::Ok,
         findings: Vec::new(),
+        values: dump.last().map(|replicas| replicas.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum()),
         must_survive: Vec::new(),
         may_be_lost: Vec::new(),
         converged_after: converged_after(history, dump),
@@ -197,6 +201,11 @@ const JSON_FINDINGS_MAX: usize = 100;
 const JSON_WRITES_MAX: usize = 1_000;
 
 impl EndReport {
+    /// Returns the number of values and acknowledged writes that were compared.
+    pub(crate) fn checked(&self) -> usize {
+        self.values.map_or(0, |values| values + self.must_survive.len() + self.may_be_lost.len())
+    }
+
     pub(crate) fn text(&self, history: &History) -> String {
         let mut text = String::new();
         let _ = writeln!(
@@ -207,7 +216,7 @@ impl EndReport {
         );
         let _ = match self.converged_after {
             Some(after) => writeln!(text, "  replicas converged {} after the last write", history.show_duration(after)),
-            None if self.verdict == Verdict::Violation => Ok(()),
+            None if self.verdict == Verdict::Violation || self.values.is_none() => Ok(()),
             None => writeln!(text, "  replicas converged; the dump does not show when"),
         };
         for finding in self.findings.iter().take(MAX_TEXT_FINDINGS) {

@@ -37,7 +37,7 @@ use crate::history::{History, OperationId};
 use crate::options::Options;
 use crate::report::{Report, Verdict};
 use check::LevelChecker;
-pub(crate) use convergence::is_marked_final;
+pub(crate) use convergence::count_final_values;
 pub use staleness::Staleness;
 pub use table::{CheckMethod, Object, Undefined, defined};
 pub use verify::verify;
@@ -203,6 +203,15 @@ impl Ladder {
         self.levels.iter().find(|report| report.verdict == Verdict::Violation)
     }
 
+    /// Makes those of `levels` that hold unknown, because their check has gaps.
+    pub(crate) fn withhold(&mut self, levels: &[Level]) {
+        for report in self.levels.iter_mut().filter(|report| report.verdict == Verdict::Ok) {
+            if levels.contains(&report.level) {
+                *report = LevelReport::unknown(report.level, INCOMPLETE);
+            }
+        }
+    }
+
     pub(crate) fn text(&self, history: &History) -> String {
         let mut text = String::from("levels\n");
         let mut drawn: &[OperationId] = &[];
@@ -257,6 +266,9 @@ impl Ladder {
     }
 }
 
+/// The explanation of a level that is unknown because the check has gaps.
+const INCOMPLETE: &str = "no violation was found, but the check is incomplete";
+
 /// Maximum number of operations in one level's timeline.
 const MAX_TIMELINE_OPERATIONS: usize = 12;
 
@@ -302,6 +314,7 @@ fn linearizable(history: &History, report: &Report) -> LevelReport {
             let (description, operations) = (violation.words.clone(), violation.operations.clone());
             LevelReport::violation(level, LevelViolation { description, operations })
         }
+        (Verdict::Unknown, _) if !report.unchecked.is_empty() => LevelReport::unknown(level, INCOMPLETE),
         (Verdict::Violation, None) | (Verdict::Unknown, _) => LevelReport::unknown(level, "the budget ran out"),
     }
 }

@@ -14,7 +14,9 @@ mod remarks;
 pub(crate) mod render;
 mod selection;
 mod source;
+pub(crate) mod stream;
 mod transactions;
+mod unused_fields;
 mod unused_options;
 
 pub use checked::{CheckedHistory, Finding};
@@ -23,6 +25,7 @@ pub use outcome::{FileReport, FileVerdict, RunError, RunReport};
 use remarks::{remarks, timeout_note};
 use source::ProgressReader;
 pub use source::Source;
+use stream::{CheckedStream, check_stream_with};
 
 use std::fs::File;
 use std::io::{BufWriter, Read};
@@ -33,12 +36,14 @@ use rayon::prelude::*;
 
 use crate::Value;
 use crate::check::{check_history, check_history_with, verify_all};
-use crate::format::read::{self, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background};
+use crate::format::read::{
+    self, IgnoredFields, Layers, ReadError, ReadLimits, ReadOptions, Recorded, drop_in_background,
+};
 use crate::format::write;
 use crate::history::{History, KeySelection, Kind, Meaning};
 use crate::levels;
 use crate::levels::Ladder;
-use crate::levels::eventual::{Conflicts, Dump, EndReport, check_end};
+use crate::levels::eventual::{Conflicts, Dump, check_end};
 use crate::linearizable::minimize::minimize_all;
 use crate::linearizable::search::Clock;
 use crate::model::ModelKind;
@@ -46,6 +51,7 @@ use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
 use crate::report::{Report, Verdict};
 use crate::run::criterion::RequestedLevel;
+use crate::tally::{Check, Tally};
 use crate::txn::RegisterOrder;
 
 /// Options for [`run`].
@@ -169,10 +175,10 @@ fn check_source(
     };
     let input = with_progress(opened.input);
     if options.stream {
-        let (report, details) =
-            read::check_stream_with(input, selection, &|meaning| effective_options(options, meaning))?;
+        let checked = check_stream_with(input, selection, &|meaning| effective_options(options, meaning))?;
+        let CheckedStream { report, details, coverage, found } = &checked;
         // A violation stands, and a stream that was stopped may not have reached the keys.
-        if report.verdict == Verdict::Ok {
+        if *found == Verdict::Ok {
             selection::check_prefixes(selection, &report.keys)?;
         }
         if report.operations == 0 {
@@ -181,24 +187,25 @@ fn check_source(
         let is_valid_with = |init| {
             let options = RunOptions { init: Some(init), ..options.clone() };
             let again = source.open(&clock).and_then(|again| {
-                read::check_stream_with(with_progress(again.input), selection, &|meaning| {
+                check_stream_with(with_progress(again.input), selection, &|meaning| {
                     effective_options(&options, meaning)
                 })
             });
-            again.is_ok_and(|(again, _)| again.verdict == Verdict::Ok)
+            again.is_ok_and(|again| again.report.verdict == Verdict::Ok)
         };
         // A pipe has no size, and cannot be read again.
         let illegal = details.first_illegal.as_ref().filter(|_| opened.bytes.is_some());
         let remark = illegal.and_then(|illegal| initial_value::suggest_stream_init(illegal, is_valid_with));
-        let mut remarks = Vec::from_iter(Coverage::of_stream(&details.skipped).remark());
+        let mut remarks = coverage.gap_remarks(*found);
+        remarks.extend(coverage.remark());
         remarks.extend((!selection.is_everything()).then(|| selection::note(details.unselected)));
-        remarks.extend(details.notes.iter().map(|note| crate::escape(note)).chain(remark));
+        remarks.extend(details.ignored.note().map(|note| crate::escape(&note)).into_iter().chain(remark));
         let took = started.elapsed();
         return Ok(FileVerdict {
             verdict: report.verdict,
             operations: report.operations as usize,
-            text: render::stream_text(name, &report, &details, &remarks, took),
-            json: render::stream_json(name, &report, &details, &remarks, took),
+            text: render::stream_text(name, &checked, &remarks, took),
+            json: render::stream_json(name, &checked, &remarks, took),
             verified: 0,
             took,
             judged: None,
@@ -236,7 +243,8 @@ fn check_recorded(
     if history.is_empty() && options.dump.is_none() {
         return Err(RunError::Nothing { notes: recorded.notes.clone() });
     }
-    let mut effective = effective_options(options, history.meaning());
+    // The coverage counts for the levels and the other options too, so the single checks need not count.
+    let mut effective = Options { allow_unchecked: true, ..effective_options(options, history.meaning()) };
     if let Some(file) = &options.export_edn {
         export(history, &effective, file)?;
     }
@@ -272,10 +280,10 @@ fn check_recorded(
     let mut verified = minimize_and_verify(history, &mut report, &effective, options)?;
     early_swap::narrow_violations(history, &mut report, &effective.init);
     effective.budget.time = time_left(&effective);
-    let mut coverage = Coverage::of(history, &report, &effective, !matches!(options.asked, RequestedLevel::Weaker(_)));
+    let mut coverage = Coverage::of_keys(recorded, &report.keys, options, &effective, selection);
     coverage.check_weak_reads(history, &mut report, &effective);
     effective.budget.time = time_left(&effective);
-    let ladder = match options.asked {
+    let mut ladder = match options.asked {
         // As a level, linearizability also keeps each client's order at equal times.
         RequestedLevel::Linearizable
             if options.options.strict && report.verdict == Verdict::Ok && !coverage.has_weak_reads() =>
@@ -294,19 +302,28 @@ fn check_recorded(
             refusal,
         })?;
     }
-    let end = options
-        .dump
-        .as_ref()
-        .map(|file| check_replica_dump(history, file, options, selection, &effective, memory))
-        .transpose()?;
-    let (operations_verdict, caveat) = conclude(&report, ladder.as_ref(), &coverage, options);
-    let verdict = end.as_ref().map_or(operations_verdict, |end| operations_verdict.max(end.verdict));
-    let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
-    let notes: Vec<String> = recorded.notes.iter().cloned().chain(timeout_note(history, evidence)).collect();
-    let mut all_remarks = Vec::from_iter(caveat.map(str::to_string).into_iter().chain(coverage.remark()));
-    if caveat.is_none() {
-        all_remarks.extend(remarks(recorded, options, &effective, &report, operations_verdict, started));
+    let mut notes = recorded.notes.clone();
+    let mut end = None;
+    if let Some(file) = &options.dump {
+        let (dump, ignored) = read_replica_dump(history, file, selection, memory)?;
+        let checked = end.insert(check_end(history, &dump, options.conflicts, &effective)).checked();
+        coverage.tally.record_checked(Check::Dump, checked);
+        notes.extend(ignored.note().map(|note| crate::escape(&format!("in the dump, {note}"))));
+        coverage.unknown_fields.extend_from_slice(ignored.names());
     }
+
+    let operations_verdict = operations_verdict(&report, ladder.as_ref(), &coverage, options);
+    let found = end.as_ref().map_or(operations_verdict, |end| operations_verdict.max(end.verdict));
+    let verdict = coverage.tally.conclude(found, &options.options);
+    if let Some(ladder) = &mut ladder {
+        withhold_levels(ladder, history, &report, &coverage.tally, &options.options, end.is_some());
+    }
+
+    let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
+    notes.extend(timeout_note(history, evidence));
+    let mut all_remarks = coverage.gap_remarks(found);
+    all_remarks.extend(coverage.remark());
+    all_remarks.extend(remarks(recorded, options, &effective, &report, operations_verdict, verdict, started));
     let took = started.elapsed();
     let (ladder, end) = (ladder.as_ref(), end.as_ref());
     let shown = render::HistoryView {
@@ -346,34 +363,38 @@ fn check_level_is_defined(history: &History, options: &RunOptions) -> Result<(),
     }
 }
 
-/// Returns the verdict on the client operations. If a check passed without showing what was requested, the verdict is
-/// unknown and comes with the reason.
-fn conclude(
-    report: &Report,
-    ladder: Option<&Ladder>,
-    coverage: &Coverage,
-    options: &RunOptions,
-) -> (Verdict, Option<&'static str>) {
+/// Returns what the algorithms found about the client operations, however few they examined.
+fn operations_verdict(report: &Report, ladder: Option<&Ladder>, coverage: &Coverage, options: &RunOptions) -> Verdict {
     let top = ladder.and_then(|ladder| ladder.levels.first()).filter(|top| top.level == levels::Level::Linearizable);
-    let verdict = match (options.asked, ladder, top) {
+    match (options.asked, ladder, top) {
         (RequestedLevel::Weaker(level), Some(ladder), _) => ladder.verdict(level),
         // Reads at an eventual level may be stale, so they lower the strongest level but do not fail the run.
         (RequestedLevel::Strongest | RequestedLevel::Linearizable, _, Some(top)) if !coverage.has_weak_reads() => {
             top.verdict.max(report.verdict)
         }
         _ => report.verdict,
-    };
-    let has_log = || report.keys.iter().any(|key| key.model == ModelKind::Kafka);
-    let caveat = if verdict != Verdict::Ok {
-        None
-    } else if coverage.is_empty && options.dump.is_none() {
-        Some("no operation that the check covers succeeded")
-    } else if options.requires_linearizability() && has_log() {
-        Some("that check cannot show linearizability")
-    } else {
-        None
-    };
-    (if caveat.is_some() { Verdict::Unknown } else { verdict }, caveat)
+    }
+}
+
+/// Makes the levels unknown that only seem to hold, so that each has the verdict that it gets if it is asked for alone.
+fn withhold_levels(
+    ladder: &mut Ladder,
+    history: &History,
+    report: &Report,
+    tally: &Tally,
+    options: &Options,
+    has_dump: bool,
+) {
+    let eventual = levels::Level::NoThinAir;
+    if !tally.allows_pass(options) {
+        ladder.withhold(&levels::Level::ALL);
+    } else if ladder.verdict(eventual) == Verdict::Ok && !has_dump {
+        let mut tally = tally.clone();
+        levels::count_final_values(history, &report.keys, &mut tally);
+        if !tally.allows_pass(options) {
+            ladder.withhold(&[eventual]);
+        }
+    }
 }
 
 fn not_defined(asked: &str, of: &str, defined: impl Iterator<Item = String>) -> RunError {
@@ -390,25 +411,22 @@ fn export(history: &History, effective: &Options, file: &Path) -> Result<(), Run
     write::write_edn(history, &meaning, BufWriter::new(File::create(file).map_err(failed)?)).map_err(failed)
 }
 
-fn check_replica_dump(
+fn read_replica_dump(
     history: &History,
     file: &Path,
-    options: &RunOptions,
     selection: KeySelection<'_>,
-    effective: &Options,
     memory: &ReadLimits,
-) -> Result<EndReport, RunError> {
+) -> Result<(Dump, IgnoredFields), RunError> {
     // Indexed by replica and key, a dump takes more memory than its text.
     const MEMORY_PER_TEXT_BYTE: usize = 5;
-    let read = || -> Result<Dump, ReadError> {
-        let input = read::archive::unpack(Box::new(File::open(file)?), &mut Vec::new(), &mut memory.clone())?;
+    let read = || -> Result<_, ReadError> {
+        let input = read::archive::unpack(Box::new(File::open(file)?), &mut Layers::default(), &mut memory.clone())?;
         let mut input = input.take((memory.remaining_bytes() / MEMORY_PER_TEXT_BYTE) as u64);
         let dump = Dump::read_in(&mut input, &history.notation().cloned().unwrap_or_default(), selection);
         // A truncated dump is invalid even if it parses.
         if input.limit() == 0 { Err(memory.memory_error(0)) } else { dump }
     };
-    let dump = read().map_err(|error| RunError::Dump { file: file.to_path_buf(), error })?;
-    Ok(check_end(history, &dump, options.conflicts, effective))
+    read().map_err(|error| RunError::Dump { file: file.to_path_buf(), error })
 }
 
 /// Returns the checker options with the history format's defaults filled in.
@@ -440,8 +458,10 @@ fn minimize_and_verify(
 
 /// Checks an in-memory history at every consistency level, to find the strongest one that holds.
 pub fn strongest(history: &History, options: &Options) -> Ladder {
-    let report = check_history(history, options);
-    levels::ladder(history, &report, options)
+    let report = check_history(history, &Options { allow_unchecked: true, ..options.clone() });
+    let mut ladder = levels::ladder(history, &report, options);
+    withhold_levels(&mut ladder, history, &report, &Tally::of_keys(history, &report.keys, options), options, false);
+    ladder
 }
 
 #[cfg(test)]

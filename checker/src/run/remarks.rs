@@ -3,25 +3,27 @@
 use super::RunOptions;
 use super::initial_value::suggest_init;
 use crate::check::check_history;
-use crate::format::print::pluralize;
 use crate::format::read::{NilReads, ReadLimits, Recorded, outcome_of_error};
-use crate::history::{FailedSwap, History, Kind, Operation, OperationId, Outcome, is_weak_read};
+use crate::history::{History, Kind, Operation, OperationId, Outcome, is_weak_read};
+use crate::levels;
 use crate::model::ModelKind;
-use crate::model::rules::FailedCas;
 use crate::options::{Budget, Options};
-use crate::report::{KeyReport, Report, Verdict};
+use crate::report::{Report, Verdict};
 use crate::run::criterion::RequestedLevel;
-use crate::{Value, levels};
+use crate::tally::is_observation;
 use std::time::{Duration, Instant};
 
 /// Returns the caveats for the summary line: whether any result could have revealed a violation, and how the
 /// initial value and the interpretation of nil reads affect the verdict.
+///
+/// `verdict` is that of the algorithms. The `reported` one also accounts for gaps and the dump.
 pub(super) fn remarks(
     recorded: &Recorded,
     options: &RunOptions,
     effective: &Options,
     report: &Report,
     verdict: Verdict,
+    reported: Verdict,
     started: Instant,
 ) -> Vec<String> {
     let mut remarks = Vec::new();
@@ -31,14 +33,8 @@ pub(super) fn remarks(
         !is_weak_read(operation) || model.is_workload() || options.asked != RequestedLevel::Linearizable
     };
     let mut checked = history.operations().iter().filter(is_checked);
-    if verdict == Verdict::Ok && !checked.any(|operation| is_observation(operation, effective.failed_cas)) {
+    if reported == Verdict::Ok && !checked.any(|operation| is_observation(operation, effective.failed_cas)) {
         remarks.push("no answer was observed".to_string());
-    }
-    if verdict == Verdict::Ok
-        && options.asked == RequestedLevel::Weaker(levels::Level::NoThinAir)
-        && options.dump.is_none()
-    {
-        remarks.extend(unchecked_convergence(history, report));
     }
     if verdict == Verdict::Violation {
         let evidence = report.first_violation(history).map_or(&[][..], |violation| &violation.operations);
@@ -74,17 +70,6 @@ pub(super) fn remarks(
     }
     remarks.push(remark);
     remarks
-}
-
-/// Returns a remark if some keys have no reads that the check of convergence could compare.
-fn unchecked_convergence(history: &History, report: &Report) -> Option<String> {
-    let by_key = history.by_key();
-    let is_unchecked = |key: &&KeyReport| {
-        matches!(key.model.sequential(), ModelKind::Register | ModelKind::Kv | ModelKind::Set | ModelKind::Counter)
-            && !by_key.of(key.key).iter().any(|id| levels::is_marked_final(history.operation(*id)))
-    };
-    let count = report.keys.iter().filter(is_unchecked).count();
-    (count > 0).then(|| format!("convergence was not checked on {}: no read is marked final", pluralize(count, "key")))
 }
 
 /// Returns the flags with which sets and counters pass. Their workloads usually promise only convergence.
@@ -130,21 +115,5 @@ fn operations_verdict(history: &History, effective: &Options, asked: RequestedLe
     match asked {
         RequestedLevel::Linearizable | RequestedLevel::Strongest | RequestedLevel::Isolation(_) => report.verdict,
         RequestedLevel::Weaker(level) => levels::check_level(history, &report, effective, level).verdict(level),
-    }
-}
-
-/// Returns whether the operation's result could reveal a violation.
-pub(super) fn is_observation(operation: &Operation, failed_cas: FailedCas) -> bool {
-    match (operation.kind, operation.outcome) {
-        (Kind::Read, Outcome::Ok) => operation.value != Value::Any,
-        (Kind::Cas, Outcome::Fail) => operation.failed_swap(failed_cas) != FailedSwap::Nothing,
-        (Kind::Txn, Outcome::Ok) => {
-            let reads = |micro: &Value| micro.items().is_some_and(|parts| parts.first() == Some(&Value::text("r")));
-            operation.value.items().is_some_and(|all| all.iter().any(reads))
-        }
-        (Kind::Cas | Kind::Dequeue | Kind::Acquire | Kind::Release | Kind::Drain, Outcome::Ok) => true,
-        (Kind::Send | Kind::Poll | Kind::Generate, Outcome::Ok) => true,
-        (Kind::Write | Kind::Append | Kind::Add | Kind::Remove | Kind::Enqueue, Outcome::Ok) => false,
-        (_, Outcome::Fail | Outcome::Unknown) => false,
     }
 }

@@ -11,7 +11,7 @@ use crate::escape::{escape, escape_leading_name};
 use crate::explain::describe;
 use crate::explain::timeline::{label, timeline};
 use crate::format::print::{format_duration, pluralize};
-use crate::format::read::{Format, StreamDetails, StreamReport};
+use crate::format::read::Format;
 use crate::format::write::{push_json_operation, push_json_time_decimals, push_quoted};
 use crate::history::{History, KeyId, NEVER, OperationId};
 use crate::levels::eventual::EndReport;
@@ -20,6 +20,7 @@ use crate::model::rules::Identity;
 use crate::report::{Blocked, KeyReport, Method, Report, Verdict, Violation};
 use crate::run::coverage::Coverage;
 use crate::run::criterion::RequestedLevel;
+use crate::run::stream::CheckedStream;
 
 /// Maximum number of anomalies shown in full.
 const SHOWN_MAX: usize = 3;
@@ -207,7 +208,9 @@ impl HistoryView<'_> {
     /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
         let operations_summary = match (self.requested, self.ladder) {
-            _ if self.coverage.is_empty && self.verdict == Verdict::Unknown => "nothing was checked".to_string(),
+            _ if self.coverage.tally.is_empty() && self.verdict == Verdict::Unknown => {
+                "nothing was checked".to_string()
+            }
             (RequestedLevel::Isolation(_), _) | (_, None) => self.summarize_keys(),
             (RequestedLevel::Linearizable, Some(ladder)) => summarize_level(ladder, Level::Linearizable),
             (RequestedLevel::Weaker(level), Some(ladder)) => summarize_level(ladder, level),
@@ -416,13 +419,8 @@ pub(crate) fn error_json(name: &str, exit_code: u8, error: &str) -> String {
 }
 
 /// Renders the result of a streaming check as text.
-pub(crate) fn stream_text(
-    name: &str,
-    report: &StreamReport,
-    details: &StreamDetails,
-    remarks: &[String],
-    elapsed: Duration,
-) -> String {
+pub(super) fn stream_text(name: &str, checked: &CheckedStream, remarks: &[String], elapsed: Duration) -> String {
+    let CheckedStream { report, details, coverage, .. } = checked;
     let name = escape_leading_name(name);
     let mut text = String::new();
     let _ = writeln!(
@@ -454,7 +452,7 @@ pub(crate) fn stream_text(
             status.undecided_keys, status.unjudged_calls
         );
     }
-    Coverage::of_stream(&details.skipped).write_text(&mut text);
+    coverage.write_text(&mut text);
     let remarks: String = remarks.iter().map(|remark| format!("; {remark}")).collect();
     let _ = match report.verdict {
         Verdict::Ok => writeln!(text, "OK  {name}: linearizable{remarks}, {}", format_duration(elapsed)),
@@ -465,7 +463,8 @@ pub(crate) fn stream_text(
             let reason = match (report.ended, status.verdict()) {
                 (Some(by), Verdict::Ok) => format!("linearizable until the check was stopped by {by}"),
                 (Some(by), _) => format!("some operations could not be checked, and the check was stopped by {by}"),
-                (None, Verdict::Ok) => "nothing was checked".to_string(),
+                (None, Verdict::Ok) if coverage.tally.is_empty() => "nothing was checked".to_string(),
+                (None, Verdict::Ok) => "linearizable".to_string(),
                 (None, _) => "some operations could not be checked".to_string(),
             };
             writeln!(text, "UNKNOWN  {name}: {reason}{remarks}, {}", format_duration(elapsed))
@@ -475,13 +474,8 @@ pub(crate) fn stream_text(
 }
 
 /// Renders the result of a streaming check as JSON.
-pub(crate) fn stream_json(
-    name: &str,
-    report: &StreamReport,
-    details: &StreamDetails,
-    remarks: &[String],
-    elapsed: Duration,
-) -> String {
+pub(super) fn stream_json(name: &str, checked: &CheckedStream, remarks: &[String], elapsed: Duration) -> String {
+    let CheckedStream { report, coverage, .. } = checked;
     let mut json = String::from("{\"schema\":\"quorate.check/1\",\"file\":");
     push_quoted(name, &mut json);
     let status = report.standing;
@@ -516,7 +510,7 @@ pub(crate) fn stream_json(
         push_quoted(remark, &mut json);
     }
     json.push_str("],\"checks\":[\"linearizable\"]");
-    Coverage::of_stream(&details.skipped).write_json(&mut json);
+    coverage.write_json(&mut json);
     json.push('}');
     json
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Instant;
 
+use super::coverage::Coverage;
 use super::criterion::RequestedLevel;
 use super::remarks::timeout_note;
 use super::{CheckedHistory, FileVerdict, RunError, RunOptions, initial_value, minimize_and_verify, not_defined};
@@ -61,7 +62,24 @@ pub(super) fn check(
     }));
 
     let (format, verified, took) = (recorded.format, checks.verified, started.elapsed());
-    let shown = TxnReportView { name, format, notes: &notes, history, assessment: &assessment, query, verified, took };
+    let coverage = Coverage::of_transactions(recorded, options, effective);
+    let (mut coverage_text, mut coverage_json) = (String::new(), String::new());
+    coverage.write_text(&mut coverage_text);
+    coverage.write_json(&mut coverage_json);
+    let shown = TxnReportView {
+        name,
+        format,
+        notes: &notes,
+        history,
+        assessment: &assessment,
+        coverage_text: &coverage_text,
+        coverage_json: &coverage_json,
+        gaps: &coverage.gap_remarks(assessment.verdict(level)),
+        query,
+        allows_pass: coverage.tally.allows_pass(&options.options),
+        verified,
+        took,
+    };
     Ok(FileVerdict {
         verdict: shown.verdict(),
         operations: history.len(),

@@ -1,10 +1,12 @@
 //! Warns about options that cannot affect the check of a history. The parsers warn about their own options.
+//!
+//! These options only say how to interpret a history. One that asks for a check must not pass without it: see
+//! [`crate::tally`].
 
 use super::RunOptions;
-use super::criterion::RequestedLevel;
 use crate::Value;
 use crate::format::read::{Recorded, no_effect};
-use crate::history::{History, KeyId, Kind, MicroOpKind, Operation, parse_micro_op};
+use crate::history::{History, KeyId, Kind, MicroOpKind, parse_micro_op};
 use crate::model::ModelKind;
 use crate::txn::RegisterOrder;
 
@@ -26,14 +28,7 @@ pub(super) fn warnings(recorded: &Recorded, options: &RunOptions) -> Vec<String>
     } else if options.reading.nil.is_some() && recorded.nil_reads() == 0 {
         warn("--nil", "no read returned nil");
     }
-    let mut versions = history.operations().iter().filter_map(Operation::version);
-    if options.options.versions_grow && !versions.any(|version| version.as_integer().is_some()) {
-        warn("--versions-grow", "no operation has an integer version");
-    } else if options.options.versions_grow && (is_transactional || matches!(options.asked, RequestedLevel::Weaker(_)))
-    {
-        warn("--versions-grow", "it is part of the check for linearizability");
-    }
-    if is_transactional && model != ModelKind::Auto {
+    if is_transactional && model == ModelKind::MultiRegister {
         warn("--model", "the history is checked for transaction isolation");
     }
     if is_transactional && options.minimize && !has_registers(history) {

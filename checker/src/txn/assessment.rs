@@ -10,7 +10,7 @@
 
 use super::finding::Finding;
 use super::level::{Anomaly, Level, Order, Shape};
-use super::report::{TxnReport, strongest_of};
+use super::report::TxnReport;
 use crate::report::{Verdict, Violation};
 
 /// The results of all checks.
@@ -57,10 +57,6 @@ impl Assessment {
             SerialSearch::Unfinished(_) => Verdict::Unknown,
         };
         verdicts.fold(self.report.verdict(level).max(searched), Verdict::max)
-    }
-
-    pub(crate) fn strongest(&self) -> Vec<Level> {
-        strongest_of(|level| self.verdict(level))
     }
 
     /// Returns the findings against a level, from the first check that has any.

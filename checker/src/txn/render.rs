@@ -27,6 +27,7 @@ use super::assessment::{Assessment, SerialSearch};
 use super::explain::{abbreviate, transaction_name};
 use super::finding::Finding;
 use super::level::{Level, Order};
+use super::report::strongest_of;
 use super::transactions::{Call, parse_mop};
 
 /// The check requested for a transactional history.
@@ -65,7 +66,14 @@ pub(crate) struct TxnReportView<'a> {
     pub(crate) notes: &'a [String],
     pub(crate) history: &'a History,
     pub(crate) assessment: &'a Assessment,
+    /// What the check covered, as lines of text and as JSON fields.
+    pub(crate) coverage_text: &'a str,
+    pub(crate) coverage_json: &'a str,
+    /// What should have been checked, but was not.
+    pub(crate) gaps: &'a [String],
     pub(crate) query: TxnQuery,
+    /// False if the check has gaps, so that no level is known to hold.
+    pub(crate) allows_pass: bool,
     pub(crate) verified: usize,
     pub(crate) took: Duration,
 }
@@ -86,8 +94,22 @@ fn level_names(levels: &[Level]) -> String {
 }
 
 impl TxnReportView<'_> {
-    pub(crate) fn verdict(&self) -> Verdict {
+    /// Returns the verdict of the assessment, however little it examined.
+    fn found(&self) -> Verdict {
         self.assessment.verdict(self.query.level())
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        self.verdict_at(self.query.level())
+    }
+
+    fn verdict_at(&self, level: Level) -> Verdict {
+        let found = self.assessment.verdict(level);
+        if self.allows_pass { found } else { found.max(Verdict::Unknown) }
+    }
+
+    fn strongest(&self) -> Vec<Level> {
+        strongest_of(|level| self.verdict_at(level))
     }
 
     /// Returns the counts of transactions, keys and clients for the header line.
@@ -108,6 +130,7 @@ impl TxnReportView<'_> {
         for note in self.notes {
             let _ = writeln!(text, "  {note}");
         }
+        text.push_str(self.coverage_text);
         let level = self.query.level();
         let findings = self.assessment.against(level);
         if let Some((order, _)) = self.assessment.refuting_check(level) {
@@ -142,7 +165,7 @@ impl TxnReportView<'_> {
         if self.query == TxnQuery::Strongest {
             self.write_level_table(&mut text);
         }
-        if self.assessment.report.registers > 0 && !self.assessment.strongest().is_empty() {
+        if self.assessment.report.registers > 0 && !self.strongest().is_empty() {
             text.push_str(
                 "  the version order of registers is only partly known: ok means that no anomaly was found\n",
             );
@@ -170,19 +193,15 @@ impl TxnReportView<'_> {
         text.push_str("levels\n");
         for level in Level::all() {
             let violations = self.assessment.anomaly_names(level);
-            let line = format!(
-                "  {:<36} {:<9}  {}",
-                level.name(),
-                self.assessment.verdict(level).name(),
-                violations.join(", ")
-            );
+            let line =
+                format!("  {:<36} {:<9}  {}", level.name(), self.verdict_at(level).name(), violations.join(", "));
             let _ = writeln!(text, "{}", line.trim_end());
         }
     }
 
     /// Returns why the search is unfinished, if the verdict depends on it.
     fn unfinished_search(&self) -> Option<&'static str> {
-        let is_needed = self.query.level() == Level::STRICT_SERIALIZABLE && self.verdict() == Verdict::Unknown;
+        let is_needed = self.query.level() == Level::STRICT_SERIALIZABLE && self.found() == Verdict::Unknown;
         match self.assessment.search {
             SerialSearch::Unfinished(reason) => (is_needed && self.assessment.report.outcomes[0] > 0).then_some(reason),
             SerialSearch::Passed | SerialSearch::Refuted(_) => None,
@@ -242,7 +261,7 @@ impl TxnReportView<'_> {
     /// Returns a short summary of the verdict.
     fn conclusion(&self) -> String {
         let level = self.query.level().name();
-        let strongest = self.assessment.strongest();
+        let strongest = self.strongest();
         let holds = match strongest.as_slice() {
             [] if Level::all().all(|level| self.assessment.verdict(level) == Verdict::Violation) => {
                 "no level holds".to_string()
@@ -255,7 +274,7 @@ impl TxnReportView<'_> {
             (_, Verdict::Unknown)
                 if self.assessment.report.ended.is_none() && self.assessment.report.outcomes[0] == 0 =>
             {
-                "nothing was checked: no transaction succeeded".to_string()
+                return "nothing was checked: no transaction succeeded".to_string();
             }
             (TxnQuery::Strongest, Verdict::Unknown) => format!("could not decide whether it is {level}; {holds}"),
             (TxnQuery::Strongest, _) => holds,
@@ -264,6 +283,9 @@ impl TxnReportView<'_> {
             (_, Verdict::Violation) => format!("not {level}; {holds}"),
             (_, Verdict::Unknown) => format!("could not decide whether it is {level}"),
         };
+        for gap in self.gaps {
+            let _ = write!(summary, "; {gap}");
+        }
         if self.assessment.report.answers == 0 && self.verdict() == Verdict::Ok {
             summary.push_str("; no answer was observed");
         }
@@ -288,6 +310,7 @@ impl TxnReportView<'_> {
             self.verified,
         );
         push_json_time_decimals(self.history, &mut json);
+        json.push_str(self.coverage_json);
         json.push_str(",\"notes\":[");
         put_list(self.notes, &mut json, |note, json| push_quoted(note, json));
         json.push(']');
@@ -306,16 +329,11 @@ impl TxnReportView<'_> {
             None => json.push_str("null"),
         }
         json.push_str(",\"strongest\":[");
-        put_list(&self.assessment.strongest(), &mut json, |level, json| push_quoted(&level.name(), json));
+        put_list(&self.strongest(), &mut json, |level, json| push_quoted(&level.name(), json));
         json.push_str("],\"levels\":[");
         let levels: Vec<Level> = Level::all().collect();
         put_list(&levels, &mut json, |level, json| {
-            let _ = write!(
-                json,
-                "{{\"level\":\"{}\",\"verdict\":\"{}\"",
-                level.name(),
-                self.assessment.verdict(*level).name()
-            );
+            let _ = write!(json, "{{\"level\":\"{}\",\"verdict\":\"{}\"", level.name(), self.verdict_at(*level).name());
             json.push_str(",\"against\":[");
             put_list(&self.assessment.anomaly_names(*level), json, |name, json| push_quoted(name, json));
             json.push_str("]}");

@@ -20,6 +20,7 @@ pub(crate) fn options(args: &str) -> RunOptions {
             "--stream" => options.stream = true,
             "--minimize" => options.minimize = true,
             "--versions-grow" => options.options.versions_grow = true,
+            "--allow-unchecked" => options.options.allow_unchecked = true,
             "--columns" => options.reading.columns = Some(value().to_string()),
             "--init-edn" => options.init = Some(read_edn_value(value()).expect("a valid EDN value")),
             "--from" => options.reading.format = Some(Format::from_name(value()).expect("a valid format name")),

@@ -9,6 +9,7 @@ use flate2::read::MultiGzDecoder;
 use zip::unstable::read::ZipIterable;
 use zip::{CompressionMethod, ZipReadOptions};
 
+use super::layers::Layers;
 use super::limits::ReadLimits;
 use super::zstd::MultiFrameDecoder;
 use super::{DETECTION_BYTES, Interrupted, ReadError, folder, jepsen_store, read_whole, text};
@@ -27,7 +28,7 @@ pub(crate) type Input<'a> = Box<dyn Read + 'a>;
 pub fn read_unpacked(input: impl Read, bytes_max: usize) -> Result<Vec<u8>, ReadError> {
     let budget = Budget { states: u64::MAX, bytes: bytes_max, time: None };
     let mut limits = ReadLimits::new(&Options { budget, ..Options::default() });
-    let mut input = unpack(Box::new(input), &mut Vec::new(), &mut limits)?;
+    let mut input = unpack(Box::new(input), &mut Layers::default(), &mut limits)?;
     read_whole(&mut input, &mut limits)
 }
 
@@ -41,13 +42,15 @@ pub(crate) fn peek(input: &mut Input<'_>) -> Result<Vec<u8>, ReadError> {
 /// Removes all compression and archive layers from `input`, and adds a note for each.
 pub(crate) fn unpack<'a>(
     mut input: Input<'a>,
-    notes: &mut Vec<String>,
+    layers: &mut Layers,
     limits: &mut ReadLimits,
 ) -> Result<Input<'a>, ReadError> {
     for _ in 0..LAYERS_MAX {
         let prefix = peek(&mut input)?;
         let mut full_input: Input<'a> = Box::new(Cursor::new(prefix.clone()).chain(input));
-        let Some(container) = Container::detect(&prefix) else { return text::decode(full_input, &prefix, notes) };
+        let Some(container) = Container::detect(&prefix) else {
+            return text::decode(full_input, &prefix, &mut layers.notes);
+        };
         input = match container {
             Container::Gzip => Box::new(Decompressor { decoder: MultiGzDecoder::new(full_input), name: "gzip" }),
             Container::Zstd => Box::new(Decompressor { decoder: MultiFrameDecoder::new(full_input), name: "zstd" }),
@@ -55,7 +58,7 @@ pub(crate) fn unpack<'a>(
                 let bytes = read_whole(&mut full_input, limits)?;
                 let extract = if let Container::Zip = container { from_zip } else { from_tar };
                 let (name, content) = extract(&bytes, limits)?;
-                notes.push(format!("read {name} from the archive"));
+                layers.notes.push(format!("read {name} from the archive"));
                 Box::new(Cursor::new(content))
             }
             Container::Unsupported(name) => {
@@ -63,11 +66,11 @@ pub(crate) fn unpack<'a>(
             }
             Container::JepsenStore => {
                 let bytes = read_whole(&mut full_input, limits)?;
-                return Ok(Box::new(Cursor::new(jepsen_store::events(&bytes, notes, limits)?)));
+                return Ok(Box::new(Cursor::new(jepsen_store::events(&bytes, layers, limits)?)));
             }
         };
         if matches!(container, Container::Gzip | Container::Zstd) {
-            notes.push("unpacked".to_string());
+            layers.notes.push("unpacked".to_string());
         }
     }
     Err(ReadError::at(0, format!("the input has more than {LAYERS_MAX} layers of compression or archiving")))

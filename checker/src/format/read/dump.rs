@@ -3,6 +3,7 @@
 use super::json::Scanner;
 use super::lookalike::{Lookalike, UnknownFields, misnamed_field};
 use super::objects::ObjectSplitter;
+use super::unknown_fields::IgnoredFields;
 use super::{Format, ReadError, text};
 use crate::Value;
 use crate::history::{Time, TimeNotation};
@@ -15,22 +16,25 @@ pub(crate) struct DumpEntry {
     pub(crate) values: Vec<Value>,
 }
 
-/// Calls `each` for every entry. Times are scaled like those of the history that has `notation`.
+/// Calls `each` for every entry, and returns the unknown fields. Times are scaled like those of the history that has
+/// `notation`.
 pub(crate) fn for_each_entry(
     bytes: &[u8],
     notation: &TimeNotation,
     mut each: impl FnMut(DumpEntry),
-) -> Result<(), ReadError> {
+) -> Result<IgnoredFields, ReadError> {
     let bytes = text::normalize(bytes, Format::Jsonl, &mut Vec::new())?;
     let mut objects = ObjectSplitter::new(&bytes);
+    let mut ignored = IgnoredFields::default();
     while let Some((line, object)) = objects.next_object()? {
         let mut scanner = Scanner::new(object);
-        each(entry(&mut scanner, notation).map_err(|reason| objects.locate_error(line, object, &scanner, &reason))?);
+        let entry = entry(&mut scanner, notation, &mut ignored);
+        each(entry.map_err(|reason| objects.locate_error(line, object, &scanner, &reason))?);
     }
-    Ok(())
+    Ok(ignored)
 }
 
-fn entry(scanner: &mut Scanner<'_>, notation: &TimeNotation) -> Result<DumpEntry, String> {
+fn entry(scanner: &mut Scanner<'_>, notation: &TimeNotation, ignored: &mut IgnoredFields) -> Result<DumpEntry, String> {
     let (mut at, mut replica, mut key, mut values) = (None, None, None, None::<Vec<Value>>);
     let mut unknown = UnknownFields::default();
     scanner.object(|scanner, name| {
@@ -45,6 +49,7 @@ fn entry(scanner: &mut Scanner<'_>, notation: &TimeNotation) -> Result<DumpEntry
             },
             _ => {
                 unknown.add(name);
+                unknown.claims.add(name, "");
                 scanner.skip_value()?;
             }
         }
@@ -55,6 +60,7 @@ fn entry(scanner: &mut Scanner<'_>, notation: &TimeNotation) -> Result<DumpEntry
     if let (None, Some(name)) = (&values, unknown.resembling(Lookalike::Value)) {
         return Err(misnamed_field(name, "v"));
     }
+    ignored.add(&unknown.claims);
     Ok(DumpEntry { at, replica, key, values: values.unwrap_or_default() })
 }
 

@@ -16,6 +16,7 @@ use super::missing_keys::{EmptyKey, check_keys};
 use super::missing_values::check_values;
 use super::result_fields::reconcile;
 use super::time_scale::{TimeScale, TimeUnit};
+use super::unknown_fields::IgnoredFields;
 use super::{Keys, NilReads, Order, ReadError, ReadOptions, no_effect, reply};
 use crate::Value;
 use crate::history::value::FastMap;
@@ -30,6 +31,15 @@ pub(crate) struct PairedHistory {
     pub(crate) notes: Vec<String>,
     /// How nil reads were interpreted.
     pub(crate) nil: NilReads,
+    pub(crate) unknown_fields: Vec<String>,
+}
+
+impl PairedHistory {
+    /// Names the fields that the parser did not know.
+    pub(super) fn with_ignored(mut self, ignored: &IgnoredFields) -> Self {
+        self.notes.extend(ignored.note());
+        PairedHistory { unknown_fields: ignored.names().to_vec(), ..self }
+    }
 }
 
 /// The defaults that the input format implies, and the number of nemesis events that its parser skipped.
@@ -99,7 +109,7 @@ pub(crate) fn pair_events(
         notes.extend(check_keys(&history, if names_empty_key { EmptyKey::Named } else { EmptyKey::Missing })?);
     }
     note_named_processes(&history, &mut notes);
-    Ok(PairedHistory { history, notes, nil })
+    Ok(PairedHistory { history, notes, nil, unknown_fields: Vec::new() })
 }
 
 /// Turns reads and writes into transactions if every one is invoked with micro-operations. The read of a register is

@@ -48,9 +48,7 @@ pub(crate) fn read(
         FormatDefaults { nil: NilReads::Any, meaning, skipped_events, order: Order::Events, unit: JEPSEN_TIME_UNIT }
     };
     apply_export_header(bytes, &mut defaults)?;
-    let mut paired = pair_events(parsed_events, defaults, options, limits)?;
-    paired.notes.extend(ignored.note());
-    Ok((paired, has_keys))
+    Ok((pair_events(parsed_events, defaults, options, limits)?.with_ignored(&ignored), has_keys))
 }
 
 /// Applies the settings in the header comment of a Quorate export, if there is one.

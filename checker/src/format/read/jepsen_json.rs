@@ -43,8 +43,8 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
         options,
         limits,
     )?;
-    paired.notes.extend(objects.note().into_iter().chain(ignored.note()));
-    Ok(paired)
+    paired.notes.extend(objects.note());
+    Ok(paired.with_ignored(&ignored))
 }
 
 /// Parses one event. Returns `None` for a nemesis event.

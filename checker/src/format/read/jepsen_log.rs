@@ -62,7 +62,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
     if events.is_empty() && skipped_events == 0 && !is_log(bytes) {
         return Err(ReadError::at(1, "the log contains no events"));
     }
-    let mut paired = pair_events(
+    let paired = pair_events(
         events,
         FormatDefaults {
             nil: NilReads::Absent,
@@ -74,8 +74,7 @@ pub(crate) fn read(bytes: &[u8], options: &ReadOptions, limits: &mut ReadLimits)
         options,
         limits,
     )?;
-    paired.notes.extend(ignored.note());
-    Ok(paired)
+    Ok(paired.with_ignored(&ignored))
 }
 
 /// Returns whether the first line is an event without a logger prefix, as in `history.txt`.

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::fressian::{DecodeError, Decoder};
+use super::layers::Layers;
 use super::{ReadError, ReadLimits};
 use crate::Value;
 
@@ -70,7 +71,7 @@ fn read_be(bytes: &[u8]) -> usize {
 }
 
 /// Converts the events of a stored test to EDN, one per line.
-pub(crate) fn events(file: &[u8], notes: &mut Vec<String>, limits: &mut ReadLimits) -> Result<Vec<u8>, ReadError> {
+pub(crate) fn events(file: &[u8], layers: &mut Layers, limits: &mut ReadLimits) -> Result<Vec<u8>, ReadError> {
     let version = file.get(INDEX_AT.start - 1).copied().unwrap_or_default();
     if version > VERSION_MAX {
         return Err(ReadError::at(
@@ -86,20 +87,21 @@ pub(crate) fn events(file: &[u8], notes: &mut Vec<String>, limits: &mut ReadLimi
         event_count: 0,
         limits,
     };
-    notes.push("read a stored test; line numbers are event numbers, as in history.edn".to_string());
+    layers.notes.push("read a stored test; line numbers are event numbers, as in history.edn".to_string());
     let index_at = file.get(INDEX_AT).map_or(0, read_be);
     let has_index = store.has_complete_block(index_at);
     let end = if has_index {
         store.read_indexed(index_at)?
     } else {
-        notes.push(
+        note_interruption(
+            layers,
             "the test was interrupted or its file is truncated: there is no index, so the blocks are read \
              sequentially"
                 .to_string(),
         );
         store.read_sequentially()?
     };
-    store.read_unfinished_block(end, notes)?;
+    store.read_unfinished_block(end, layers)?;
     Ok(store.lines)
 }
 
@@ -286,11 +288,11 @@ impl<'a> StoreReader<'a, '_> {
 
     /// Emits the events of the block that was being written when the test or the file ended. That block has no checksum
     /// yet.
-    fn read_unfinished_block(&mut self, at: usize, notes: &mut Vec<String>) -> Result<(), ReadError> {
+    fn read_unfinished_block(&mut self, at: usize, layers: &mut Layers) -> Result<(), ReadError> {
         if self.has_complete_block(at) {
             let block = self.block(at)?;
             if block.kind == BlockKind::Stream {
-                notes.push("the test was interrupted: its last block is not in the index".to_string());
+                note_interruption(layers, "the test was interrupted: its last block is not in the index".to_string());
                 self.read_stream_block(&block)?;
             }
             return Ok(());
@@ -311,12 +313,18 @@ impl<'a> StoreReader<'a, '_> {
             decoded_bytes = decoder.at();
         }
         let (found, skipped) = (self.event_count - before, data.len() - decoded_bytes);
-        notes.push(format!(
+        let note = format!(
             "the test was interrupted: read {found} events of an unfinished block and skipped the remaining {skipped} \
              bytes; jepsen.log may contain later events"
-        ));
+        );
+        note_interruption(layers, note);
         Ok(())
     }
+}
+
+fn note_interruption(layers: &mut Layers, note: String) {
+    layers.notes.push(note);
+    layers.is_truncated = true;
 }
 
 fn is_event(value: &Value) -> bool {

@@ -21,6 +21,7 @@ mod jepsen_log;
 mod jepsen_store;
 mod json;
 mod jsonl;
+mod layers;
 mod limits;
 mod lookalike;
 mod micro_operations;
@@ -29,7 +30,7 @@ mod missing_values;
 mod objects;
 mod reply;
 mod result_fields;
-pub(crate) mod stream;
+mod stream;
 mod text;
 mod time_scale;
 mod unknown_fields;
@@ -45,9 +46,11 @@ use crate::model::ModelKind;
 use crate::options::Options;
 pub(crate) use error_field::outcome_of_error;
 pub(crate) use folder::find_history_file;
+pub(crate) use layers::Layers;
 pub(crate) use limits::{ReadLimits, drop_in_background};
-pub(crate) use stream::{StreamDetails, check_stream_with};
-pub use stream::{StreamReport, check_stream};
+pub use stream::StreamReport;
+pub(crate) use stream::{StreamDetails, check_events};
+pub(crate) use unknown_fields::IgnoredFields;
 
 /// The reason a history could not be read. None of it was checked.
 #[derive(Debug, thiserror::Error)]
@@ -254,6 +257,10 @@ pub struct Recorded {
     pub notes: Vec<String>,
     /// How nil reads were interpreted, if the format leaves that open.
     pub nil: Option<NilReads>,
+    /// The names of the fields and columns that the format does not define, up to a limit. They are not checked.
+    pub unknown_fields: Vec<String>,
+    /// Whether the file shows that the recording was interrupted, so that its last events may be missing.
+    pub is_truncated: bool,
 }
 
 impl Recorded {
@@ -352,7 +359,11 @@ pub(crate) fn read_within(
     options: &ReadOptions,
     limits: &mut ReadLimits,
 ) -> Result<Recorded, ReadError> {
-    let mut recorded = parse(input, options, limits)?;
+    let mut layers = Layers::default();
+    let input = archive::unpack(Box::new(input), &mut layers, limits)?;
+    let mut recorded = parse(input, layers.notes, options, limits)?;
+    recorded.is_truncated = layers.is_truncated;
+
     recorded.notes.extend(error_field::contradiction(&recorded.history));
     recorded.notes.extend(result_fields::missing_key_note(&recorded.history));
     recorded.notes.extend(result_fields::empty_queue_note(&recorded.history));
@@ -382,18 +393,20 @@ pub fn read_edn_value(text: &str) -> Result<Value, ReadError> {
     }
 }
 
-fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Result<Recorded, ReadError> {
-    let mut notes = Vec::new();
-    let mut input = archive::unpack(Box::new(input), &mut notes, limits)?;
+fn parse(
+    mut input: archive::Input<'_>,
+    mut notes: Vec<String>,
+    options: &ReadOptions,
+    limits: &mut ReadLimits,
+) -> Result<Recorded, ReadError> {
     let prefix = archive::peek(&mut input)?;
     let csv = options.columns.as_ref().map(|_| Format::Csv);
     let recognised = options.format.or(csv).or_else(|| Format::recognise(&prefix));
     let mut input = io::Cursor::new(&prefix).chain(input);
     let is_test = json::has_history_field(&prefix);
     if !is_test && recognised == Some(Format::Jsonl) && json::is_one_object_per_line(&prefix) {
-        let mut read = jsonl::read(input, options.order, limits)?;
-        notes.append(&mut read.notes);
-        return Ok(finish(read.history, Format::Jsonl, notes, options));
+        let read = jsonl::read(input, options.order, limits)?;
+        return Ok(finish(read, Format::Jsonl, notes, options));
     }
     let mut bytes = read_whole(&mut input, limits)?;
     let recognised = if is_test {
@@ -406,7 +419,7 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     // The text before the data may be longer than the prefix used for detection.
     let format = recognised.or_else(|| Format::recognise(&bytes));
     if format.is_none() && text::skip_preamble(&bytes).is_empty() {
-        return Ok(finish(History::new(), Format::Jsonl, notes, options));
+        return Ok(finish(ParsedHistory::default(), Format::Jsonl, notes, options));
     }
     let format = format.ok_or_else(|| {
         let line = text::line_at(&bytes, bytes.len() - text::skip_preamble(&bytes).len());
@@ -415,14 +428,12 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
     let bytes = text::normalize(&bytes, format, &mut notes)?;
     let (mut joined, format) = match format {
         Format::Jsonl => {
-            let mut read = jsonl::read_objects(&bytes, options.order, limits)?;
-            notes.append(&mut read.notes);
-            return Ok(finish(read.history, Format::Jsonl, notes, options));
+            let read = jsonl::read_objects(&bytes, options.order, limits)?;
+            return Ok(finish(read, Format::Jsonl, notes, options));
         }
         Format::Csv => {
-            let mut read = csv::read(&bytes, options, limits)?;
-            notes.append(&mut read.notes);
-            return Ok(finish(read.history, Format::Csv, notes, options));
+            let read = csv::read(&bytes, options, limits)?;
+            return Ok(finish(read, Format::Csv, notes, options));
         }
         Format::JepsenEdn | Format::PorcupineKv => {
             let (joined, has_keys) = jepsen::read(&bytes, options, limits)?;
@@ -441,7 +452,8 @@ fn parse(input: impl Read, options: &ReadOptions, limits: &mut ReadLimits) -> Re
         let reads = joined.history.operations_mut().iter_mut().filter(|read| is_ok_read(read));
         reads.filter(|read| read.value.is_absent()).for_each(|read| set_nil(read, NilReads::Any));
     }
-    Ok(Recorded { history: joined.history, format, notes, nil: Some(joined.nil) })
+    let (history, unknown_fields) = (joined.history, joined.unknown_fields);
+    Ok(Recorded { history, format, notes, nil: Some(joined.nil), unknown_fields, is_truncated: false })
 }
 
 /// Makes nil mean absent on every key that is not a register. Only Knossos's registers read nil as any value; for
@@ -462,11 +474,13 @@ fn limit_wildcards_to_registers(history: &mut History) {
 }
 
 /// Completes a history whose format has an explicit representation of an absent value.
-fn finish(mut history: History, format: Format, notes: Vec<String>, options: &ReadOptions) -> Recorded {
+fn finish(parsed: ParsedHistory, format: Format, mut notes: Vec<String>, options: &ReadOptions) -> Recorded {
+    let ParsedHistory { mut history, notes: parser_notes, unknown_fields } = parsed;
+    notes.extend(parser_notes);
     if options.nil == Some(NilReads::Any) {
         reinterpret_nil(&mut history, NilReads::Absent, NilReads::Any);
     }
-    Recorded { history, format, notes, nil: options.nil }
+    Recorded { history, format, notes, nil: options.nil, unknown_fields, is_truncated: false }
 }
 
 /// Reads a history in the native format, one JSON object per line. Times with a unit are shown in seconds.
@@ -479,9 +493,11 @@ pub fn read_jsonl(input: impl Read) -> Result<History, ReadError> {
 }
 
 /// The result of parsing a format that has whole operations, not only events.
+#[derive(Default)]
 pub(crate) struct ParsedHistory {
     pub(crate) history: History,
     pub(crate) notes: Vec<String>,
+    pub(crate) unknown_fields: Vec<String>,
 }
 
 /// Reads the whole input into memory, for formats that are not parsed incrementally.

@@ -4,7 +4,6 @@
 //! completion when it ends. Line order breaks ties. Completed operations are not kept, so there is no witness, and
 //! anomalies refer to line numbers.
 
-use std::collections::BTreeSet;
 use std::io::Read;
 
 use super::clock_time::RawTime;
@@ -12,12 +11,11 @@ use super::jsonl::{self, Chunk, ExactTimes, Item, PresentFields};
 use super::limits::ReadLimits;
 use super::missing_keys::missing_key;
 use super::unknown_fields::IgnoredFields;
-use super::{ReadError, archive};
+use super::{Layers, ReadError, archive};
 use crate::Value;
 use crate::history::value::FastMap;
 use crate::history::{
-    ClientId, KeyId, KeySelection, Kind, Level, Meaning, NEVER, Names, Operation, OperationId, Outcome, TIME_MIN, Time,
-    is_weak_read,
+    ClientId, FailedCas, KeyId, KeySelection, Meaning, NEVER, Names, Operation, OperationId, TIME_MIN, Time,
 };
 use crate::linearizable::online::{Illegal, Online, OnlineStatus};
 use crate::options::{Budget, Options};
@@ -29,7 +27,7 @@ const REPORTED_ILLEGAL_MAX: usize = 100;
 /// The result of a streaming check.
 #[derive(Debug)]
 pub struct StreamReport {
-    /// The verdict. It is `Ok` only if every operation was checked.
+    /// The verdict. It is `Ok` only if every operation was checked, and some operation succeeded.
     pub verdict: Verdict,
     /// Number of operations invoked.
     pub operations: u64,
@@ -51,36 +49,13 @@ pub(crate) struct StreamDetails {
     pub(crate) times: Vec<String>,
     /// The operation of the first illegal return.
     pub(crate) first_illegal: Option<Operation>,
-    pub(crate) skipped: SkippedReads,
     /// The number of operations on keys that are not selected.
     pub(crate) unselected: usize,
-    /// Notes on other input that was left out.
-    pub(crate) notes: Vec<String>,
+    pub(crate) ignored: IgnoredFields,
 }
 
-/// Counts of the reads that the check of a stream leaves out.
-#[derive(Debug, Default)]
-pub(crate) struct SkippedReads {
-    pub(crate) weak: usize,
-    pub(crate) weak_levels: BTreeSet<Level>,
-    pub(crate) without_result: usize,
-}
-
-impl SkippedReads {
-    fn count(&mut self, operation: &Operation) {
-        if is_weak_read(operation) {
-            self.weak += 1;
-            self.weak_levels.insert(operation.level);
-        } else if operation.kind == Kind::Read && operation.outcome != Outcome::Ok {
-            self.without_result += 1;
-        }
-    }
-
-    /// Returns whether weak reads were left out, and none of the stream's `operations` remains.
-    fn are_all_of(&self, operations: u64) -> bool {
-        self.weak > 0 && (self.weak + self.without_result) as u64 == operations
-    }
-}
+/// Receives each selected operation once its outcome is known, with the names of the keys.
+type OnOperation<'a> = &'a mut dyn FnMut(&Operation, &Names, FailedCas);
 
 /// Estimated memory per item held by the online checker, including table overhead. Measured: 436 MB for 579,335 items
 /// and a million names.
@@ -92,6 +67,7 @@ struct StreamChecker<'a> {
     selection: KeySelection<'a>,
     unselected: usize,
     meaning: Meaning,
+    failed_cas: FailedCas,
     online: Online,
     clients: Names,
     keys: Names,
@@ -99,7 +75,7 @@ struct StreamChecker<'a> {
     /// The first illegal returns, each with its time as the input has it.
     illegal: Vec<(Illegal, String)>,
     first_illegal: Option<Operation>,
-    skipped: SkippedReads,
+    on_operation: OnOperation<'a>,
     ignored: IgnoredFields,
     operations: u64,
     /// The first line with the empty key.
@@ -108,16 +84,13 @@ struct StreamChecker<'a> {
     tie_breaker: TieBreaker,
 }
 
-/// Checks a stream of events in the native format.
-pub fn check_stream(input: impl Read, options: &Options) -> Result<StreamReport, ReadError> {
-    check_stream_with(input, KeySelection::default(), &|_| options.clone()).map(|(report, _)| report)
-}
-
-/// Like [`check_stream`], for the selected keys, with options that depend on the stream's header.
-pub(crate) fn check_stream_with(
+/// Checks the selected keys of a stream, with options that depend on its header. The verdict does not yet account for
+/// how much was checked.
+pub(crate) fn check_events(
     input: impl Read,
     selection: KeySelection<'_>,
     options_for: &dyn Fn(&Meaning) -> Options,
+    on_operation: OnOperation<'_>,
 ) -> Result<(StreamReport, StreamDetails), ReadError> {
     let options = options_for(&Meaning::default());
     let mut checker = StreamChecker {
@@ -125,13 +98,14 @@ pub(crate) fn check_stream_with(
         selection,
         unselected: 0,
         meaning: Meaning::default(),
+        failed_cas: options.failed_cas,
         online: Online::new(&options),
         clients: Names::default(),
         keys: Names::default(),
         open: FastMap::default(),
         illegal: Vec::new(),
         first_illegal: None,
-        skipped: SkippedReads::default(),
+        on_operation,
         ignored: IgnoredFields::default(),
         operations: 0,
         keyless_line: None,
@@ -141,7 +115,7 @@ pub(crate) fn check_stream_with(
     // A stream has no time limit.
     let mut limits = ReadLimits::new(&Options { budget: Budget { time: None, ..options.budget }, ..options });
     let mut held_max = 0;
-    let read = archive::unpack(Box::new(input), &mut Vec::new(), &mut limits).and_then(|input| {
+    let read = archive::unpack(Box::new(input), &mut Layers::default(), &mut limits).and_then(|input| {
         jsonl::for_each_chunk(input, &limits, |chunk, first_line| {
             checker.on_chunk(chunk, first_line)?;
             let held = checker.online.status().held;
@@ -151,7 +125,17 @@ pub(crate) fn check_stream_with(
         })
     });
     let StreamChecker {
-        online, keys, illegal, first_illegal, mut skipped, ignored, unselected, operations, open, ..
+        online,
+        keys,
+        illegal,
+        first_illegal,
+        on_operation,
+        failed_cas,
+        ignored,
+        unselected,
+        operations,
+        open,
+        ..
     } = checker;
     let ended = match read {
         Err(ReadError::Ended(cause)) => Some(cause),
@@ -163,19 +147,18 @@ pub(crate) fn check_stream_with(
         open.values().filter(|operation| selection.contains(keys.name(operation.key.0))).collect();
     unfinished.sort_by_key(|operation| operation.line);
     for operation in unfinished {
-        skipped.count(operation);
+        on_operation(operation, &keys, failed_cas);
         if ended.is_none() {
             jsonl::check_unfinished(operation, None)?;
         }
     }
     let standing = online.status();
     // If the check stopped early, the rest of the stream is unchecked.
-    let is_incomplete = ended.is_some() || skipped.are_all_of(operations);
-    let verdict = standing.verdict().max(if is_incomplete { Verdict::Unknown } else { Verdict::Ok });
+    let verdict = standing.verdict().max(if ended.is_some() { Verdict::Unknown } else { Verdict::Ok });
     let (illegal, times) = illegal.into_iter().unzip();
     Ok((
         StreamReport { verdict, operations, standing, held_max, illegal, keys, ended },
-        StreamDetails { times, first_illegal, skipped, unselected, notes: Vec::from_iter(ignored.note()) },
+        StreamDetails { times, first_illegal, unselected, ignored },
     ))
 }
 
@@ -233,7 +216,8 @@ impl StreamChecker<'_> {
 
     fn on_header(&mut self, meaning: Meaning) -> Result<(), ReadError> {
         if self.operations == 0 {
-            self.online = Online::new(&(self.options_for)(&meaning));
+            let options = (self.options_for)(&meaning);
+            (self.online, self.failed_cas) = (Online::new(&options), options.failed_cas);
             self.meaning = meaning;
         } else if meaning != self.meaning {
             return Err(ReadError::at(0, "a header changes \"init\" or \"failed_cas\" within the stream"));
@@ -283,7 +267,7 @@ impl StreamChecker<'_> {
         if !self.is_selected(&operation) {
             return Ok(());
         }
-        self.skipped.count(&operation);
+        (self.on_operation)(&operation, &self.keys, self.failed_cas);
         if let Err(mut found) = self.online.on_return(call_id(u64::from(operation.line)), &operation)
             && self.illegal.len() < REPORTED_ILLEGAL_MAX
         {

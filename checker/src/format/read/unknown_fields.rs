@@ -30,7 +30,7 @@ const OUTPUT_NAMES: [&str; 13] = [
     "prevvalue",
 ];
 /// Maximum number of names that the report lists.
-const LISTED_NAMES_MAX: usize = 8;
+const LISTED_NAMES_MAX: usize = 32;
 
 /// What an unknown field seems to say about its operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +128,11 @@ impl IgnoredFields {
         }
     }
 
-    pub(super) fn note(&self) -> Option<String> {
+    pub(crate) fn names(&self) -> &[String] {
+        &self.0
+    }
+
+    pub(crate) fn note(&self) -> Option<String> {
         let listed = self.0.iter().take(LISTED_NAMES_MAX).map(|name| format!("\"{name}\""));
         let ellipsis = if self.0.len() > LISTED_NAMES_MAX { ", …" } else { "" };
         (!self.0.is_empty())

@@ -191,7 +191,7 @@ fn read_operations(
         }
         operation.ret = ret.filter(|_| operation.outcome != Outcome::Unknown).unwrap_or(NEVER);
     }
-    Ok((ParsedHistory { history, notes }, spellings))
+    Ok((ParsedHistory { history, notes, unknown_fields: table.skipped_columns.clone() }, spellings))
 }
 
 fn read_events(
@@ -219,5 +219,6 @@ fn read_events(
         unit: table.unit,
     };
     let paired = pair_events(events, defaults, options, limits)?;
-    Ok((ParsedHistory { history: paired.history, notes: paired.notes }, spellings))
+    let unknown_fields = table.skipped_columns.clone();
+    Ok((ParsedHistory { history: paired.history, notes: paired.notes, unknown_fields }, spellings))
 }

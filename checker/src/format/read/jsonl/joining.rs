@@ -255,7 +255,7 @@ impl HistoryAssembler {
         }
         budget.charge(size_of_val(&scale.notation.moved[..]), 0)?;
         self.history.set_notation(scale.clock, scale.notation);
-        Ok(ParsedHistory { history: self.history, notes })
+        Ok(ParsedHistory { history: self.history, notes, unknown_fields: self.ignored.names().to_vec() })
     }
 }
 

@@ -94,9 +94,14 @@ pub(crate) struct Check {
     /// How the replicas in --dump resolve concurrent writes
     #[arg(long, value_enum, default_value_t = ConflictsFlag::Lww, requires = "dump", value_name = "HOW")]
     conflicts: ConflictsFlag,
-    /// Require increasing versions: report a reply whose version is older than one already known when its request began
+    /// Require increasing versions: report a reply whose version is older than one already known when its request
+    /// began, and two writes with the same version
     #[arg(long)]
     versions_grow: bool,
+    /// Pass although a check had nothing to work on or skipped a value, as Knossos does if every operation timed out;
+    /// by default the verdict is then unknown
+    #[arg(long)]
+    allow_unchecked: bool,
     /// Check events as they arrive, keeping only open operations in memory; jsonl format only
     #[arg(long, conflicts_with_all = ["level", "dump", "minimize", "verify", "export_edn", "columns", "from", "model", "order", "nil", "keys", "versions_grow"])]
     stream: bool,
@@ -293,6 +298,7 @@ impl Check {
                 strict: self.level == Some(RequestedLevel::Linearizable),
                 certificates: self.html.is_some(),
                 versions_grow: self.versions_grow,
+                allow_unchecked: self.allow_unchecked,
                 ..Options::default()
             },
             reading: self.read_options(),
