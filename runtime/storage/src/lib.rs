@@ -53,7 +53,6 @@ pub mod internal {
     pub use crate::directory::small_files::describe_damage;
     pub use crate::directory::stored_replicas::StoredReplicas;
     pub use crate::operations::open_store;
-    pub use crate::tree::memory_limit::memory_limit;
 }
 
 use quorate_node::storage::wal::Disk;

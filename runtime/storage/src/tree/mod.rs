@@ -12,8 +12,7 @@
 //! | `table_index`     | the tables of a tree and their row ranges                        |
 //! | `metadata_backup` | a second copy of the node's own rows and of the flushed position |
 //! | `descriptors`     | the engine's share of the process's file descriptors             |
-//! | `sizing`          | the default size of the block cache, within `memory_limit`       |
-//! | `memory_limit`    | the memory of the machine or the container                       |
+//! | `sizing`          | the default size of the block cache, within the memory limit     |
 
 pub(crate) mod backend;
 pub(crate) mod builtin;
@@ -22,7 +21,6 @@ pub(crate) mod disk_engine;
 pub(crate) mod fault;
 pub(crate) mod loss;
 pub(crate) mod lsm;
-pub(crate) mod memory_limit;
 pub(crate) mod metadata_backup;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod rocks;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::memory_limit::memory_limit;
+use quorate_console::memory::memory_limit;
 
 /// The Bloom filters and block indexes of small rows take about this fraction of their tables. If they do not fit in
 /// the cache, a point read needs several disk reads.

@@ -2,10 +2,10 @@
 
 use std::fs::read_to_string;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use quorate_checker::Verdict;
+use quorate_console::memory::memory_limit;
 use signal_hook::consts::SIGABRT;
 use signal_hook::flag;
 
@@ -13,7 +13,7 @@ use signal_hook::flag;
 /// where `/proc` does not report them.
 pub(super) fn budget_limit() -> Option<u64> {
     let available = number("/proc/meminfo", "MemAvailable:").map(|kib| kib * 1024);
-    let resident = [available, cgroup_limit(), number("/sys/fs/cgroup/memory/memory.limit_in_bytes", "")];
+    let resident = [available, memory_limit()];
     // Resource limits count reserved memory, and a growing vector reserves up to three times its length.
     resident.into_iter().flatten().map(|bytes| bytes / 4 * 3).chain(reservable().map(|bytes| bytes / 4)).min()
 }
@@ -35,14 +35,8 @@ fn reservable() -> Option<u64> {
     [unused("Max address space", "VmSize:"), unused("Max data size", "VmData:")].into_iter().flatten().min()
 }
 
-fn cgroup_limit() -> Option<u64> {
-    let groups = read_to_string("/proc/self/cgroup").ok()?;
-    let group = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/"))?);
-    group.ancestors().filter_map(|group| number(Path::new("/sys/fs/cgroup").join(group).join("memory.max"), "")).min()
-}
-
 /// Returns the number that follows `label` at the start of a line. A word such as `unlimited` gives `None`.
-fn number(file: impl AsRef<Path>, label: &str) -> Option<u64> {
+fn number(file: &str, label: &str) -> Option<u64> {
     read_to_string(file)
         .ok()?
         .lines()
