@@ -17,7 +17,7 @@ use crate::options::{Budget, Options};
 /// Maximum number of nested compression and archive layers.
 const LAYERS_MAX: usize = 4;
 
-pub(crate) type Input<'a> = Box<dyn Read + 'a>;
+type Input<'a> = Box<dyn Read + 'a>;
 
 /// Reads a whole input as the history readers do: decompressed, extracted from its archive, with UTF-16 converted
 /// to UTF-8, and without a byte order mark.

@@ -9,7 +9,6 @@ use std::io::{self, BufReader, Read};
 use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use super::archive::Input;
 use super::{Format, ReadError};
 
 /// The first byte of a terminal's colour codes.
@@ -43,7 +42,11 @@ impl<R: Read> Read for StrictUtf16<R> {
 /// Removes the byte order mark of `input`, which begins with `prefix`, and converts UTF-16 to UTF-8.
 ///
 /// Other input passes unchanged. The parsers validate it with [`find_invalid_utf8`], on all their threads.
-pub(super) fn decode<'a>(input: Input<'a>, prefix: &[u8], notes: &mut Vec<String>) -> Result<Input<'a>, ReadError> {
+pub(super) fn decode<'a>(
+    input: impl Read + 'a,
+    prefix: &[u8],
+    notes: &mut Vec<String>,
+) -> Result<Box<dyn Read + 'a>, ReadError> {
     if let [0, 1..=u8::MAX, ..] | [1..=u8::MAX, 0, ..] = prefix {
         return Err(ReadError::at(1, "the input is binary, or UTF-16 without a byte order mark; save it as UTF-8"));
     }
