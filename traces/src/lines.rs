@@ -135,7 +135,6 @@ fn format_parse_error(error: &serde_json::Error) -> String {
 
 /// Parses the non-empty lines of `text`.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = Result<Line<'_>, LineError>> {
-    let text = text.trim_prefix('\u{feff}');
     text.lines().enumerate().filter(|(_, text)| !text.trim().is_empty()).map(|(at, text)| {
         let number = at + 1;
         if text.len() > LINE_BYTES_MAX {
@@ -170,13 +169,21 @@ fn respell_whole_numbers(value: &mut Value) -> usize {
     }
 }
 
-/// Reads a file, subject to the size limit.
+/// Reads a file in UTF-8, or in UTF-16 with a byte order mark, subject to the size limit.
 pub(crate) fn read_file(file: &std::path::Path) -> Result<String, TraceError> {
     let file_error = |source| TraceError::File { file: file.to_owned(), source };
     if std::fs::metadata(file).map_err(file_error)?.len() > FILE_BYTES_MAX {
         return Err(TraceError::TooLong { file: file.to_owned() });
     }
-    std::fs::read_to_string(file).map_err(file_error)
+
+    let bytes = std::fs::read(file).map_err(file_error)?;
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
+    // ASCII in UTF-16 is also valid UTF-8, with a zero beside each character.
+    if has_errors || text.chars().take(2).any(|character| character == '\0') {
+        let problem = "the file is not UTF-8 text, or UTF-16 with a byte order mark; save it as UTF-8";
+        return Err(file_error(std::io::Error::new(std::io::ErrorKind::InvalidData, problem)));
+    }
+    Ok(text.into_owned())
 }
 
 /// Appends a value as one line.

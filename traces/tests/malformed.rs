@@ -36,6 +36,27 @@ fn valid_trace_round_trips() {
 }
 
 #[test]
+fn file_is_utf8_or_utf16_with_a_byte_order_mark() {
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("encoded-{}", std::process::id()));
+    let load = |bytes: &[u8]| {
+        std::fs::write(&path, bytes).unwrap();
+        let loaded = PlanTrace::load(&path).map(|trace| trace.write()).map_err(|error| error.to_string());
+        std::fs::remove_file(&path).unwrap();
+        loaded
+    };
+    let plain = file(&[HEADER, CFG, OP, ""]);
+    let saved = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+    assert_eq!(load(saved.as_bytes()).as_ref(), Ok(&plain));
+    assert_eq!(load(&utf16).as_ref(), Ok(&plain));
+    for refused in [&utf16[2..], &utf16[..utf16.len() - 1], &saved.as_bytes()[1..]] {
+        let error = load(refused).unwrap_err();
+        assert!(error.contains("UTF-16 with a byte order mark"), "{error}");
+    }
+}
+
+#[test]
 fn operator_steps_round_trip_and_are_validated() {
     let steps =
         [r#"{"at":7,"operator":{"remove-lost":"n3"},"within":9}"#, r#"{"at":8,"operator":{"levels":["a#/",1,3]}}"#];

@@ -28,6 +28,7 @@
 //! | `descriptors`  | the budget of file descriptors                                    |
 //! | `log_limiter`  | a rate limit for log lines                                        |
 //! | `secret`       | secrets that are redacted when printed                            |
+//! | `text`         | decodes the users file, the deny file and PEM files               |
 //! | `build_info`   | the commit that the status and the metrics report                 |
 
 // The shared modules keep the parts that only the process calls.
@@ -61,6 +62,7 @@ pub mod security;
 mod service;
 mod sibling_limits;
 pub mod stream;
+mod text;
 pub mod tls;
 pub mod view;
 

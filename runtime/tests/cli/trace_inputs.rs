@@ -69,6 +69,7 @@ fn byte_order_marks_and_crlf_are_accepted() {
     for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
         expect(&folder_with(bytes), "replay t", 1, "linearizable");
     }
+    expect(&folder_with(&utf16(u16::to_le_bytes)[2..]), "replay t", 2, "UTF-16 without a byte order mark");
 }
 
 #[test]

@@ -31,13 +31,9 @@ pub(crate) fn unpack(path: &Path, input: impl Read, bytes_max: usize) -> Result<
     })
 }
 
+/// Validates the result of [`unpack`], which has removed the byte order mark and converted UTF-16.
 pub(crate) fn into_text(path: &Path, bytes: Vec<u8>) -> Result<String, Failure> {
-    let mut text =
-        String::from_utf8(bytes).map_err(|_| failure(Exit::Io, path, "the file is not UTF-8 or UTF-16 text"))?;
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
-    }
-    Ok(text)
+    String::from_utf8(bytes).map_err(|_| failure(Exit::Io, path, "the file is not UTF-8 or UTF-16 text"))
 }
 
 /// Returns whether the file name ends in `suffix`, apart from the extension of a compressed file or an archive.

@@ -2,6 +2,7 @@
 
 use super::password::StoredHash;
 use super::users::{Password, User};
+use crate::text::decode;
 
 const KEYS: [&str; 7] = ["name", "password_hash", "certificate", "read", "write", "admin", "scripts"];
 const NAME_BYTES_MAX: usize = 64;
@@ -15,7 +16,7 @@ pub fn check_users_file(text: &[u8]) -> Result<Vec<String>, String> {
 }
 
 pub(super) fn parse(text: &[u8]) -> Result<Vec<User>, String> {
-    let text = decode(text).ok_or("is not UTF-8 or UTF-16 text")?;
+    let text = decode(text)?;
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start.min(text.len()))];
         format!("line {}: {}", 1 + memchr::memchr_iter(b'\n', before).count(), error.message().trim_end())
@@ -32,17 +33,6 @@ pub(super) fn parse(text: &[u8]) -> Result<Vec<User>, String> {
     };
     let numbered = (1..).zip(entries);
     numbered.map(|(number, entry)| parse_entry(entry).map_err(|error| format!("[[user]] {number}: {error}"))).collect()
-}
-
-/// Decodes UTF-8, or UTF-16 as Windows tools write it. A TOML file begins with an ASCII character or a byte-order mark.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 fn parse_user(entry: &toml::Table) -> Result<User, String> {
@@ -98,12 +88,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_may_be_utf16_with_or_without_a_byte_order_mark() {
-        for text in ["[[user]]\r\nname = \"a\"", "\u{feff}[[user]]\r\nname = \"a\""] {
-            for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-                let bytes: Vec<u8> = text.encode_utf16().flat_map(to_bytes).collect();
-                assert_eq!(check_users_file(&bytes), Ok(vec!["a".to_owned()]));
-                assert!(check_users_file(&bytes[..bytes.len() - 1]).is_err());
+    fn utf16_needs_a_byte_order_mark() {
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = "\u{feff}[[user]]\r\nname = \"a\"\r\n".encode_utf16().flat_map(to_bytes).collect();
+            assert_eq!(check_users_file(&bytes), Ok(vec!["a".to_owned()]));
+            for refused in [&bytes[2..], &bytes[..bytes.len() - 1]] {
+                let error = check_users_file(refused).unwrap_err();
+                assert!(error.contains("UTF-16 with a byte order mark"), "{error}");
             }
         }
     }

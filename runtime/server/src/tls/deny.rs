@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::certificate::{CertificateInfo, Role};
 use super::errors::TlsError;
-use super::pem::without_bom;
+use crate::text::decode;
 
 /// The revoked names and serial numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl DenyList {
     /// # Errors
     /// Names the first invalid line. A line is never skipped, because it may be meant to revoke something.
     pub fn parse(text: &[u8]) -> Result<Self, TlsError> {
-        let text = std::str::from_utf8(without_bom(text)).map_err(|_| TlsError("is not UTF-8 text".to_owned()))?;
+        let text = decode(text).map_err(|problem| TlsError(problem.to_owned()))?;
         let mut list = Self::default();
         for (number, line) in (1..).zip(text.split('\n').flat_map(|line| line.trim_end().split('\r'))) {
             let entry = line.split_once('#').map_or(line, |(entry, _)| entry).trim();

@@ -1,44 +1,44 @@
 //! Reads certificates and private keys from the contents of PEM files.
 
+use std::borrow::Cow;
+
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::errors::{SUPPORTED_KEYS, TlsError, describe_chain_error};
 use super::provider;
+use crate::text::decode;
 
 /// The first byte of a DER file: an ASN.1 sequence.
 const DER_SEQUENCE: u8 = 0x30;
 
-/// Removes the byte order mark that some editors write.
-pub(super) fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
-}
-
 /// Returns all certificates, at least one.
-pub(super) fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let text = pem_text(file, "certificate")?;
     // The library's error may quote the file, which may hold a key.
-    match CertificateDer::pem_slice_iter(without_bom(text)).collect::<Result<Vec<_>, _>>() {
+    match CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(chain) if !chain.is_empty() => Ok(chain),
-        Ok(_) => Err(missing("certificate", text)),
+        Ok(_) => Err(TlsError("has no certificate in PEM format".to_owned())),
         Err(_) => Err(TlsError("is truncated or is not valid PEM".to_owned())),
     }
 }
 
-pub(super) fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    if memchr::memmem::find(text, b"ENCRYPTED").is_some() {
+pub(super) fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let text = pem_text(file, "private key")?;
+    if text.contains("ENCRYPTED") {
         return Err(TlsError("is encrypted; decrypt it with openssl pkey".to_owned()));
     }
-    PrivateKeyDer::from_pem_slice(without_bom(text)).map_err(|_| missing("private key", text))
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| TlsError("has no private key in PEM format".to_owned()))
 }
 
-fn missing(what: &str, text: &[u8]) -> TlsError {
-    let hint = match text {
-        [DER_SEQUENCE, 0x80..=0x84, ..] => "; convert it from DER or PKCS #12 with openssl",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "; convert it from UTF-16 to ASCII",
-        _ => "",
-    };
-    TlsError(format!("has no {what} in PEM format{hint}"))
+fn pem_text<'a>(file: &'a [u8], what: &str) -> Result<Cow<'a, str>, TlsError> {
+    decode(file).map_err(|problem| match file {
+        [DER_SEQUENCE, 0x80..=0x84, ..] => {
+            TlsError(format!("has no {what} in PEM format; convert it from DER or PKCS #12 with openssl"))
+        }
+        _ => TlsError(problem.to_owned()),
+    })
 }
 
 /// Pairs a certificate chain with its key. The error concerns the key.

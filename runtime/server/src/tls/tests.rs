@@ -39,6 +39,8 @@ fn files_load_with_byte_order_mark_crlf_comments_or_in_one_file() {
     let (ca, node) = issue(&identity());
     let saved = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes();
     assert!(load(&saved(&node.certificate), &saved(&node.key), &saved(&ca)).is_ok());
+    let utf16 = |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    assert!(load(&utf16(&node.certificate), &utf16(&node.key), &utf16(&ca)).is_ok());
     let combined = format!("Bag Attributes\n{}subject=n1\n{}", node.key, node.certificate);
     assert!(load(combined.as_bytes(), combined.as_bytes(), ca.as_bytes()).is_ok());
 }
@@ -49,6 +51,7 @@ fn unusable_files_are_refused_with_their_cause() {
     let encrypted = node.key.replace("PRIVATE", "ENCRYPTED PRIVATE");
     let (certificate, key) = (node.certificate.as_bytes(), node.key.as_bytes());
     let der = pem::certificates(certificate).unwrap().remove(0);
+    let unmarked: Vec<u8> = node.key.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (certificate, key, ca, expected) in [
         (certificate, key, &other_ca, "cert is not signed by a trusted CA"),
         (certificate, other.key.as_bytes(), &ca, "key does not belong to the certificate"),
@@ -56,6 +59,7 @@ fn unusable_files_are_refused_with_their_cause() {
         (certificate, certificate, &ca, "key has no private key"),
         (&certificate[..200], key, &ca, "cert is truncated"),
         (&der, key, &ca, "cert has no certificate in PEM format; convert it from DER"),
+        (certificate, &unmarked, &ca, "key is not UTF-8 text, or UTF-16 with a byte order mark"),
         (certificate, key, &String::new(), "ca has no certificate"),
     ] {
         let error = load(certificate, key, ca.as_bytes()).unwrap_err();
