@@ -394,7 +394,7 @@ pub fn read_edn_value(text: &str) -> Result<Value, ReadError> {
 }
 
 fn parse(
-    mut input: archive::Input<'_>,
+    mut input: Box<dyn Read + '_>,
     mut notes: Vec<String>,
     options: &ReadOptions,
     limits: &mut ReadLimits,
