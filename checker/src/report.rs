@@ -101,6 +101,8 @@ anomalies! {
     Duplicate "duplicate",
     /// A version is older than one that was observed earlier.
     VersionBack "version-back",
+    /// Two writes were acknowledged with the same version.
+    VersionTwice "version-twice",
     /// Two clients held a lock at the same time.
     HeldTwice "held-twice",
     /// A lock was released by a client that did not hold it.
@@ -206,12 +208,15 @@ pub struct KeyReport {
 /// The result for a whole history.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The worst verdict of all keys.
+    /// The worst verdict of all keys. It is unknown instead of ok if something is `unchecked`.
     pub verdict: Verdict,
     /// One report per key, in key order.
     pub keys: Vec<KeyReport>,
-    /// Number of operations checked.
+    /// Number of operations in the history.
     pub operations: usize,
+    /// What the model or an option had to check but could not, in one sentence each. Empty with
+    /// [`Options::allow_unchecked`](crate::Options::allow_unchecked).
+    pub unchecked: Vec<String>,
 }
 
 impl Report {

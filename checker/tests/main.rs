@@ -2,6 +2,7 @@
 //! support code.
 
 mod agreement;
+mod archives;
 mod brute_force;
 mod cancellation;
 mod cases;
@@ -31,6 +32,7 @@ mod scaled;
 mod support_page;
 mod transaction_rules;
 mod transactions;
+mod unchecked;
 mod weaker_levels;
 mod which;
 mod workloads;
