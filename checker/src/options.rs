@@ -90,11 +90,8 @@ impl Default for Options {
 
 impl Options {
     /// Returns options for use inside a deterministic run: one thread, no time limit, and a budget of `states` states.
-    ///
-    /// A run checks parts of its history, in which a fault may leave nothing, so `allow_unchecked` is set.
     pub fn deterministic(states: u64) -> Self {
-        let budget = Budget { states, bytes: 256 << 20, time: None };
-        Options { budget, parallel: false, allow_unchecked: true, ..Options::default() }
+        Options { budget: Budget { states, bytes: 256 << 20, time: None }, parallel: false, ..Options::default() }
     }
 
     pub(crate) fn rules(&self) -> Rules {

@@ -2,7 +2,7 @@
 //!
 //! `QUORATE_CHECKER_HISTORIES` sets the number of histories generated.
 
-use crate::common::{Random, generate_history, generate_shape, is_linearizable};
+use crate::common::{Random, allowing_unchecked, generate_history, generate_shape, is_linearizable};
 use crate::counts;
 use quorate_checker::{FailedCas, Identity, Method, Options, Verdict, check_history, verify, write_jsonl};
 
@@ -22,7 +22,7 @@ fn verdicts_equal_brute_force_and_certificates_verify() {
         let shape = generate_shape(&mut random);
         let history = generate_history(&mut random, shape);
         let failed_cas = if random.chance(70) { FailedCas::Mismatch } else { FailedCas::Never };
-        let options = Options { failed_cas, certificates: true, ..Options::deterministic(1_000_000) };
+        let options = Options { failed_cas, certificates: true, ..allowing_unchecked(1_000_000) };
         let report = check_history(&history, &options);
         let by_version = report.keys[0].identity == Identity::Version;
         let expected = if is_linearizable(&history, failed_cas, by_version) { Verdict::Ok } else { Verdict::Violation };

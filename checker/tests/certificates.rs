@@ -1,6 +1,6 @@
 //! Tests that the verifier rejects tampered certificates.
 
-use crate::common::{Random, generate_history, generate_shape};
+use crate::common::{Random, allowing_unchecked, generate_history, generate_shape};
 use crate::scaled::scaled;
 use quorate_checker::{
     CertificateError, History, KeyReport, Kind, ModelKind, Operation, Options, Value, Verdict, check_history, verify,
@@ -8,7 +8,7 @@ use quorate_checker::{
 use std::sync::Arc;
 
 fn options() -> Options {
-    Options { certificates: true, ..Options::deterministic(1_000_000) }
+    Options { certificates: true, ..allowing_unchecked(1_000_000) }
 }
 
 fn check_first_key(history: &History) -> KeyReport {

@@ -4,6 +4,7 @@
 use std::fmt::Write;
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::common::generators::{generate_for_types, with_mixed_reads};
 use crate::common::reference_models::{calls, is_linearizable};
 use crate::levels::{expected, inferred_types, model};
@@ -38,7 +39,7 @@ const FORMATS: [Format; 8] = [
 ];
 
 fn options(model: ModelKind) -> Options {
-    Options { model, ..Options::deterministic(1_000_000) }
+    Options { model, ..allowing_unchecked(1_000_000) }
 }
 
 /// Returns a copy that every format can express: no two events have the same time, and no read is marked as final.

@@ -1,6 +1,6 @@
 //! Tests of which operations a counterexample may omit.
 
-use crate::common::{Random, Shape, generate_history, generate_shape};
+use crate::common::{Random, Shape, allowing_unchecked, generate_history, generate_shape};
 use crate::scaled::scaled;
 use quorate_checker::{
     Anomaly, CertificateError, History, KeyReport, Kind, Operation, Options, Value, Verdict, Violation, check_history,
@@ -8,7 +8,7 @@ use quorate_checker::{
 };
 
 fn options() -> Options {
-    Options { certificates: true, ..Options::deterministic(1_000_000) }
+    Options { certificates: true, ..allowing_unchecked(1_000_000) }
 }
 
 fn check_first_key(history: &History) -> KeyReport {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::common::objects::{Object, is_linearizable};
 use crate::counts;
 use quorate_checker::{
@@ -16,7 +17,7 @@ fn history_count() -> u64 {
 }
 
 fn options(model: ModelKind) -> Options {
-    Options { model, certificates: true, ..Options::deterministic(100_000) }
+    Options { model, certificates: true, ..allowing_unchecked(100_000) }
 }
 
 fn list(items: &[i64]) -> Value {

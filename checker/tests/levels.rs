@@ -9,6 +9,7 @@ use crate::support_page;
 use std::collections::BTreeMap;
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::common::causality::{Causality, ReadSources, infer_reads_from, without_impossible_swaps};
 use crate::common::convergence::has_converged;
 use crate::common::final_state::is_final_state_valid;
@@ -111,7 +112,7 @@ fn check_generated(objects: &[Object], seeds: std::ops::Range<u64>) -> BTreeMap<
             Object::GrowOnlySet if seed % 4 == 0 => ModelKind::SetFull,
             first => model(first),
         };
-        let options = Options { model: model_kind, certificates: true, ..Options::deterministic(1_000_000) };
+        let options = Options { model: model_kind, certificates: true, ..allowing_unchecked(1_000_000) };
         // The data type is inferred from a key's operations, so each key needs at least one update.
         let has_update =
             |key: u32| history.operations().iter().any(|call| call.key.0 == key && call.kind != Kind::Read);
@@ -322,7 +323,7 @@ fn convergence_agrees_with_its_definition_and_never_refutes_a_linearizable_histo
             let generated = generate_for_types(&mut random, &[object], 6);
             let Some(history) = with_final_reads(&generated, &mut random) else { continue };
             let wanted = expected(&inferred_types(&history, &[object]), &history);
-            let options = Options { model: model(object), ..Options::deterministic(1_000_000) };
+            let options = Options { model: model(object), ..allowing_unchecked(1_000_000) };
             let ladder = check_level(&history, &check_history(&history, &options), &options, Level::NoThinAir);
 
             let case = || format!("{object:?} seed {seed} {ladder:?}\n{:#?}", history.operations());

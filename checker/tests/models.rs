@@ -1,6 +1,7 @@
 //! Tests the text, set, counter and queue models against a brute-force oracle.
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::common::objects::{Object, generate_for_model, is_linearizable};
 use crate::counts;
 use quorate_checker::{
@@ -27,7 +28,7 @@ fn write_that_restores_a_text_hides_earlier_appends() {
     push("c", Kind::Append, "3.", 2, 4);
     push("a", Kind::Write, "1.", 2, 4);
     push("d", Kind::Read, "1.2.", 6, 8);
-    let options = Options { certificates: true, ..Options::deterministic(1_000) };
+    let options = Options { certificates: true, ..allowing_unchecked(1_000) };
     for unknown in [false, true] {
         let mut changed = history.clone();
         if unknown {
@@ -52,7 +53,7 @@ fn every_model_agrees_with_brute_force_and_only_valid_certificates_verify() {
             let mut random = Random(seed);
             let (history, calls) = generate_for_model(&mut random, model);
             let expected = is_linearizable(model, &calls, 0, &Object::default());
-            let options = Options { model, certificates: true, ..Options::deterministic(100_000) };
+            let options = Options { model, certificates: true, ..allowing_unchecked(100_000) };
             let mut report = check_history(&history, &options);
             let show = || {
                 let mut text = Vec::new();
@@ -118,7 +119,7 @@ fn model_is_inferred_from_operations() {
         for (at, (kind, value)) in calls.into_iter().enumerate() {
             history.push(Operation::new(client, key, kind, value, at as i64 * 2, at as i64 * 2 + 1));
         }
-        let report = check_history(&history, &Options::deterministic(1_000));
+        let report = check_history(&history, &allowing_unchecked(1_000));
         assert_eq!(report.keys[0].model, model, "{what}");
     }
 }

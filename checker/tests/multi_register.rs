@@ -1,6 +1,7 @@
 //! Tests the multi-register model against a brute-force oracle.
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::counts;
 use quorate_checker::{
     History, Kind, ModelKind, Operation, Options, Outcome, Value, Verdict, check_history, verify, write_jsonl,
@@ -91,7 +92,7 @@ fn has_order(calls: &[Call], done: u32, registers: [Option<i64>; 2]) -> bool {
 
 #[test]
 fn verdicts_match_brute_force_and_certificates_verify() {
-    let options = Options { model: ModelKind::MultiRegister, certificates: true, ..Options::deterministic(1_000_000) };
+    let options = Options { model: ModelKind::MultiRegister, certificates: true, ..allowing_unchecked(1_000_000) };
     let mut tally = [0u64; 2];
     for seed in 0..history_count() {
         let calls = generate(&mut Random(seed));

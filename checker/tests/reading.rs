@@ -1,5 +1,6 @@
 //! Parser tests: every format gives its known verdict, and bad input is reported with its line.
 
+use crate::common::allowing_unchecked;
 use crate::scaled::scaled;
 use quorate_checker::levels::eventual::{Conflicts, Dump, check_end};
 use quorate_checker::{
@@ -244,7 +245,7 @@ fn corrupted_input_never_panics() {
                 }
             }
             if let Ok(recorded) = read(bytes.as_slice(), None, None) {
-                let options = Options::deterministic(10_000);
+                let options = allowing_unchecked(10_000);
                 check_history(&recorded.history, &options);
                 let mut online = Online::new(&options);
                 if let Some(first) = recorded.history.operations().first() {

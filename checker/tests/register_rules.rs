@@ -1,6 +1,6 @@
 //! One test for each rule of register checking and each known pitfall.
 
-use crate::common::{Random, generate_history, generate_shape};
+use crate::common::{Random, allowing_unchecked, generate_history, generate_shape};
 use crate::scaled::scaled;
 use quorate_checker::levels;
 use quorate_checker::levels::staleness;
@@ -50,7 +50,7 @@ fn history(text: &str) -> History {
 
 fn check(text: &str, failed_cas: FailedCas) -> Report {
     let history = history(text);
-    let options = Options { failed_cas, certificates: true, ..Options::deterministic(100_000) };
+    let options = Options { failed_cas, certificates: true, ..allowing_unchecked(100_000) };
     let report = check_history(&history, &options);
     verify(&history, &report.keys[0], &options).expect("the certificate should verify");
     report
@@ -233,7 +233,7 @@ fn exhausted_budget_reports_where_the_search_stopped() {
     }
     text.push_str("r get 0 200-201\n r get 1 202-203");
     let history = history(&text);
-    let options = Options::deterministic(500);
+    let options = allowing_unchecked(500);
     let report = check_history(&history, &options);
     assert_eq!(report.verdict, Verdict::Unknown);
     let blocked = report.keys[0].blocked.clone().expect("an unknown verdict has a reason");
@@ -243,7 +243,7 @@ fn exhausted_budget_reports_where_the_search_stopped() {
 
 /// Returns the verdict for one of the weaker levels.
 fn level(history: &History, level: levels::Level) -> Verdict {
-    strongest(history, &Options::deterministic(100_000)).verdict(level)
+    strongest(history, &allowing_unchecked(100_000)).verdict(level)
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn widening_intervals_never_creates_a_violation() {
             }
             wide.push(operation);
         }
-        let verdict_of = |history: &History| check_history(history, &Options::deterministic(1_000_000)).verdict;
+        let verdict_of = |history: &History| check_history(history, &allowing_unchecked(1_000_000)).verdict;
         match (verdict_of(&exact), verdict_of(&wide)) {
             (Verdict::Ok, wide) => {
                 assert_eq!(wide, Verdict::Ok, "seed {seed}");

@@ -1,6 +1,7 @@
 //! Tests of the weaker levels: known histories, and brute force for the levels with a simple definition.
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::scaled::scaled;
 use quorate_checker::levels::{Level, Staleness, staleness};
 use quorate_checker::{History, Kind, ModelKind, Operation, Options, Value, Verdict, strongest};
@@ -31,7 +32,7 @@ fn history(lines: &[&str]) -> History {
 
 /// Returns the names of the levels whose verdict is not ok.
 fn failing_levels(history: &History) -> Vec<&'static str> {
-    let ladder = strongest(history, &Options::deterministic(1_000_000));
+    let ladder = strongest(history, &allowing_unchecked(1_000_000));
     let failing = ladder.levels.iter().filter(|report| report.verdict != Verdict::Ok);
     failing.map(|report| report.level.name()).collect()
 }
@@ -45,7 +46,7 @@ fn final_counter_read_may_miss_concurrent_add() {
         let mut read = Operation::new(b, key, Kind::Read, Value::Int(observed), 3, 4);
         read.is_final = true;
         history.push(read);
-        let options = Options { model: ModelKind::Counter, ..Options::deterministic(1_000) };
+        let options = Options { model: ModelKind::Counter, ..allowing_unchecked(1_000) };
         let ladder = strongest(&history, &options);
         ladder.levels.iter().find(|report| report.level == Level::NoThinAir).map(|report| report.verdict)
     };
@@ -91,7 +92,7 @@ fn level_over_memory_budget_is_unknown() {
     let split = ["p: r x 0, r x 1", "q: r x 1, r x 0", late.as_str()];
     let history = history(&lines.iter().map(String::as_str).chain(split).collect::<Vec<_>>());
     let verdict_with_memory = |bytes: usize, level: Level| {
-        let mut options = Options::deterministic(1_000_000);
+        let mut options = allowing_unchecked(1_000_000);
         options.budget.bytes = bytes;
         strongest(&history, &options).verdict(level)
     };
@@ -229,7 +230,7 @@ fn sequential_and_causal_agree_with_brute_force() {
     for seed in 0..seeds {
         let mut random = Random(seed);
         let history = generate(&mut random);
-        let ladder = strongest(&history, &Options::deterministic(1_000_000));
+        let ladder = strongest(&history, &allowing_unchecked(1_000_000));
         let holds = |level: Level| match ladder.verdict(level) {
             Verdict::Ok => true,
             Verdict::Violation => false,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::Random;
+use crate::common::allowing_unchecked;
 use crate::counts;
 use crate::inputs::expect;
 use quorate_checker::{
@@ -15,7 +16,7 @@ fn history_count() -> u64 {
 }
 
 fn options(model: ModelKind, strict: bool) -> Options {
-    Options { model, strict, ..Options::deterministic(1_000) }
+    Options { model, strict, ..allowing_unchecked(1_000) }
 }
 
 fn ints(items: &[i64]) -> Value {
@@ -186,10 +187,10 @@ fn set_full_agrees_with_its_definition() {
 fn duplicate_id_is_a_violation() {
     let id = |text: &str, at| (Kind::Generate, Value::text(text), at, at + 1, Outcome::Ok);
     let lost = (Kind::Generate, Value::Absent, 4, 5, Outcome::Unknown);
-    let report = check_and_verify(&history(&[id("a", 0), id("b", 2), lost.clone(), lost]), &Options::deterministic(10));
+    let report = check_and_verify(&history(&[id("a", 0), id("b", 2), lost.clone(), lost]), &allowing_unchecked(10));
     assert_eq!((report.verdict, report.keys[0].model), (Verdict::Ok, ModelKind::UniqueIds));
     assert_eq!(report.keys[0].told, ["2 ids generated, all unique", "not checked: the order of the ids"]);
-    let report = check_and_verify(&history(&[id("a", 0), id("b", 2), id("a", 2)]), &Options::deterministic(10));
+    let report = check_and_verify(&history(&[id("a", 0), id("b", 2), id("a", 2)]), &allowing_unchecked(10));
     let violation = report.violations().next().expect("the report has a violation");
     assert_eq!((violation.anomaly, &violation.operations[..]), (Anomaly::GivenTwice, &[0, 2][..]));
 }
@@ -215,7 +216,7 @@ fn poll(messages: &[(i64, &str)], from: i64, until: i64) -> (Kind, Value, i64, i
 #[test]
 fn log_must_keep_every_message_once_and_in_order() {
     let found = |calls: &[(Kind, Value, i64, i64, Outcome)]| {
-        let report = check_and_verify(&history(calls), &Options::deterministic(10));
+        let report = check_and_verify(&history(calls), &allowing_unchecked(10));
         assert_eq!(report.keys[0].model, ModelKind::Kafka);
         report.violations().next().map(|found| (found.anomaly, found.operations.clone()))
     };
@@ -454,7 +455,7 @@ fn decreasing_version_is_a_violation_if_versions_must_grow() {
         for call in calls {
             history.push(call.clone());
         }
-        let options = Options { versions_grow: true, ..Options::deterministic(1_000) };
+        let options = Options { versions_grow: true, ..allowing_unchecked(1_000) };
         assert_eq!(check_history(&history, &Options { versions_grow: false, ..options.clone() }).verdict, Verdict::Ok);
         let report = check_and_verify(&history, &options);
         report.violations().next().map(|found| (found.anomaly, found.operations.clone()))

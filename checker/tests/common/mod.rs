@@ -11,7 +11,12 @@ pub(crate) mod objects;
 pub(crate) mod reference_models;
 pub(crate) mod txns;
 
-use quorate_checker::{FailedCas, History, Kind, NEVER, Operation, OperationId, Outcome, Value};
+use quorate_checker::{FailedCas, History, Kind, NEVER, Operation, OperationId, Options, Outcome, Value};
+
+/// Returns options under which a history without results passes, as it does by the definition of every model.
+pub(crate) fn allowing_unchecked(states: u64) -> Options {
+    Options { allow_unchecked: true, ..Options::deterministic(states) }
+}
 
 /// SplitMix64.
 pub(crate) struct Random(pub(crate) u64);

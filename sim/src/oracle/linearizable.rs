@@ -218,7 +218,9 @@ pub(crate) fn check_keys(
             numbers.push(record.op);
         }
     }
-    let report = checker::check_history(&history, &checker::Options::deterministic(STATES_MAX));
+    // Faults may leave a key without any result. Whether requests must succeed is for other oracles to judge.
+    let options = checker::Options { allow_unchecked: true, ..checker::Options::deterministic(STATES_MAX) };
+    let report = checker::check_history(&history, &options);
     match report.verdict {
         Verdict::Ok => Ok(None),
         Verdict::Unknown => Err(()),

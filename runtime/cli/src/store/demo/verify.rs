@@ -107,8 +107,8 @@ pub(super) fn check_linearizable(history: &History, keys: &[KeyId], findings: &m
     let by_key = history.by_key();
     let operations: Vec<_> = keys.iter().flat_map(|key| by_key.of(*key)).copied().collect();
     let subset = history.subset(&operations);
-    // The subset is empty if the demo has no such keys.
-    let report = check_history(&subset, &Options { allow_unchecked: true, ..Options::default() });
+    // A demo need not have such keys.
+    let report = check_history(&subset, &Options { allow_unchecked: keys.is_empty(), ..Options::default() });
     if let Some(first) = report.first_violation(&subset) {
         findings.push(format!("{} is not linearizable: {}", subset.key_name(first.key), first.words));
         findings.extend(first.operations.iter().map(|id| format!("  {}", describe(&subset, *id))));
