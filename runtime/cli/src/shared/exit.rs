@@ -6,11 +6,11 @@ use std::process::ExitCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Ok,
-    /// A property was violated, a history is invalid or a trace gave an unexpected result. For `get`: the key is
-    /// missing.
+    /// A property was violated, a history is invalid, a trace gave an unexpected result or a copy is incomplete. For
+    /// `get`: the key is missing.
     Violation,
     Usage,
-    /// The time or memory budget ran out before a verdict.
+    /// There is no verdict: a budget ran out, or a check was not possible.
     Unknown,
     NothingRun,
     /// The same input produced two different runs.
@@ -29,16 +29,16 @@ impl Exit {
     #[rustfmt::skip]
     pub(crate) const TABLE: [(Exit, u8, &'static str); 14] = [
         (Exit::Ok, 0, "ok"),
-        (Exit::Violation, 1, "a property was violated, a history is invalid, or a trace gave an unexpected result; get: no such key"),
+        (Exit::Violation, 1, "a property was violated, a history is invalid, a trace gave an unexpected result, or a copy is incomplete; get: no such key"),
         (Exit::Usage, 2, "usage or configuration error, or unreadable input"),
-        (Exit::Unknown, 3, "unknown: the time or memory budget ran out before a verdict"),
+        (Exit::Unknown, 3, "unknown: a time or memory budget ran out before a verdict, or a check was not possible"),
         (Exit::NothingRun, 4, "nothing was selected, so nothing was run"),
         (Exit::Diverged, 5, "nondeterminism: the same input produced two different runs"),
         (Exit::Incompatible, 6, "the trace has an incompatible schema"),
         (Exit::Unreachable, 69, "no node could be reached"),
         (Exit::Bug, 70, "internal error: please report this bug"),
         (Exit::Io, 74, "a file could not be read or written"),
-        (Exit::Temporary, 75, "temporary failure: no quorum, or the outcome of a write is unknown; read before you retry"),
+        (Exit::Temporary, 75, "temporary failure: no quorum, a member did not respond, or the outcome of a write is unknown; read before you retry"),
         (Exit::Permission, 77, "access denied: wrong password or missing permission"),
         (Exit::Interrupted, 130, "interrupted (SIGINT); partial results are printed"),
         (Exit::Terminated, 143, "terminated (SIGTERM); partial results are printed"),

@@ -36,6 +36,7 @@ use std::io;
 use std::path::Path;
 
 pub(crate) use command::{Backup, Restore};
+pub(super) use target::check_cluster_empty;
 
 use super::error_reply::printable;
 use super::transfer::{advise, failure};

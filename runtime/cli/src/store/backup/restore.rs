@@ -90,7 +90,10 @@ impl<'a> Restoration<'a> {
         let resumed = self.progress.load(&mut sessions[0])?.filter(|leading| *leading <= self.files());
         match resumed {
             Some(leading) => self.console.note(format_args!("resuming after {leading} of {} files", self.files())),
-            None => check_empty(self.console, self.jobs, sessions)?,
+            None => {
+                let advice = "Check --addr. Restore into a new cluster, or delete all keys first with FLUSHDB";
+                check_empty(self.console, self.jobs, sessions, advice)?;
+            }
         }
         note_changed_modes(self.console, &self.source.manifest, &self.cluster.layout);
         Ok(resumed)

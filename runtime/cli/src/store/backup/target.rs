@@ -1,4 +1,5 @@
 //! The checks of a restore's target: its keyspaces and limits must hold every entry, and it must be empty.
+//! An import shares the last check.
 
 use std::sync::Mutex;
 
@@ -20,6 +21,8 @@ use crate::store::transfer::layout::Layout;
 
 /// The number of incompatible keys that an error lists.
 const LISTED_MAX: usize = 10;
+/// The number of partitions that [`check_cluster_empty`] scans at once.
+const SCANS: usize = 8;
 
 /// The keys that the target cannot hold: their number, and descriptions of the first few.
 #[derive(Default)]
@@ -89,14 +92,24 @@ pub(super) fn note_changed_modes(console: &Console, manifest: &Manifest, layout:
     }
 }
 
-/// Fails if the target has any key.
-pub(super) fn check_empty(console: &Console, jobs: &Jobs, sessions: &mut [Session<'_>]) -> Result<(), Failure> {
+/// Like [`check_empty`], on connections of its own.
+pub(crate) fn check_cluster_empty(console: &Console, cluster: &Cluster, advice: &str) -> Result<(), Failure> {
+    let jobs = Jobs::new()?;
+    check_empty(console, &jobs, &mut Session::several(cluster, SCANS, &jobs)?, advice)
+}
+
+/// Fails with `advice` if the target has any key.
+pub(super) fn check_empty(
+    console: &Console,
+    jobs: &Jobs,
+    sessions: &mut [Session<'_>],
+    advice: &str,
+) -> Result<(), Failure> {
     let partitions = 0..sessions[0].cluster.layout.summary.partitions;
     let refuse_any = |entries: Vec<Entry>| match entries.first() {
         None => Ok(()),
         Some(entry) => Err(Failure::usage(format!(
-            "the target is not empty: it has the key \"{}\", and no unfinished restore of this backup\nCheck --addr. \
-             Restore into a new cluster, or delete all keys first with FLUSHDB",
+            "the target is not empty: it has the key \"{}\", and there is no attempt to resume\n{advice}",
             entry.key.escape_ascii()
         ))),
     };

@@ -7,6 +7,7 @@ use futures::stream::{self, StreamExt};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::clock::Clock;
+use super::counters::Changes;
 use super::executor::Executor;
 use super::report::Report;
 use super::source::{Source, Survey, SurveyError};
@@ -15,6 +16,7 @@ use super::target::Target;
 use crate::shared::console::Console;
 use crate::shared::exit::{Exit, Failure, OrExit};
 use crate::shared::units::grouped;
+use crate::store::backup::check_cluster_empty;
 use crate::store::transfer::cluster::Cluster;
 use crate::store::transfer::identity::Resumption;
 use crate::store::transfer::sentinel::Sentinel;
@@ -36,6 +38,7 @@ pub(super) struct Attempt<'a> {
     pub(super) cluster: Cluster,
     pub(super) target: Target,
     pub(super) state_file: &'a Path,
+    pub(super) may_overwrite: bool,
 }
 
 /// The result of the checks after the last page.
@@ -63,40 +66,59 @@ impl Attempt<'_> {
         let end = match verdict {
             Verdict::Complete(end) => end,
             Verdict::Invalid(cause) => {
-                return Err(advise(cause, "Keys may be missing; run the import again, which then starts over"));
+                return Err(advise(cause, "Keys may be missing; run the import again with --overwrite"));
             }
         };
         for (database, keys) in self.survey.other_databases().filter(|_| self.source.url.database.is_none()) {
             state.keys.list(keys);
             state.keys.record(Outcome::Skipped(&format!("in database {database}; name one database in the URL")), keys);
         }
-        // `CONFIG RESETSTAT` lowers the counter. All that it has counted since then is new.
-        let rise = |(before, after): (u64, u64)| after.checked_sub(before).unwrap_or(after);
-        let evicted_keys = state.evicted_before.zip(end.evicted_keys()).map(rise);
-        Ok(Report { state, evicted_keys, unchecked: self.survey.unchecked(&self.source.url) })
+        let readings = state.counters.as_ref().zip(end.counters(&state.layout));
+        let changes = readings.map(|(before, after)| Changes::between(before, &after));
+        Ok(Report { state, changes, unchecked: self.survey.unchecked(&self.source.url) })
     }
 
     /// Returns the state of the earlier attempt if it is still valid, or a new one.
     fn resume(&self) -> Result<State, Failure> {
         let job = format!("{} to {}", self.source_name(), self.cluster.settings.addresses.join(","));
         let identity = self.cluster.identity();
-        if let Some(mut earlier) = State::load(self.state_file, &job)? {
-            let reason = match earlier.resumption(&self.survey, &identity) {
-                Resumption::OtherCluster => "the last attempt wrote to another cluster",
-                Resumption::StartOver(reason) => reason,
-                Resumption::Continue if self.has_lost_keys(&mut earlier)? => {
-                    "the target has lost keys since the last attempt, for example to FLUSHDB"
-                }
-                Resumption::Continue => {
-                    let (copied, shown) = (grouped(earlier.keys.copied()), self.state_file.display());
-                    self.console.note(format!("resuming after {copied} keys; remove {shown} to start over"));
-                    return Ok(earlier);
-                }
-            };
-            self.console.note(format!("{reason}; starting over"));
-            self.remove_sentinel(&earlier)?;
+        let Some(mut earlier) = State::load(self.state_file, &job)? else {
+            self.check_target_empty()?;
+            return Ok(State::new(job, &self.survey, identity, random_name()?));
+        };
+
+        let owns_keys = earlier.is_for(&identity) && !self.has_lost_keys(&mut earlier)?;
+        let reason = match earlier.resumption(&self.survey, &identity) {
+            Resumption::OtherCluster => "the last attempt wrote to another cluster",
+            Resumption::StartOver(reason) => reason,
+            Resumption::Continue if !owns_keys => {
+                "the target has lost keys since the last attempt, for example to FLUSHDB"
+            }
+            Resumption::Continue => {
+                let (copied, shown) = (grouped(earlier.keys.copied()), self.state_file.display());
+                self.console.note(format!("resuming after {copied} keys; remove {shown} to start over"));
+                return Ok(earlier);
+            }
+        };
+        self.console.note(format!("{reason}; starting over"));
+        if !owns_keys {
+            self.check_target_empty()?;
         }
+        self.remove_sentinel(&earlier)?;
         Ok(State::new(job, &self.survey, identity, random_name()?))
+    }
+
+    /// Refuses a target whose keys may be newer than those of the source, unless they may be overwritten.
+    fn check_target_empty(&self) -> Result<(), Failure> {
+        if self.may_overwrite {
+            return Ok(());
+        }
+        if !self.cluster.layout.reads_all_keys {
+            let cause = failure(Exit::Permission, "this user may not read all keys, so the target may not be empty");
+            return Err(advise(cause, "Nothing was written. Log in as a user with read = [\"\"], or pass --overwrite"));
+        }
+        let advice = "Check --addr. To replace keys of the same name, even newer ones, pass --overwrite";
+        check_cluster_empty(self.console, &self.cluster, advice).map_err(|cause| advise(cause, "Nothing was written"))
     }
 
     fn complete(&self, state: &mut State) -> Result<Verdict, Failure> {

@@ -8,14 +8,16 @@
 //! |---|---|
 //! | `url`, `link` | the address and the login of the source, and one connection to it |
 //! | `source`, `slots` | its masters, and whether they have changed |
+//! | `counters` | whether its keys have changed |
 //! | `pages`, `clock` | the keys of one master, read in bounded batches, with expiry times on the target's clock |
 //! | `target` | the write of one key, which is safe to repeat |
 //! | `state` | the progress and the skipped keys |
 //! | `attempt`, `executor` | the order of the steps, and their interruption |
-//! | `report` | the output |
+//! | `report` | the verdict and the output |
 
 mod attempt;
 mod clock;
+mod counters;
 mod executor;
 mod link;
 mod pages;
@@ -42,6 +44,7 @@ use crate::shared::exit::{CommandResult, Failure};
 use crate::shared::units;
 use attempt::Attempt;
 use executor::Executor;
+use report::Accepted;
 use source::{Source, SurveyError};
 use target::Target;
 use url::SourceUrl;
@@ -51,8 +54,9 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Copy the string keys of a running Redis or Valkey, single or cluster, with their expiry times
 ///
-/// Existing keys of the same name are overwritten. The copy is not a snapshot, so stop the writers first. Keys that
-/// cannot be copied are listed, and the exit code is then 1. If the command is interrupted, run it again to resume.
+/// The target must be empty. The copy is not a snapshot, so stop the writers first. Exits with 1 if keys were skipped or
+/// the source has changed meanwhile, and with 3 if a check was not possible. If the command is interrupted, run it again
+/// to resume.
 #[derive(Args, Debug)]
 pub(crate) struct Import {
     #[arg(
@@ -72,9 +76,11 @@ pub(crate) struct Import {
     /// Private key of that certificate
     #[arg(long, requires = "source_tls_cert", value_name = "FILE")]
     source_tls_key: Option<PathBuf>,
-    /// Exit with 0 although some keys cannot be copied
+    /// Import into a cluster that has keys, and replace those of the same name, even if they are newer
     #[arg(long)]
-    skip_incompatible: bool,
+    overwrite: bool,
+    #[command(flatten)]
+    accepted: Accepted,
     /// File for the progress; it is removed at the end
     #[arg(long, default_value = "quorate-import.json", value_name = "FILE")]
     state: PathBuf,
@@ -96,8 +102,17 @@ impl Import {
         let survey = executor.run(source.survey()).map_err(SurveyError::into_failure)?;
         let (target, cluster) = executor.run(self.connect(self.access.load()?))?;
 
-        let attempt = Attempt { console, executor, source, survey, cluster, target, state_file: &self.state };
-        attempt.run()?.print(console, started.elapsed(), self.skip_incompatible)
+        let attempt = Attempt {
+            console,
+            executor,
+            source,
+            survey,
+            cluster,
+            target,
+            state_file: &self.state,
+            may_overwrite: self.overwrite,
+        };
+        attempt.run()?.print(console, started.elapsed(), &self.accepted)
     }
 
     async fn connect(&self, access: Access) -> Result<(Target, Cluster), Failure> {

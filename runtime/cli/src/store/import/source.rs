@@ -12,6 +12,7 @@ use quorate_node::cluster::placement::SLOTS;
 use quorate_server::client::{Reply, map_entries, reply_text};
 
 use super::clock::Clock;
+use super::counters::Counters;
 use super::link::{Link, source_failure};
 use super::pages::{Expiries, Pages};
 use super::slots::{SlotMap, ranges};
@@ -178,9 +179,9 @@ impl Survey {
         self.servers().map(|server| server.keys).sum()
     }
 
-    /// Returns the number of keys that the masters have ever evicted, if all report it.
-    pub(super) fn evicted_keys(&self) -> Option<u64> {
-        self.servers().map(|server| server.field("evicted_keys")?.parse::<u64>().ok()).sum()
+    /// Returns the counters of the masters in the order of `layout`, if all report them.
+    pub(super) fn counters(&self, layout: &[String]) -> Option<Vec<Counters>> {
+        self.masters_of(layout)?.into_iter().map(|master| master.server.counters()).collect()
     }
 
     /// Returns the databases other than 0 that are known to have keys, with their numbers of keys.
@@ -189,7 +190,7 @@ impl Survey {
         lines.filter_map(database_size).filter(|(number, _)| *number != 0)
     }
 
-    /// Returns the questions that the source has not answered, apart from that of evictions.
+    /// Returns the questions that the source has not answered, apart from that of changed keys.
     pub(super) fn unchecked(&self, url: &SourceUrl) -> Vec<&'static str> {
         let lacks_info = || self.servers().filter(|server| server.info.is_none());
         let questions = [
@@ -248,6 +249,18 @@ impl Server {
             None if !self.has_ttls => Expiries::Absolute(SystemTime::UNIX_EPOCH),
             Some(_) | None => Expiries::Relative(target),
         }
+    }
+
+    fn counters(&self) -> Option<Counters> {
+        let number = |name| self.field(name)?.parse().ok();
+        Some(Counters {
+            keys: self.info.as_ref()?.lines().filter_map(database_size).map(|(_, keys)| keys).sum(),
+            expired_keys: number("expired_keys")?,
+            evicted_keys: number("evicted_keys")?,
+            unsaved_writes: number("rdb_changes_since_last_save")?,
+            saved_at: number("rdb_last_save_time")?,
+            is_saving: self.field("rdb_bgsave_in_progress")? == "1",
+        })
     }
 
     /// Returns a name that changes at each restart.

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::counters::Counters;
 use super::source::Survey;
 use super::target::KeyResult;
 use crate::shared::exit::{Exit, Failure};
@@ -33,8 +34,8 @@ pub(super) struct State {
     pub(super) run: Option<String>,
     /// The result of [`Survey::layout`] at the start.
     pub(super) layout: Vec<String>,
-    /// The result of [`Survey::evicted_keys`] at the start.
-    pub(super) evicted_before: Option<u64>,
+    /// The result of [`Survey::counters`] at the start.
+    pub(super) counters: Option<Vec<Counters>>,
     /// The next cursor of each master; `None` once it is copied.
     pub(super) cursors: Vec<Option<u64>>,
     #[serde(flatten)]
@@ -53,7 +54,7 @@ impl State {
             target: Some(target),
             run: Some(run),
             layout: source.layout(),
-            evicted_before: source.evicted_keys(),
+            counters: source.counters(&source.layout()),
             cursors: vec![Some(0); source.masters.len()],
             ..Self::default()
         }
@@ -85,6 +86,11 @@ impl State {
     pub(super) fn save(&self, path: &Path) -> Result<(), Failure> {
         let text = serde_json::to_vec(self).expect("the state has only string keys");
         new_file::write(path, text, new_file::PRIVATE, true)
+    }
+
+    /// Returns whether this state is known to belong to the cluster `target`.
+    pub(super) fn is_for(&self, target: &Identity) -> bool {
+        target.resumption(self.target.as_ref(), None) == Resumption::Continue
     }
 
     /// Decides whether this state is still valid for the source and the target.
