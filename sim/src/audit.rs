@@ -280,6 +280,12 @@ pub fn exemption_counts(audit: &Audit) -> impl Iterator<Item = (Exemption, u64)>
     counted.map(|it| (*it, audit.exemptions.get(it.name()).copied().unwrap_or(0)))
 }
 
+/// Returns whether the search for an order of a key's operations has used up its budget, which leaves a run without a
+/// verdict.
+pub fn has_undecided_history(audit: &Audit) -> bool {
+    audit.exemptions.contains_key(Exemption::SearchBudget.name())
+}
+
 /// Returns whether a coverage point belongs to `Command::Remove`, which only the request path sends.
 fn needs_request_path(point: &str) -> bool {
     point.starts_with("removal: ")

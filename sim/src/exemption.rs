@@ -159,7 +159,7 @@ exemptions! {
     UnmeasuredFaults "unmeasured-faults" Unchecked fixed,
     /// A new hint restarts the deadline of its target's hints. After a slow link, only the work that needs a slow member has a deadline, and after a fault of unknown effect no background work has.
     LapsedDeadlines "lapsed-deadlines" Unchecked fixed,
-    /// The search for an order of a key's operations stops after 2 million states, which a long run with hundreds of indeterminate writes on one key can reach. Its responses since the last finished search are then not checked for linearizability.
+    /// The search for an order of a key's operations stops after 2 million states, which a long run with hundreds of indeterminate writes on one key can reach. Its responses since the last finished search are then not checked for linearizability, so the run ends as unknown.
     SearchBudget "search-budget" Unchecked counted,
 
     /// Damage to a tree is a range of rows or single values, never a file or the node's own metadata. A stale block is refused at once, as by its digest, and old rows show when the loss is written off.

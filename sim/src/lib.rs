@@ -89,7 +89,9 @@ pub mod runner {
 /// Items for the other crates of this workspace. They are not part of the supported API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::audit::{coverage_counts, exemption_counts, guarantee_counts, pair_counts, request_counts};
+    pub use crate::audit::{
+        coverage_counts, exemption_counts, guarantee_counts, has_undecided_history, pair_counts, request_counts,
+    };
     pub use crate::debug::summarize_node;
     pub use crate::exemption::{Exemption, ExemptionClass};
     pub use crate::explain::calls::describe_calls;

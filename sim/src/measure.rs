@@ -3,10 +3,11 @@
 
 use crate::generate::realistic::deployment::Deployment;
 
+use crate::audit::has_undecided_history;
 use crate::bootstrap::bootstrap_config_of;
 use crate::report::Report;
 use crate::run::{EVENTS_MAX, build_report, catch_panic};
-use crate::world::{CHECKER_GAVE_UP, Load, World};
+use crate::world::{Load, World};
 use bytes::Bytes;
 use quorate_node::cluster::ClusterState;
 use quorate_traces::Plan;
@@ -50,7 +51,7 @@ pub fn measure(plan: &Plan, times: &[u64]) -> Result<Measurement, String> {
     let values = (0..plan.ops.len() as u32).map(|op| world.clients.values_read(op).to_vec()).collect();
     let findings = world.cx.oracles.findings.clone().unwrap_or_default();
     let report = build_report(plan, world);
-    if report.audit.coverage_points().get(CHECKER_GAVE_UP).is_some_and(|&hits| hits > 0) {
+    if has_undecided_history(&report.audit) {
         return Err("a key has too many concurrent operations for the linearizability check".to_owned());
     }
     Ok(Measurement { report, values, loads, findings })

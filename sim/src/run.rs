@@ -1,5 +1,6 @@
 //! Runs one plan and produces its report.
 
+use crate::audit::has_undecided_history;
 use crate::oracle::{Observation, Property, Violation};
 use crate::report::{Report, key_names};
 use crate::world::{Phase, World};
@@ -114,12 +115,12 @@ pub(crate) fn build_report(plan: &Plan, mut world: World) -> Report {
     world.cx.audit.requests = world.cx.oracles.requests;
     world.cx.audit.record_exemptions(world.cx.oracles.exemptions.used);
     let has_diverged = world.cx.frontend.as_ref().is_some_and(|calls| !calls.matches_recording());
-    let unfinished = !world.phase.is_over() || has_diverged;
+    let is_undecided = !world.phase.is_over() || has_diverged || has_undecided_history(&world.cx.audit);
     let (keys, history) = match world.cx.frontend.take() {
         Some(calls) => (calls.key_names(), calls.history),
         None => (key_names(&world.cx.keys), world.clients.history(&world.cx)),
     };
-    let verdict = match (world.cx.violations.is_empty(), unfinished) {
+    let verdict = match (world.cx.violations.is_empty(), is_undecided) {
         (false, _) => VerdictWord::Violation,
         (true, true) => VerdictWord::Unknown,
         (true, false) => VerdictWord::Ok,

@@ -248,9 +248,14 @@ fn released_node_recordings_replay_or_name_the_required_build() {
         };
         assert!(output.contains(&expected), "{commit}/{name}: {output}");
 
-        // A trace in the same directory may have a different verdict in this build.
-        let (checked, _) = release.run("trace check-all .", &[0, 1]);
-        assert!(checked.contains(&format!("OK  ./{name}  skipped: recorded by another build")), "{commit}: {checked}");
+        // Another file in the same directory may have a different verdict in this build.
+        let (label, codes): (_, &[i32]) = match corrected {
+            _ if commit == "303aaef" => ("STALE", &[1, 6]),
+            Some(_) => ("FAIL", &[1, 5]),
+            None => ("OK", &[0, 1, 5]),
+        };
+        let (checked, _) = release.run("trace check-all .", codes);
+        assert!(checked.contains(&format!("{label}  ./{name}  ")), "{commit}: {checked}");
     }
 }
 

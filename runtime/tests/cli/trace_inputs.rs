@@ -182,7 +182,7 @@ fn flags_without_effect_are_reported() {
         ("trace show t --node n1 --format json", 0, "no effect on JSON output"),
         ("trace show t --events --kind Stroe", 0, "no event matches"),
         ("trace html t --why 0s --budget 1kB", 0, "--budget is too small"),
-        ("sim branch t@5 --seeds 5..3", 0, "no branch is run"),
+        ("sim branch t@5 --seeds 5..3", 4, "no branch is run"),
         ("sim --scenario quiet --seed 1 --faults crash", 0, "generated no such fault"),
     ] {
         expect(&folder, line, code, message);

@@ -27,9 +27,6 @@ use std::assert_matches;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// A coverage point that no sweep has to reach: the checker ran out of budget on a history.
-pub(crate) const CHECKER_GAVE_UP: &str = "checker: search budget exhausted";
-
 const FAST_SYNC: Latency = Latency::Uniform { min: 500, max: 1_000 };
 
 /// The event queue, the oracles and their findings.
@@ -217,7 +214,6 @@ impl Context {
             Ok(Some(violation)) => self.violations.push(Violation { at: self.now, ..violation }),
             Ok(None) => {}
             Err(()) => {
-                self.count_event(CHECKER_GAVE_UP);
                 if !self.is_exempt(Exemption::SearchBudget) {
                     let (property, at) = (Property::Linearizable, self.now);
                     let words = "the search for an order of the operations has used up its budget".to_owned();

@@ -71,7 +71,7 @@ mod triggers;
 mod value_damage;
 
 pub(crate) use clients::Clients;
-pub(crate) use context::{CHECKER_GAVE_UP, Context};
+pub(crate) use context::Context;
 pub(crate) use event::{Event, ScanStep};
 pub use load::Load;
 pub(crate) use machine::hosts::Hosts;

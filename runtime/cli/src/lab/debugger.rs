@@ -8,12 +8,16 @@ use std::path::Path;
 use std::str::FromStr;
 
 use quorate_node::types::id::NodeId;
-use quorate_sim::{Condition, Difference, EVENTS_MAX, Halt, Plan, Session, TimeTravel, VerdictWord, differences};
+use quorate_sim::internal::has_undecided_history;
+use quorate_sim::{
+    Condition, Difference, EVENTS_MAX, Halt, Plan, Report, Session, TimeTravel, VerdictWord, differences,
+};
 
+use super::UNDECIDED;
 use crate::shared::console::{ignore_broken_pipe, print_stderr};
 use crate::shared::escape::{escape, escape_lines};
 use crate::shared::exit::{CommandResult, Exit, Failure, OrExit, error_message};
-use crate::shared::files::Files;
+use crate::shared::files::{Files, check_local};
 use crate::shared::units;
 use crate::shared::version;
 
@@ -112,6 +116,20 @@ pub(crate) fn describe_position(session: &Session) -> String {
     text
 }
 
+fn describe_report(report: &Report) -> String {
+    let verdict = match report.verdict {
+        VerdictWord::Ok => "ok",
+        VerdictWord::Violation => "violation",
+        VerdictWord::Unknown if has_undecided_history(&report.audit) => UNDECIDED,
+        VerdictWord::Unknown => "not finished",
+    };
+    let mut text = format!("{verdict}  {} events  {} operations started\n", report.events, report.history.len());
+    for violation in &report.violations {
+        text += &format!("violated  {}: {}\n", violation.property.name(), escape(&violation.words));
+    }
+    text
+}
+
 /// Saves a snapshot of the session and returns its size in bytes.
 pub(crate) fn save(session: &Session, file: &Path) -> Result<usize, Failure> {
     let bytes = session.save(version::core());
@@ -167,8 +185,22 @@ pub(crate) fn run_debugger(
             CommandOutput::Quit => break,
         }
     }
-    let is_violated = !debugger.time_travel.session().violations().is_empty();
-    Ok(if is_violated { Exit::Violation } else { Exit::Ok })
+    let session = debugger.time_travel.into_session();
+    if session.next_event().is_some() {
+        return Ok(if session.violations().is_empty() { Exit::Ok } else { Exit::Violation });
+    }
+
+    // The checks of the whole run follow its last event, so the position has not shown their result.
+    let shows_violation = !session.violations().is_empty();
+    let report = session.report();
+    if !shows_violation && report.verdict != VerdictWord::Ok {
+        show(&describe_report(&report))?;
+    }
+    Ok(match report.verdict {
+        VerdictWord::Ok => Exit::Ok,
+        VerdictWord::Violation => Exit::Violation,
+        VerdictWord::Unknown => Exit::Unknown,
+    })
 }
 
 impl Debugger {
@@ -235,6 +267,7 @@ impl Debugger {
     }
 
     fn save(&self, file: &Path) -> Result<usize, Failure> {
+        check_local("the path", file)?;
         self.inputs.clone().writes("save", [file]).check()?;
         save(self.time_travel.session(), file)
     }
@@ -286,20 +319,7 @@ impl Debugger {
         let node = name.unwrap_or(rest).strip_prefix('n').and_then(|digits| digits.parse().ok()).map(NodeId);
         match (rest, node) {
             ("" | "next", _) => self.current_position(),
-            ("report", _) => {
-                let report = session.clone().report();
-                let verdict = match report.verdict {
-                    VerdictWord::Ok => "ok",
-                    VerdictWord::Violation => "violation",
-                    VerdictWord::Unknown => "not finished",
-                };
-                let operations = report.history.len();
-                let mut text = format!("{verdict}  {} events  {operations} operations started\n", report.events);
-                for violation in &report.violations {
-                    text += &format!("violated  {}: {}\n", violation.property.name(), escape(&violation.words));
-                }
-                CommandOutput::Text(text)
-            }
+            ("report", _) => CommandOutput::Text(describe_report(&session.clone().report())),
             (key, _) if key.starts_with("key ") => match session.key(key["key ".len()..].trim()) {
                 Some(lines) => CommandOutput::Text(lines.join("\n") + "\n"),
                 None => CommandOutput::Error("no operation in this run uses that key".to_owned()),

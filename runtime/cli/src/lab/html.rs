@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_sim::causality::analyze_causes;
 use quorate_sim::failure::{FailureContext, format_failure};
 use quorate_sim::internal::fault_periods;
-use quorate_sim::{Session, TimeTravel, run};
+use quorate_sim::{Session, TimeTravel, VerdictWord, run};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::words::counted;
 
@@ -63,7 +63,8 @@ impl Html {
         let mut summary = match report.first() {
             None => {
                 format!(
-                    "all properties hold: {}, {}",
+                    "{}: {}, {}",
+                    if report.verdict == VerdictWord::Ok { "all properties hold" } else { "the run has no verdict" },
                     counted(report.events as usize, "event"),
                     counted(report.history.len(), "operation")
                 )

@@ -34,6 +34,9 @@ use super::shared::console::Console;
 use super::shared::exit::CommandResult;
 use panics::with_quiet_hook;
 
+/// The verdict on a run that has met the exemption `search-budget`.
+const UNDECIDED: &str = "unknown: the search for an order of a key's operations has used up its budget";
+
 // No doc comment: clap would use it as the description of `quorate` itself. The variants are in the order of the help.
 #[derive(Subcommand, Debug)]
 pub(super) enum Command {

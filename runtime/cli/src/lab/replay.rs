@@ -1,8 +1,8 @@
 //! `quorate replay TRACE|SEED`: reruns a simulation and prints its verdict and digest.
 //!
-//! The exit code is 0 if all properties hold and 1 if one is violated. If the trace was recorded by a build of the same
-//! sources, the digests must also match; a mismatch is reported as nondeterminism (exit code 5). A node recording is
-//! replayed step by step, and the first step with different effects is reported.
+//! The exit code is 0 if all properties hold, 1 if one is violated, and 3 without a verdict. If the trace was recorded
+//! by a build of the same sources, the digests must also match; a mismatch is reported as nondeterminism (exit code 5).
+//! A node recording is replayed step by step, and the first step with different effects is reported.
 //!
 //! A run can be stopped at an event, a time or a condition, stepped through in both directions (`--interactive`), and
 //! saved as a snapshot from which another process can continue. A different build first reruns the snapshot's plan.
@@ -14,11 +14,13 @@ use std::str::FromStr;
 
 use clap::Args;
 use quorate_sim::failure::{FailureContext, format_failure};
+use quorate_sim::internal::has_undecided_history;
 use quorate_sim::{Condition, EVENTS_MAX, EventInfo, Halt, Report, Session, TimeTravel, VerdictWord};
 use quorate_traces::PlanTrace;
 use quorate_traces::internal::PlanSteps;
 use serde_json::json;
 
+use super::UNDECIDED;
 use super::debugger::{RunPosition, check_nodes, describe_position, run_debugger, save, seek_to};
 use super::events::{EventFilter, EventScope};
 use super::recording;
@@ -52,7 +54,7 @@ pub(crate) struct Replay {
     /// Save a snapshot where the run stops; `quorate replay FILE` continues from it
     #[arg(long, value_name = "FILE.snap")]
     save_snapshot: Option<PathBuf>,
-    /// Write the client operations so far to FILE, for `quorate check`
+    /// Write the client operations so far to FILE, for `quorate check`; omits keys with siblings, TTLs or transactions
     #[arg(long, conflicts_with = "interactive", value_name = "FILE")]
     history: Option<PathBuf>,
     #[command(flatten)]
@@ -265,6 +267,7 @@ fn text(
         VerdictWord::Ok => "ok",
         VerdictWord::Violation => "violation",
         VerdictWord::Unknown if stopped_early => "not checked: the run was stopped early",
+        VerdictWord::Unknown if has_undecided_history(&report.audit) => UNDECIDED,
         VerdictWord::Unknown if trace.is_some_and(|it| PlanSteps::decode(&it.plan.directives).frontend.is_some()) => {
             "unknown: the nodes answer differently now, so run the test or the seed again"
         }

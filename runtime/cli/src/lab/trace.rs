@@ -175,9 +175,6 @@ fn collect_traces(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure
     Ok(())
 }
 
-/// The released JSON verdict for a node recording of another build.
-const OTHER_BUILD: &str = "of other sources";
-
 fn check(file: PathBuf, console: &Console) -> TraceCheck {
     let opened = RunFile::open(&file, console);
     if let Ok(RunFile::Recording(text)) = &opened {
@@ -195,7 +192,11 @@ fn check(file: PathBuf, console: &Console) -> TraceCheck {
     let expected = &trace.expect;
     let same_property = expected.property.as_deref().is_none_or(|expected| property == Some(expected));
     let problem = if report.verdict != expected.verdict || !same_property {
-        let message = report.first().map(|violation| violation.words.as_str()).unwrap_or("all properties hold");
+        let message = match report.first() {
+            Some(violation) => violation.words.as_str(),
+            None if report.verdict == VerdictWord::Unknown => "the run has no verdict",
+            None => "all properties hold",
+        };
         let expected = describe(expected.verdict, expected.property.as_deref());
         Some((Exit::Violation, format!("expected {expected}, got {}: {message}", describe(report.verdict, property))))
     } else {
@@ -209,12 +210,10 @@ fn check(file: PathBuf, console: &Console) -> TraceCheck {
     }
 }
 
-/// Checks a node recording. It applies only to the build that wrote it; another build may not even be able to read its
-/// snapshot.
+/// Replays a node recording, as `quorate replay` does.
 fn check_node(file: PathBuf, text: &str) -> TraceCheck {
     let outcome = recording::parse(&file, text);
     let (problem, verdict, compared_digests) = match outcome {
-        Ok(trace) if trace.core != version::core() => (None, OTHER_BUILD, false),
         Ok(trace) => match trace.replay() {
             Ok(_) => (None, "every step as recorded", true),
             Err(divergence) => {
@@ -222,7 +221,6 @@ fn check_node(file: PathBuf, text: &str) -> TraceCheck {
                 (Some((Exit::Diverged, message)), "diverged", true)
             }
         },
-        Err(Failure { exit: Exit::Incompatible, .. }) => (None, OTHER_BUILD, false),
         Err(Failure { exit, error }) => (Some((exit, error.to_string())), "unreadable", false),
     };
     TraceCheck { file, problem, verdict: verdict.to_string(), compared_digests }
@@ -241,11 +239,7 @@ impl TraceCheck {
     fn line(&self, console: &Console) -> String {
         let file = escape(&self.file.to_string_lossy());
         match &self.problem.as_ref().map(|(exit, message)| (*exit, escape(message))) {
-            None => {
-                let verdict =
-                    if self.verdict == OTHER_BUILD { "skipped: recorded by another build" } else { &self.verdict };
-                format!("{}\n", console.color_verdict(&format!("OK  {file}  {verdict}")))
-            }
+            None => format!("{}\n", console.color_verdict(&format!("OK  {file}  {}", self.verdict))),
             Some((Exit::Incompatible, message)) => format!("STALE  {file}  {message}\n"),
             Some((_, message)) => format!("{}\n", console.color_verdict(&format!("FAIL  {file}  {message}"))),
         }

@@ -1,4 +1,4 @@
-//! Overwrite protection: refuses a command whose output is one of its inputs, or another of its outputs.
+//! Path checks: refuses a path that is not meant to be local, and an output that is an input or another output.
 //!
 //! A command lists its files and checks them before it writes anything. Files are compared by identity, so another
 //! spelling, a symbolic link or a hard link is the same file. Devices and pipes, such as `/dev/null`, never conflict.
@@ -51,6 +51,25 @@ impl Files {
         }
         Ok(())
     }
+}
+
+/// Fails with a usage error for a URL, a remote path such as `host:/backups`, or a `~` that no shell has expanded. The
+/// system would take each for a local directory. `argument` names the source of the path.
+pub(crate) fn check_local(argument: &str, path: &Path) -> Result<(), Failure> {
+    let Some(Component::Normal(first)) = path.components().next() else { return Ok(()) };
+    // The rest of a URL may contain a password.
+    let first = first.to_string_lossy();
+    let (problem, advice) = if first.ends_with(':') {
+        ("only local paths are supported", "name a local or mounted path, and copy the files with another tool")
+    } else if first == "~" {
+        ("the shell has not expanded it", "use $HOME instead")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::usage(format!(
+        "{argument} begins with {first}, but {problem}; nothing was read or written; {advice}. For a local name, begin \
+         with ./{first}"
+    )))
 }
 
 /// Returns whether two paths name the same regular file, or will once it is created.

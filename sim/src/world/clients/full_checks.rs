@@ -60,9 +60,11 @@ fn is_check_due(position: u32, length: u32) -> bool {
 mod tests {
     use super::*;
     use crate::Property;
+    use crate::exemption::Exemption;
     use crate::generate::{GenerateOptions, Scenario, generate};
+    use crate::run::build_report;
     use crate::world::World;
-    use quorate_traces::OpKind;
+    use quorate_traces::{OpKind, VerdictWord};
 
     /// Runs a fault-free plan with a long history on one chain key, up to the final checks.
     fn run_long_history() -> World {
@@ -92,6 +94,17 @@ mod tests {
         world.run_final_checks();
         let violated: Vec<Property> = world.cx.violations.iter().map(|violation| violation.property).collect();
         assert_eq!(violated, [Property::Linearizable]);
+    }
+
+    #[test]
+    fn run_whose_search_has_used_up_its_budget_has_no_verdict() {
+        let plan = generate(0, &GenerateOptions { ops: Some(1), ..GenerateOptions::of(Scenario::Quiet) });
+        let mut world = World::new(&plan).unwrap();
+        while !world.is_over() && world.step() {}
+        assert_eq!(build_report(&plan, world.clone()).verdict, VerdictWord::Ok);
+
+        assert!(world.cx.is_exempt(Exemption::SearchBudget));
+        assert_eq!(build_report(&plan, world).verdict, VerdictWord::Unknown);
     }
 
     #[test]

@@ -150,7 +150,8 @@ impl Branch {
             )));
         }
         if self.seeds.as_ref().is_some_and(Range::is_empty) {
-            console.print_diagnostic("warning", "--seeds is an empty range, so no branch is run");
+            let error = anyhow::anyhow!("--seeds is an empty range, so no branch is run");
+            return Err(Failure { exit: Exit::NothingRun, error });
         }
         selection.warn_if_unused(&[&self.point.subject], console);
         let (session, trace) = selection.open_session(&self.point.subject, console)?;
@@ -187,9 +188,11 @@ impl Branch {
             Format::Json | Format::Jsonl => format!("{}\n", object(&branch_point, &continuations)),
         };
         console.print(&self.file, &text)?;
-        // The first continuation is the unchanged run.
-        let fails = continuations.iter().skip(1).any(|continuation| continuation.report.first().is_some());
-        Ok(if fails { Exit::Violation } else { Exit::Ok })
+        Ok(match (count_violations(&continuations).len(), count_unknown(&continuations)) {
+            (0, 0) => Exit::Ok,
+            (0, _) => Exit::Unknown,
+            _ => Exit::Violation,
+        })
     }
 
     /// Runs the unchanged continuation, followed by the alternatives.
@@ -271,6 +274,11 @@ fn count_violations(continuations: &[Continuation]) -> BTreeMap<&'static str, us
     counts
 }
 
+/// Counts the alternative continuations without a verdict. The first continuation is the unchanged run.
+fn count_unknown(continuations: &[Continuation]) -> usize {
+    continuations.iter().skip(1).filter(|continuation| continuation.report.verdict == VerdictWord::Unknown).count()
+}
+
 fn text(branch_point: &Session, continuations: &[Continuation], console: &Console) -> String {
     let mut text = String::new();
     let mut line = |description: String| writeln!(text, "{description}").expect("writing to a String cannot fail");
@@ -305,8 +313,9 @@ fn text(branch_point: &Session, continuations: &[Continuation], console: &Consol
     let (all, counts) = (continuations.len() - 1, count_violations(continuations));
     let count: usize = counts.values().sum();
     let kinds: Vec<String> = counts.iter().map(|(property, count)| format!("{property} {count}")).collect();
-    let last = match count {
-        0 => format!("OK  none of {all} branches failed"),
+    let last = match (count, count_unknown(continuations)) {
+        (0, 0) => format!("OK  none of {all} branches failed"),
+        (0, unknown) => format!("UNKNOWN  none of {all} branches failed, {unknown} without a verdict"),
         _ => format!("FAIL  {count} of {all} branches failed: {}", kinds.join(", ")),
     };
     line(console.color_verdict(&last));

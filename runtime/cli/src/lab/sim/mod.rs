@@ -88,7 +88,7 @@ pub(crate) struct SweepArgs {
     /// Fail if a planned kind of fault never fired
     #[arg(long, conflicts_with = "own_cluster")]
     require_coverage: bool,
-    /// Write the client operations of --seed to FILE, for `quorate check`
+    /// Write the client operations of --seed to FILE, for `quorate check`; omits keys with siblings, TTLs or transactions
     #[arg(long, requires = "seed", value_name = "FILE")]
     history: Option<PathBuf>,
     /// Skip the determinism check, which reruns a sample of the seeds and all failing seeds in another process

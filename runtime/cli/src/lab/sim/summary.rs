@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_sim::Property;
 use quorate_sim::internal::{
-    ExemptionClass, Guarantee, RequestCounts, coverage_counts, exemption_counts, guarantee_counts, pair_counts,
-    request_counts,
+    ExemptionClass, Guarantee, RequestCounts, coverage_counts, exemption_counts, guarantee_counts,
+    has_undecided_history, pair_counts, request_counts,
 };
 use quorate_sim::runner::Summary;
 use quorate_traces::FaultKind;
@@ -293,7 +293,13 @@ fn last_line(run: &SweepArgs, results: &SweepResults<'_>) -> String {
     match summary.bad.len() {
         0 if summary.seeds == 0 => format!("UNKNOWN  no seed ran to completion{interrupted}"),
         0 => format!("OK  {seeds}, 0 violations{interrupted}"),
-        unknown => format!("UNKNOWN  0 violations in {seeds}, {unknown} without a verdict{interrupted}"),
+        unknown => {
+            let first = summary.bad[0].seed;
+            let cause = if has_undecided_history(&summary.audit) { "; a search has used up its budget" } else { "" };
+            format!(
+                "UNKNOWN  0 violations in {seeds}, {unknown} without a verdict, first {first:#x}{cause}{interrupted}"
+            )
+        }
     }
 }
 
