@@ -14,7 +14,7 @@
 //! | `terms`        | its glossary                                                                |
 //! | `examples`     | the examples in each command's help                                         |
 //! | `completion`   | `quorate completion`                                                        |
-//! | `flag_files`   | the files named by flags that several commands have                         |
+//! | `flag_files`   | the checks of path arguments that precede every command                     |
 //! | `unused_flags` | warnings about flags that have no effect                                    |
 
 mod build_info;
@@ -72,7 +72,8 @@ enum Command {
 /// Parses the command line and runs the command. `commit` is that of the binary, or `unknown`.
 pub fn run(commit: &'static str) -> ExitCode {
     build_info::set_commit(commit);
-    let matches = examples::with_examples(Cli::command()).try_get_matches();
+    let mut command = examples::with_examples(Cli::command());
+    let matches = command.try_get_matches_from_mut(std::env::args_os());
     let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
         Ok(parsed) => parsed,
         Err(error) => {
@@ -86,7 +87,8 @@ pub fn run(commit: &'static str) -> ExitCode {
     };
     let console = Console::new(&cli.globals);
     unused_flags::warn(&matches, &console);
-    match flag_files::list(&matches).check().and_then(|()| dispatch(cli.command, &console)) {
+    let checked = flag_files::check_paths(&command, &matches).and_then(|()| flag_files::list(&matches).check());
+    match checked.and_then(|()| dispatch(cli.command, &console)) {
         Ok(exit) => exit.into(),
         Err(Failure { exit, error }) => {
             console.print_diagnostic("error", error_message(&error));

@@ -91,6 +91,27 @@ fn commands_in_an_empty_directory_name_the_missing_input() {
 }
 
 #[test]
+fn path_that_is_not_local_is_refused_and_nothing_is_written() {
+    let folder = TempDir::new().unwrap();
+    let offline = [
+        ("sim --seeds 0..1 --out s3://bucket/x", "--out begins with s3:"),
+        ("replay 1 --output=~/x", "use $HOME"),
+        ("check https://host/h.jsonl", "only local paths"),
+        ("sim merge a b:/x -o all", "only local paths"),
+    ];
+    let store = [
+        ("backup --survivor data --out s3://bucket/x", "only local paths"),
+        ("backup --survivor data --out -", "does not take -"),
+        ("backup verify s3://bucket/x", "DIR begins with s3:"),
+    ];
+    for (line, advice) in offline.into_iter().chain(store.into_iter().filter(|_| cfg!(feature = "store"))) {
+        let (code, _, stderr) = run(folder.path(), line);
+        assert!(code == 2 && stderr.contains(advice), "quorate {line}: {code}: {stderr}");
+    }
+    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0);
+}
+
+#[test]
 fn help_lists_every_exit_code() {
     let folder = folder();
     let (_, table, _) = run(folder.path(), "help exit-codes");

@@ -5,7 +5,7 @@
 //! | `console`     | results, diagnostics and progress                                      |
 //! | `escape`      | makes text from a file safe to print                                   |
 //! | `exit`        | exit codes, and the failure of a command                               |
-//! | `files`       | refuses a command that would overwrite one of its inputs               |
+//! | `files`       | refuses paths that are not local, and outputs that overwrite inputs    |
 //! | `input_file`  | reads input files in any encoding and compression                      |
 //! | `units`       | parsers for durations, sizes and counts                                |
 //! | `current_exe` | runs this executable again                                             |
