@@ -265,6 +265,16 @@ fn unfinished_backup_whose_pages_were_not_checked_is_saved_again() {
 }
 
 #[test]
+fn unfinished_backup_is_saved_again_at_a_higher_level() {
+    let store = Store::start();
+    let out = store.path("out");
+    assert_eq!(store.interrupted_backup(&out, "kill 60").0, -1);
+    rewrite(&out.join("unfinished.json"), |it| it["level"] = "one".into());
+    expect(run(&mut store.command(&["backup", "--out"], &out)), 0, "they were read at a lower --level");
+    expect(verify(&out), 0, "OK");
+}
+
+#[test]
 fn backup_accepts_the_root_of_a_new_volume() {
     let store = Store::start();
     let out = store.path("volume");

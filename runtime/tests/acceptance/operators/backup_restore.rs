@@ -201,6 +201,10 @@ fn backup_with_a_node_down_names_it_and_resumes_at_a_lower_level() {
     let backup = source[0].path("backup");
     expect(&source, "backup --retry-for 2s --out", &backup, 75, &["down: n3", "--level quorum, which may miss"]);
     expect(&source, "backup --level quorum --out", &backup, 0, &["resuming", "saved 4 keys", "read at level quorum"]);
+    for (line, expected) in [("backup verify backup", 1), ("backup verify backup --accept-partial", 0)] {
+        let (code, output) = binary::run_line(source[0].folder(), line);
+        assert!(code == expected && output.contains("read at level quorum"), "{line}: {code} {output}");
+    }
 }
 
 #[test]
@@ -246,7 +250,9 @@ fn stopped_survivor_gives_a_marked_backup_of_every_mode() {
     assert!(code == 0 && output.contains("saved 15 keys") && !output.contains("incomplete"), "{output}");
 
     let target = start_scanning(configure(1));
-    expect(&target, "restore", &folder.join("backup"), 0, &["restored 15 of 15", "from the disk of member 1 alone"]);
+    let (backup, risk) = (folder.join("backup"), "from the disk of member 1 alone");
+    expect(&target, "restore", &backup, 1, &[risk, "Nothing was written", "--accept-partial"]);
+    expect(&target, "restore --accept-partial", &backup, 0, &["restored 15 of 15", risk]);
     source[0].bootstrap();
     source.wait_for_status("n1 is back", |code, _| code == 0);
     assert_same_contents(&source, &target);

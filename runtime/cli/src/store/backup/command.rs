@@ -14,6 +14,7 @@ use super::restore::{Restoration, Restored};
 use super::session::{Session, runtime};
 use super::survivor;
 use super::verify::Source;
+use super::{advise, failure};
 use crate::shared::console::{Console, Format, ResultFile};
 use crate::shared::exit::{CommandResult, Exit, Failure};
 use crate::shared::units::{self, format_duration, grouped};
@@ -52,6 +53,9 @@ enum BackupCommand {
         /// Directory of the backup
         #[arg(value_name = "DIR")]
         directory: PathBuf,
+        /// Exit with 0 although the backup may miss writes, because it was taken with --survivor or a lower --level
+        #[arg(long)]
+        accept_partial: bool,
     },
 }
 
@@ -67,6 +71,9 @@ pub(crate) struct Restore {
     /// List and omit the keys that the cluster's keyspaces or limits cannot hold, instead of refusing the backup
     #[arg(long)]
     skip_incompatible: bool,
+    /// Restore a backup that may miss writes, because it was taken with --survivor or a lower --level
+    #[arg(long)]
+    accept_partial: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -92,7 +99,9 @@ struct ClusterArgs {
 impl Backup {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         match (&self.command, &self.out) {
-            (Some(BackupCommand::Verify { directory }), _) => verify(console, directory),
+            (Some(BackupCommand::Verify { directory, accept_partial }), _) => {
+                verify(console, directory, *accept_partial)
+            }
             (None, Some(out)) => self.create(console, out),
             (None, None) => unreachable!("--out is required without a subcommand"),
         }
@@ -122,6 +131,10 @@ impl Backup {
 impl Restore {
     pub(crate) fn run(&self, console: &Console) -> CommandResult {
         let (started, source) = (Instant::now(), Source::open(&self.directory)?);
+        if let Some(risk) = source.manifest.risk().filter(|_| !self.accept_partial) {
+            let advice = "Nothing was written. Use a complete backup, or pass --accept-partial";
+            return Err(advise(failure(Exit::Violation, risk), advice));
+        }
         let (cluster, jobs) = (self.cluster.discover(console)?, Jobs::new()?);
         let mut sessions = Session::several(&cluster, self.cluster.jobs.into(), &jobs)?;
         let Restored { keys, expired_values, resumed_files } =
@@ -161,10 +174,16 @@ impl ClusterArgs {
     }
 }
 
-fn verify(console: &Console, directory: &Path) -> CommandResult {
+fn verify(console: &Console, directory: &Path, accepts_partial: bool) -> CommandResult {
     let (started, source) = (Instant::now(), Source::open(directory)?);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     source.verify(console, &Jobs::new()?, threads, drop)?;
+    if let Some(risk) = source.manifest.risk().filter(|_| !accepts_partial) {
+        return Err(advise(
+            failure(Exit::Violation, risk),
+            "Its files are intact. To accept it, pass --accept-partial",
+        ));
+    }
     let text = format!("verified {}", describe(&source.manifest));
     report(console, &source.manifest, started, &text, json!({"schema": "quorate.backup-verify/1"}))
 }
@@ -176,10 +195,8 @@ fn describe(manifest: &Manifest) -> String {
 
 /// Prints the result: `text`, or `fields` together with the description of the backup.
 fn report(console: &Console, manifest: &Manifest, started: Instant, text: &str, mut fields: Value) -> CommandResult {
-    if let Some(survivor) = &manifest.survivor {
-        console.print_diagnostic("warning", survivor.risk(manifest.cluster.partitions));
-    } else if let Some(risk) = manifest.level.risk() {
-        console.note(format_args!("this backup was read at level {}, so it {risk}", manifest.level.name()));
+    if let Some(risk) = manifest.risk() {
+        console.print_diagnostic("warning", risk);
     }
     fields["elapsed_ms"] = json!(started.elapsed().as_millis() as u64);
     fields["backup"] = json!({

@@ -37,7 +37,7 @@ pub(super) fn create(
     }
     let (directory, unfinished) = Directory::open(path)?;
     let mut manifest = match unfinished {
-        Some(unfinished) => resume(console, jobs, cluster, &directory, unfinished)?,
+        Some(unfinished) => resume(console, jobs, cluster, &directory, unfinished, level)?,
         None => Manifest {
             format: FORMAT_VERSION,
             id: Hex(getrandom::u64().or_exit(Exit::Io)?),
@@ -77,6 +77,7 @@ fn resume(
     cluster: &Cluster,
     directory: &Directory,
     unfinished: Manifest,
+    level: Level,
 ) -> Result<Manifest, Failure> {
     let path = &directory.path;
     if unfinished.survivor.is_some() {
@@ -88,6 +89,7 @@ fn resume(
 
     let shown = path.display();
     let doubt = (!unfinished.pages_checked).then_some("release 0.2.0 wrote them and may have omitted keys");
+    let doubt = doubt.or((unfinished.level < level).then_some("they were read at a lower --level"));
     match cluster.identity().resumption(Some(&unfinished.identity()), doubt) {
         Resumption::Continue => {
             console.note(format_args!("resuming the backup in {shown}; its finished files are kept as they are"));
@@ -109,7 +111,7 @@ fn resume(
     let written: Vec<u16> = (0..unfinished.cluster.partitions).filter(has_file).collect();
     written.iter().try_for_each(|partition| reread(jobs, path, unfinished.id, *partition).map(drop))?;
     directory.remove(written.into_iter().map(file_name))?;
-    Ok(Manifest { pages_checked: true, ..unfinished })
+    Ok(Manifest { pages_checked: true, level, ..unfinished })
 }
 
 fn save(

@@ -155,6 +155,14 @@ impl Manifest {
         Identity { summary: self.cluster.clone(), incarnations: self.incarnations.clone() }
     }
 
+    /// Describes the writes that the backup may lack, unless it was read from all replicas.
+    pub(super) fn risk(&self) -> Option<String> {
+        match &self.survivor {
+            Some(survivor) => Some(survivor.risk(self.cluster.partitions)),
+            None => Some(format!("this backup was read at level {}, so it {}", self.level.name(), self.level.risk()?)),
+        }
+    }
+
     pub(super) fn keys(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.keys))
     }
@@ -166,7 +174,7 @@ impl Manifest {
 
 impl Survivor {
     /// Describes what a backup with this number of `partitions` may lack.
-    pub(super) fn risk(&self, partitions: u16) -> String {
+    fn risk(&self, partitions: u16) -> String {
         let risk = format!(
             "this backup was read from the disk of member {} alone, so in any keyspace it may miss acknowledged writes \
              and deletes, or have writes that were never acknowledged",
