@@ -49,3 +49,26 @@ fn interrupted_bench_prints_partial_stats() {
     let elapsed = measured["elapsed_us"].as_u64().unwrap();
     assert!(measured["answered"].as_u64() > Some(0) && (500_000..60_000_000).contains(&elapsed), "{measured}");
 }
+
+#[test]
+fn value_that_no_client_has_written_fails_the_benchmark() {
+    let cluster = start(1);
+    let mut bench = binary::command()
+        .args("bench --keys 1 --clients 1 --mix 1:0 --time 1h --warmup 0s --rate 200".split(' '))
+        .arg(format!("--addr={}", cluster[0].addresses.client))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stderr_lines = BufReader::new(bench.stderr.take().unwrap()).lines();
+    assert!(stderr_lines.next().unwrap().unwrap().contains("keys written"));
+
+    let key = cluster[0].client_command("keys").1;
+    assert_eq!(cluster[0].client_command(&format!("put {} foreign", key.trim_end())).0, 0);
+    let served = || cluster[0].metric("quorate_requests_total");
+    let before = served();
+    wait_until("the benchmark has read that value", || served() >= before + 100.0);
+    assert!(Command::new("kill").args(["-INT", &bench.id().to_string()]).status().unwrap().success());
+    let output = bench.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+}

@@ -25,6 +25,8 @@ use crate::shared::units;
 use crate::shared::workload::{Distribution, Mix, RequestOptions, Workload};
 
 /// Benchmark the throughput and latency of a store
+///
+/// Failed requests are part of the result. Exits with 1 if a read returns a value that no client has written.
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
     /// Comma-separated node addresses; clients are distributed across them
@@ -111,6 +113,9 @@ impl Bench {
         console.print(&self.file, &report::render(&self, &measured, console.format))?;
         if measured.answered == 0 {
             return Ok(if measured.unreachable { Exit::Unreachable } else { Exit::Temporary });
+        }
+        if measured.wrong_values > 0 && !self.no_fill {
+            return Ok(Exit::Violation);
         }
         Ok(measured.stopped.unwrap_or(Exit::Ok))
     }
