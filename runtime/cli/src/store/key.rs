@@ -7,6 +7,7 @@
 //! For a chain, the command shows each replica's role instead: a replica either has every acknowledged write or is out
 //! of the chain.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -35,6 +36,8 @@ enum Action {
 }
 
 /// Show a key's replicas and what each of them holds
+///
+/// Exits with 75 if a replica, or a member that may hold a hint for the key, does not answer.
 #[derive(Args, Debug)]
 struct Explain {
     key: String,
@@ -104,8 +107,10 @@ impl Explain {
         let nodes = |name| if let Some(Reply::Array(nodes)) = lookup(name) { nodes.clone() } else { Vec::new() };
         let mut replicas: Vec<ReplicaReport> =
             nodes("homes").into_iter().map(|replica| self.query_replica(&members, replica)).collect();
+        let unread = replicas.iter().filter(|replica| matches!(replica.copy, Some(Err(_))));
+        let mut silent: BTreeSet<String> = unread.map(|replica| replica.name.clone()).collect();
         for holder in nodes("homes").into_iter().chain(nodes("stand-ins")) {
-            self.collect_hints(&members, holder, &mut replicas);
+            silent.extend(self.collect_hints(&members, holder, &mut replicas).err());
         }
         let placement = [number("slot"), number("partition"), number("epoch")];
         let text = match console.format {
@@ -120,7 +125,12 @@ impl Explain {
             let names = behind.join(" and ");
             console.note(format!("{names} will be updated by repair"));
         }
-        Ok(Exit::Ok)
+        if silent.is_empty() {
+            return Ok(Exit::Ok);
+        }
+        let names = printable(&Vec::from_iter(silent).join(", "));
+        console.print_diagnostic("warning", format!("no answer from {names}, so a version or a hint may be missing"));
+        Ok(Exit::Temporary)
     }
 
     fn query_replica(&self, members: &NodeArgs, entry: Reply) -> ReplicaReport {
@@ -144,22 +154,22 @@ impl Explain {
         }
     }
 
-    /// Asks a member for which replicas it holds a hint for the key, and records the result. A member that does not
-    /// answer is skipped.
-    fn collect_hints(&self, members: &NodeArgs, holder: Reply, replicas: &mut [ReplicaReport]) {
+    /// Asks a member for which replicas it holds a hint for the key, and records the result. The error is the name of a
+    /// member that does not answer.
+    fn collect_hints(&self, members: &NodeArgs, holder: Reply, replicas: &mut [ReplicaReport]) -> Result<(), String> {
         let fields = map_entries(holder);
         let text = |name: &str| fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| reply_text(value));
-        let (Some(name), Some(address), Some("up")) = (text("name"), text("address"), text("state").as_deref()) else {
-            return;
-        };
+        let name = text("name").unwrap_or_default();
+        let (Some(address), Some("up")) = (text("address"), text("state").as_deref()) else { return Err(name) };
         let Ok(Reply::Array(missed)) = members.at(&address).call(&[b"Q.MISSED", self.key.as_bytes()]) else {
-            return;
+            return Err(name);
         };
         let missed: Vec<String> = missed.iter().filter_map(reply_text).collect();
         replicas
             .iter_mut()
             .filter(|replica| missed.contains(&replica.name))
             .for_each(|replica| replica.hint_holders.push(name.clone()));
+        Ok(())
     }
 }
 

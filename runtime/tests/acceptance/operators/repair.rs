@@ -24,8 +24,9 @@ fn missed_writes_are_hinted_and_replayed_until_replicas_are_equal() {
     }
     assert_eq!(cluster[0].client_command("put lin:k value").0, 0);
     let (code, output) = cluster[0].client_command("key explain lin:k");
+    let (output, _) = output.split_once("warning: no answer from n3,").unwrap_or_else(|| panic!("{output}"));
     let replicas: Vec<&str> = output.lines().skip(1).collect();
-    assert!(code == 0 && replicas.len() == 3 && output.contains("keyspace \"lin:\""), "{output}");
+    assert!(code == 75 && replicas.len() == 3 && output.contains("keyspace \"lin:\""), "{output}");
     for replica in &replicas {
         let expected = if replica.starts_with("n3 ") { "unreachable" } else { "1 value, 5 bytes, written " };
         assert!(replica.contains(expected), "{output}");
@@ -38,6 +39,10 @@ fn missed_writes_are_hinted_and_replayed_until_replicas_are_equal() {
     assert!(n3_line.contains("unreachable  hints held by: n"), "{output}");
     let (_, output) = cluster[0].cluster_command("hints");
     assert!(output.starts_with("n3 has missed writes in ") && output.contains("; hints held by n1"), "{output}");
+    for list in ["hints", "events"] {
+        let (code, output) = cluster[0].cluster_command(list);
+        assert!(code == 75 && output.contains(&format!("lacks the {list} of n3,")), "{output}");
+    }
     let (code, output) = cluster[0].cluster_command("repair");
     assert!(code == 75 && output.starts_with("EQUAL BUT FOR n3  which did not respond"), "{output}");
     let (code, output) = cluster[0].cluster_command("merkle");

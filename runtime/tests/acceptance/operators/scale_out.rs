@@ -27,6 +27,15 @@ fn nodes_added_one_after_another_all_join() {
 }
 
 #[test]
+fn add_fails_while_the_new_member_cannot_get_its_share() {
+    let mut cluster = start(3);
+    wait_until("rebalancing is paused", || cluster[0].cluster_command("rebalance pause").0 == 0);
+    cluster.join("n4", 0);
+    let (code, output) = cluster[0].cluster_command("add n4 --within 60s");
+    assert!(code == 75 && output.contains("lacks its share") && output.contains("paused"), "{output}");
+}
+
+#[test]
 fn nodes_started_together_all_join() {
     let mut cluster = start(3);
 

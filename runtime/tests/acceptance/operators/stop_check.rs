@@ -24,6 +24,21 @@ fn node_can_stop_only_while_the_others_hold_every_quorum() {
 }
 
 #[test]
+fn stop_is_not_called_safe_while_another_member_cannot_be_asked() {
+    let mut cluster = start(3);
+    cluster[2].kill();
+    cluster[2].spawn_with(&["admin.enabled=false"]);
+
+    let (code, output) = cluster[0].cluster_command("can-stop --accept-unchecked --within 60s");
+    assert!(code == 0 && output.contains("were not checked (n3: "), "{output}");
+    wait_until("the missing report is the only objection", || {
+        let (code, output) = cluster[0].cluster_command("can-stop");
+        assert_eq!(code, 75, "{output}");
+        output.contains("were not checked (n3: ")
+    });
+}
+
+#[test]
 fn exactly_one_running_node_must_be_named() {
     let folder = tempfile::tempdir().unwrap();
     for (admin, expected, advice) in

@@ -15,14 +15,16 @@ use super::query::{AdminClient, ControlArgs, POLL_INTERVAL};
 use crate::shared::console::{Console, Format};
 use crate::shared::exit::{CommandResult, Exit, Failure};
 use crate::shared::units;
+use crate::store::error_reply::printable;
+use crate::store::transfer::{advise, failure};
 
 /// Check whether one node or host can be stopped without losing a quorum
 ///
 /// Asks the node in --admin or --config whether, without it, every keyspace can be read and written at its own levels,
-/// and a majority of the Raft voters remains. It needs no admin right; with that right, it also notices a cut link
-/// between the other members. It reserves nothing, so stop one node or host at a time.
+/// and a majority of the Raft voters remains. It also asks the other members about cut links between them, which
+/// needs the admin right. It reserves nothing, so stop one node or host at a time.
 ///
-/// Exits with 0 if stopping is safe, with 75 if it is not, and with 69 if the node does not respond.
+/// Exits with 0 if stopping is safe, with 75 if it is not or may not be, and with 69 if the node does not respond.
 #[derive(Args, Debug)]
 #[command(mut_arg("admin", |admin| admin.help("Admin address of the node (`listen.admin` in its configuration)")))]
 pub(crate) struct CanStop {
@@ -32,6 +34,9 @@ pub(crate) struct CanStop {
     /// Time to wait until stopping is safe; by default, the node is asked once
     #[arg(long, value_parser = units::duration, value_name = "TIME")]
     within: Option<Duration>,
+    /// Rely on the node's own view if the other members cannot be asked, for example without the admin right
+    #[arg(long)]
+    accept_unchecked: bool,
     #[command(flatten)]
     control: ControlArgs,
 }
@@ -48,8 +53,19 @@ impl CanStop {
             let (is_safe, reason) = match if is_safe { self.objection_of_others(client).await } else { Ok(None) } {
                 Ok(Some(objection)) => (false, objection),
                 Ok(None) => (is_safe, reason),
-                Err(gap) => {
-                    (is_safe, format!("{reason}; the links between the other members were not checked, because {gap}"))
+                Err(cause) if cause.exit == Exit::Permission && !self.accept_unchecked => {
+                    return Err(advise(
+                        cause,
+                        "The other members must be asked too, unless you pass --accept-unchecked",
+                    ));
+                }
+                Err(cause) => {
+                    let gap = printable(cause.error.to_string().lines().next().unwrap_or_default());
+                    let gap = format!("the links between the other members were not checked ({gap})");
+                    match self.accept_unchecked {
+                        true => (true, format!("{reason}; {gap}")),
+                        false => (false, format!("{gap}; --accept-unchecked relies on this node's view")),
+                    }
                 }
             };
             if is_safe || began.elapsed() >= self.within.unwrap_or_default() {
@@ -69,13 +85,13 @@ impl CanStop {
     }
 
     /// Returns what would fail across a cut link between other members, or the reason why that is unknown.
-    async fn objection_of_others(&self, client: &AdminClient) -> Result<Option<String>, &'static str> {
-        const NO_REPORTS: &str = "their reports could not be read, which needs the admin right";
-        let mut reports = client.fetch_reports().await.map_err(|_| NO_REPORTS)?;
+    async fn objection_of_others(&self, client: &AdminClient) -> Result<Option<String>, Failure> {
+        let lacks = |what| failure(Exit::Temporary, format!("the node has not returned {what}"));
+        let mut reports = client.fetch_reports().await?;
         reports.sort_by_key(|report| !client.admin.contains(&report.source));
-        let asked = reports.first().ok_or(NO_REPORTS)?;
+        let asked = &reports[0];
         // A node that does not serve can be stopped whatever the others can reach.
-        let details = asked.status.own_details().ok_or(NO_REPORTS)?;
+        let details = asked.status.own_details().ok_or_else(|| lacks("its own state"))?;
         if details.node_state() != Some(NodeState::Ready) {
             return Ok(None);
         }
@@ -87,8 +103,15 @@ impl CanStop {
             None => member.name == asked.status.seen_by,
         };
         let stopping: Vec<NodeId> = asked.members().iter().filter(is_stopping).map(|it| NodeId(it.id)).collect();
-        let state = client.fetch_metadata(&asked.source).await.ok_or("the cluster metadata could not be read")?;
-        let surveys: Vec<Survey> = reports.iter().map(|report| report.survey.clone()).collect();
+        let state = client.fetch_metadata(&asked.source).await.ok_or_else(|| lacks("the cluster metadata"))?;
+
+        let mut surveys: Vec<Survey> = reports.iter().map(|report| report.survey.clone()).collect();
+        for member in asked.members().iter().filter(|member| member.is_up() && !is_stopping(member)) {
+            // The first query has dropped the reason why a member did not answer.
+            if surveys.iter().all(|survey| survey.seen_by != member.name) {
+                surveys.push(client.fetch_report_of(member).await?.survey);
+            }
+        }
         Ok(failures_across_cut_links(&state, &stopping, &surveys, chain_members_min(&state, minimum)))
     }
 }

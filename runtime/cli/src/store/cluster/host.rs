@@ -46,6 +46,7 @@ impl HostChange<'_> {
 
         let verdict = match ending.remaining {
             _ if ending.is_done => format!("WHOLE  the members on {host} are in sync: {}", names.join(", ")),
+            _ if ending.lacks_share => format!("NOT YET  the members on {host} lack their share of the replicas"),
             Some(count) => format!("NOT YET  {count} replicas on {host} are still not in sync"),
             None => format!("NOT YET  nodes on {host} may still be waiting for admission"),
         };
@@ -83,9 +84,10 @@ impl HostChange<'_> {
     }
 
     fn render(&self, console: &Console, verdict: &str, names: &[String], ending: &Ending) -> (String, Exit) {
-        let Ending { is_done, remaining, obstacle, took, .. } = ending;
+        let Ending { is_done, lacks_share, remaining, obstacle, took, .. } = ending;
         let output = match console.format {
             Format::Text if *is_done => render(console, &format!("{verdict}; {}", format_duration(*took)), None),
+            Format::Text if *lacks_share => render(console, verdict, obstacle.as_deref()),
             Format::Text => {
                 render(console, &format!("{verdict} after {}", format_elapsed(self.within)), obstacle.as_deref())
             }

@@ -5,6 +5,8 @@ use quorate_server::internal::status::{LogEntry, NewcomerStatus};
 use serde_json::{Value, json};
 
 use super::query::AdminArgs;
+use super::replica_status::check_all_responded;
+use super::report::merge;
 use super::table::table;
 use crate::shared::console::{Console, Format, ResultFile};
 use crate::shared::exit::{CommandResult, Exit, OrExit};
@@ -35,7 +37,8 @@ pub(crate) struct Ring {
 
 /// Show recent events: the latest log lines of all nodes, merged by time
 ///
-/// Each node keeps 100 lines and evicts frequent events before rare ones. Keys and values are never logged.
+/// Each node keeps 100 lines and evicts frequent events before rare ones. Keys and values are never logged. Exits with
+/// 75 if a member does not respond.
 #[derive(Args, Debug)]
 pub(crate) struct Events {
     /// Show only events whose name starts with NAME, such as cluster or peer.down
@@ -132,6 +135,6 @@ impl Events {
             Format::Jsonl => received.iter().map(|line| format!("{line}\n")).collect(),
         };
         console.print(&self.file, &output)?;
-        Ok(Exit::Ok)
+        Ok(check_all_responded(console, merge(reports).members(), "events"))
     }
 }

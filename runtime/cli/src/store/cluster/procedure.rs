@@ -15,9 +15,11 @@ use super::waiting::Waiting;
 use crate::shared::exit::{Exit, Failure};
 use crate::store::error_reply::printable;
 
-/// The state in which a procedure succeeded or timed out.
+/// The state in which a procedure succeeded or gave up.
 pub(super) struct Ending {
     pub(super) is_done: bool,
+    /// Whether all that is left is to give new members their share of the replicas, which `obstacle` prevents.
+    pub(super) lacks_share: bool,
     /// The work that is left, or `None` if the change has not been committed.
     pub(super) remaining: Option<u64>,
     pub(super) obstacle: Option<String>,
@@ -98,11 +100,13 @@ pub(super) async fn run_measured(
         tokio::time::sleep(Duration::from_micros(timeouts.poll.as_micros())).await;
         report = orders.admins.client()?.survey(Some(&report)).await?;
     };
-    if let Some(obstacle) = procedure.share_blocked_by() {
-        waiting.warn(&format!("not all data has moved to the new member yet: {obstacle}"));
-    }
     let obstacle = waiting.end().filter(|_| !is_done);
-    Ok(Ending { is_done, remaining, obstacle, accepted, report, took: started.elapsed() })
+
+    // `add` does not wait for moves that need an operator.
+    let blocked_share = procedure.share_blocked_by().map(|obstacle| describe(obstacle, &report.survey));
+    let lacks_share = is_done && blocked_share.is_some();
+    let (is_done, obstacle) = (is_done && !lacks_share, obstacle.or(blocked_share));
+    Ok(Ending { is_done, lacks_share, remaining, obstacle, accepted, report, took: started.elapsed() })
 }
 
 /// Returns the warnings about the failure domains of the node that an instruction admits.

@@ -313,6 +313,24 @@ impl AdminClient {
         }
     }
 
+    /// Fetches the report of one member.
+    pub(super) async fn fetch_report_of(&self, member: &MemberStatus) -> Result<Report, Failure> {
+        if member.admin.is_empty() {
+            return Err(member_error(member, Exit::Unreachable, "it has no admin port"));
+        }
+        let cause = match self.fetch_report(&member.admin).await {
+            Ok(report) if report.status.seen_by == member.name && !self.is_from_other_cluster(&report) => {
+                return Ok(report);
+            }
+            Ok(_) => format!("{} leads to another node", member.admin),
+            Err(QueryError::Unreachable(reason)) => format!("{}: {reason}", member.admin),
+            Err(refusal @ QueryError::Refused(_)) => {
+                return Err(no_report_error(&[(&member.admin, refusal)], self.token.is_some()));
+            }
+        };
+        Err(member_error(member, Exit::Unreachable, &cause))
+    }
+
     fn is_from_other_cluster(&self, report: &Report) -> bool {
         let identity = report.identity();
         !identity.is_empty() && self.cluster.get_or_init(|| identity.clone()).is_other_cluster(&identity)

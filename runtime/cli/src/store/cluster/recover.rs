@@ -16,7 +16,7 @@ use crate::shared::exit::{CommandResult, Exit, Failure};
 use crate::shared::units;
 
 /// Maximum time to wait for anti-entropy after data loss was accepted. Under load, replicas may never compare as equal.
-const REPAIR_WITHIN: Duration = Duration::from_secs(10);
+const REPAIR_WITHIN: Duration = Duration::from_secs(30);
 
 /// Recover after most members have permanently lost their data, giving up the writes that only they held
 ///
@@ -31,7 +31,7 @@ const REPAIR_WITHIN: Duration = Duration::from_secs(10);
 ///
 /// Never do this while the other members may still be running somewhere: that would split the cluster in two.
 ///
-/// Exits with 0 when every replica is in sync, and with 75 on timeout. It is safe to run again.
+/// Exits with 0 when every replica is in sync, and with 75 if they are not in time. It is safe to run again.
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
     /// The surviving member with the most recent data, as named by `quorate cluster status`
@@ -56,20 +56,26 @@ impl Recover {
         let report = self.orders.survey().await?;
         let replicas = report.survey.members.iter().map(|member| member.partitions).sum();
         let (command, waiting) = (Command::Recover(self.name.clone()), Waiting::new(console, replicas, "replicas"));
-        let ending = procedure::run(&self.orders, command, report, self.within, waiting).await?;
+        let mut ending = procedure::run(&self.orders, command, report, self.within, waiting).await?;
+        let is_serving = ending.is_done;
         // Every quorum has the surviving data now, but a replica that was forced into sync may lack some of it.
-        if ending.is_done && ending.accepted.contains(&Instruction::AcceptDataLoss) {
+        if is_serving && ending.accepted.contains(&Instruction::AcceptDataLoss) {
             let within = REPAIR_WITHIN.min(self.within.saturating_sub(ending.took));
             let differ = until_equal(&self.orders, console, &mut ending.report.clone(), within).await;
             if !differ.is_ok_and(|pairs| pairs.is_empty()) {
-                let text = "reads below a quorum may miss keys until anti-entropy ends; see: quorate cluster repair";
-                console.print_diagnostic("warning", text);
+                let text = "reads below a quorum may miss keys until anti-entropy ends; run: quorate cluster repair";
+                (ending.is_done, ending.obstacle) = (false, Some(text.to_owned()));
             }
         }
-        Ok((self.render(console, &ending), ending.exit()))
+        Ok((self.render(console, &ending, is_serving), ending.exit()))
     }
 
-    fn render(&self, console: &Console, Ending { is_done, remaining, obstacle, took, .. }: &Ending) -> String {
+    fn render(
+        &self,
+        console: &Console,
+        Ending { is_done, remaining, obstacle, took, .. }: &Ending,
+        is_serving: bool,
+    ) -> String {
         let (name, within, out_of_sync) = (&self.name, format_elapsed(self.within), remaining.unwrap_or(0));
         match console.format {
             Format::Text => {
@@ -77,6 +83,7 @@ impl Recover {
                     _ if *is_done => {
                         format!("RECOVERED  every replica has the data of {name}; {}", format_duration(*took))
                     }
+                    _ if is_serving => "NOT YET  the cluster serves, but its replicas were not found equal".to_owned(),
                     0 => format!("NOT YET  some members are still not serving after {within}"),
                     _ => format!("NOT YET  {out_of_sync} replicas are still not in sync after {within}"),
                 };

@@ -43,9 +43,9 @@ pub(crate) struct Replace {
 /// members` shows the progress. In a cluster that began with fewer than three members and no `cluster.rf`, the replica
 /// count rises with each new member, up to three.
 ///
-/// Exits with 0 when it has its share, and with 75 on timeout. If the remaining moves need an operator, for example
-/// because another member is down, it warns of that and exits with 0. It is safe to run again. It never gives the place
-/// of a member to another node: that takes `quorate cluster replace`.
+/// Exits with 0 when it has its share. Exits with 75 on timeout, or as soon as the remaining moves need an operator, for
+/// example because another member is down. It is safe to run again. It never gives the place of a member to another
+/// node: that takes `quorate cluster replace`.
 #[derive(Args, Debug)]
 pub(crate) struct Add {
     /// Name of the node, as in its configuration and in `quorate cluster status`
@@ -105,7 +105,7 @@ impl AdmitArgs {
         &self,
         console: &Console,
         name: &str,
-        Ending { is_done, remaining, obstacle, took, .. }: &Ending,
+        Ending { is_done, lacks_share, remaining, obstacle, took, .. }: &Ending,
     ) -> String {
         let within = format_elapsed(self.within);
         match console.format {
@@ -115,6 +115,7 @@ impl AdmitArgs {
                         "WHOLE  {name} is a member and all its replicas are in sync; {}",
                         format_duration(*took)
                     ),
+                    _ if *lacks_share => format!("NOT YET  {name} is a member, but lacks its share of the replicas"),
                     Some(count) => format!("NOT YET  {count} replicas on {name} are still not in sync after {within}"),
                     None => format!("NOT YET  {name} has not been admitted after {within}"),
                 };

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use quorate_server::internal::status::{MemberStatus, NodeDetails};
 
+use crate::shared::console::Console;
+use crate::shared::exit::Exit;
+use crate::store::error_reply::printable;
+
 /// Maximum number of members or pairs listed by name.
 const LISTED_MAX: usize = 3;
 
@@ -87,6 +91,18 @@ pub(super) fn abbreviate_list(names: &[String]) -> String {
 pub(super) fn unresponsive_members(members: &[MemberStatus]) -> Vec<String> {
     let unresponsive = members.iter().filter(|member| member.node.is_none());
     unresponsive.map(|member| member.name.clone()).collect()
+}
+
+/// Warns if some members did not respond, so that the output lacks their `items`. Returns the exit code.
+pub(super) fn check_all_responded(console: &Console, members: &[MemberStatus], items: &str) -> Exit {
+    let unresponsive = unresponsive_members(members);
+    if unresponsive.is_empty() {
+        return Exit::Ok;
+    }
+    let names = printable(&abbreviate_list(&unresponsive));
+    let text = format!("the output lacks the {items} of {names}, which did not respond; see: quorate cluster status");
+    console.print_diagnostic("warning", text);
+    Exit::Temporary
 }
 
 /// Returns the total bytes sent for anti-entropy, and the total number of keys repaired.

@@ -6,15 +6,16 @@ use serde_json::json;
 
 use super::query::AdminArgs;
 use super::replica_status::{
-    HintBacklog, abbreviate_list, comparison_summary, equal_except_unresponsive, hint_backlogs, pairs, repair_totals,
-    unresponsive_members,
+    HintBacklog, abbreviate_list, check_all_responded, comparison_summary, equal_except_unresponsive, hint_backlogs,
+    pairs, repair_totals, unresponsive_members,
 };
 use crate::shared::console::{Console, Format, ResultFile};
 use crate::shared::exit::{CommandResult, Exit};
 
 /// Show which members have missed writes, and which members hold hints for them
 ///
-/// Hints are replayed to a member within seconds of its return.
+/// Hints are replayed to a member within seconds of its return. Exits with 75 if a member does not respond, because it
+/// may hold hints too.
 #[derive(Args, Debug)]
 pub(crate) struct Hints {
     #[command(flatten)]
@@ -51,7 +52,7 @@ impl Hints {
             }
         };
         console.print(&self.file, &output)?;
-        Ok(Exit::Ok)
+        Ok(check_all_responded(console, merged.members(), "hints"))
     }
 }
 
