@@ -149,6 +149,8 @@ mod tests {
     use super::*;
     use crate::store::transfer::tally::Outcome;
 
+    type AddGap = fn(&mut Report);
+
     fn complete() -> Report {
         let mut state = State::default();
         state.sentinel = Some(String::new());
@@ -158,7 +160,7 @@ mod tests {
     #[test]
     fn only_its_own_flag_accepts_a_gap() {
         let [skipped, changed, unchecked] = [0, 1, 2];
-        let cases: [(fn(&mut Report), Exit, usize); 7] = [
+        let cases: [(AddGap, Exit, usize); 7] = [
             (|it| it.state.keys.record(Outcome::Skipped("a hash"), 1), Exit::Violation, skipped),
             (|it| it.changes = Some(Changes { evicted_keys: 1, writes: 0 }), Exit::Violation, changed),
             (|it| it.changes = Some(Changes { evicted_keys: 0, writes: 1 }), Exit::Violation, changed),
