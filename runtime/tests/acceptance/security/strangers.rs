@@ -7,6 +7,7 @@ use std::thread;
 use socket2::{Domain, Socket, Type};
 
 use super::users::PASSWORD;
+use crate::support::binary::run_line;
 use crate::support::client::assert_refused;
 use crate::support::pki::Ca;
 use crate::support::{Addresses, Client, Node, Protocol, eventually, free_address};
@@ -75,6 +76,23 @@ fn optional_peer_auth_opens_the_peer_port_alone() {
     assert!(gets_member_list(&node, foreign.main.peer));
     Client::default().assert_refused(&foreign.main, "only its own account and root");
     assert_refused(Client::default().with_login("default", "any").resp(&foreign.main), "only its own account and root");
+}
+
+#[test]
+fn commands_of_a_stranger_exit_with_77_and_name_the_next_step() {
+    let mut node = Node::standalone();
+    node.start();
+    let Addresses { client, admin, .. } = node.addresses;
+    let [client, admin] = [client, admin].map(relay);
+
+    for (line, advice) in [
+        (format!("get k --addr {client}"), "sudo"),
+        (format!("cluster status --admin {admin}"), "sudo"),
+        (format!("cluster can-stop --admin {admin}"), "--accept-unchecked"),
+    ] {
+        let (code, output) = run_line(node.folder(), &line);
+        assert!(code == 77 && output.contains(advice), "{line}: {output}");
+    }
 }
 
 impl Setup {
