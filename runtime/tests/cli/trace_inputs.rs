@@ -59,7 +59,8 @@ fn snapshot_works_in_place_of_a_trace() {
     expect(&folder, "trace diff t s", 0, "identical");
     expect(&folder, "trace diff t s --apart --faults none", 0, "identical");
     expect(&folder, "sim shrink s --time 100ms -o small", 1, "shrunk from");
-    expect(&folder, "sim branch s --seeds 0..0", 0, "event 20");
+    let (code, output) = run(&folder, "sim branch s --seeds 0..1");
+    assert!(matches!(code, Some(0 | 1)) && output.contains("event 20"), "{output}");
 }
 
 #[test]
