@@ -1,8 +1,9 @@
 //! Checks that every name a release has given to users still exists: commands, flags, configuration keys, RESP
 //! commands, error prefixes, HTTP routes, metrics, log events, JSON fields and exit codes.
 //!
-//! The names are in `fixtures/*.txt`; [`list`] describes the format. The lists only grow. At a release, add its new
-//! names: with `--nocapture` each entry prints the facts that it found and that are not listed.
+//! The names are in `fixtures/*.txt`; [`list`] describes the format. A name leaves only with a step in the changelog.
+//! At a release, add its new names: with `--nocapture` each entry prints the facts that it found and that are not
+//! listed.
 
 mod facts;
 mod list;

@@ -90,7 +90,7 @@ fn every_key_survives_the_loss_and_replacement_of_a_host() {
     let mut added = files.nodes_on(4);
     added.iter_mut().for_each(|node| files.start(node, false));
     cluster.wait_for_status("both ask to join", |_, output| output.contains("add n4-1") && output.contains("add n4-2"));
-    assert_command(&cluster[0], "add --host 127.0.0.4 --within 60s", 0, "in sync: n4-1, n4-2");
+    assert_command(&cluster[0], "add --host 127.0.0.4 --within 60s", 75, "n2-1 --lost");
     assert_command(&cluster[0], "remove --host 127.0.0.2 --lost --within 60s", 0, "can be stopped: n2-1, n2-2");
     rewrite_keys(&added[1], Some("second"), "third");
 }

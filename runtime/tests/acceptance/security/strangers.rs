@@ -10,7 +10,7 @@ use super::users::PASSWORD;
 use crate::support::binary::run_line;
 use crate::support::client::assert_refused;
 use crate::support::pki::Ca;
-use crate::support::{Addresses, Client, Node, Protocol, eventually, free_address};
+use crate::support::{Addresses, Client, Cluster, Node, Protocol, eventually, free_address};
 
 const TOKEN: &str = "the-token";
 const NOBODY: u32 = 65_534;
@@ -80,15 +80,15 @@ fn optional_peer_auth_opens_the_peer_port_alone() {
 
 #[test]
 fn commands_of_a_stranger_exit_with_77_and_name_the_next_step() {
-    let mut node = Node::standalone();
-    node.start();
+    let cluster = Cluster::new(3).start_warm();
+    let node = &cluster[0];
     let Addresses { client, admin, .. } = node.addresses;
     let [client, admin] = [client, admin].map(relay);
 
     for (line, advice) in [
         (format!("get k --addr {client}"), "sudo"),
         (format!("cluster status --admin {admin}"), "sudo"),
-        (format!("cluster can-stop --admin {admin}"), "--accept-unchecked"),
+        (format!("cluster can-stop --admin {admin} --within 60s"), "--accept-unchecked"),
     ] {
         let (code, output) = run_line(node.folder(), &line);
         assert!(code == 77 && output.contains(advice), "{line}: {output}");
