@@ -1,10 +1,10 @@
 //! End-to-end tests of `quorate bench`: reads find the preloaded keys, and password authentication works.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStderr, Command, Stdio};
 
 use super::{configure, start};
-use crate::support::{binary, wait_until};
+use crate::support::{Node, binary, wait_until};
 
 #[test]
 fn every_workload_reads_preloaded_keys() {
@@ -25,19 +25,20 @@ fn every_workload_reads_preloaded_keys() {
     }
 }
 
+/// Starts `bench`, and waits until it has written its keys. Also returns the rest of its standard error.
+fn start_endless_bench(node: &Node, flags: &str) -> (Child, Lines<BufReader<ChildStderr>>) {
+    let line = format!("bench --time 1h --warmup 0s --rate 200 --addr {} {flags}", node.addresses.client);
+    let mut command = binary::command();
+    let mut bench = command.args(line.split(' ')).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut stderr_lines = BufReader::new(bench.stderr.take().unwrap()).lines();
+    assert!(stderr_lines.next().unwrap().unwrap().contains("keys written"));
+    (bench, stderr_lines)
+}
+
 #[test]
 fn interrupted_bench_prints_partial_stats() {
     let cluster = start(1);
-    let mut bench = binary::command()
-        .args("bench --keys 100 --time 1h --warmup 0s --rate 200".split(' '))
-        .arg(format!("--addr={}", cluster[0].addresses.client))
-        .args(["--format", "json"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stderr_lines = BufReader::new(bench.stderr.take().unwrap()).lines();
-    assert!(stderr_lines.next().unwrap().unwrap().contains("keys written"));
+    let (bench, _stderr_lines) = start_endless_bench(&cluster[0], "--keys 100 --format json");
     let served = || cluster[0].metric("quorate_requests_total");
     let before = served();
     // The metric may not have counted the 100 keys yet.
@@ -53,15 +54,7 @@ fn interrupted_bench_prints_partial_stats() {
 #[test]
 fn value_that_no_client_has_written_fails_the_benchmark() {
     let cluster = start(1);
-    let mut bench = binary::command()
-        .args("bench --keys 1 --clients 1 --mix 1:0 --time 1h --warmup 0s --rate 200".split(' '))
-        .arg(format!("--addr={}", cluster[0].addresses.client))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stderr_lines = BufReader::new(bench.stderr.take().unwrap()).lines();
-    assert!(stderr_lines.next().unwrap().unwrap().contains("keys written"));
+    let (bench, _stderr_lines) = start_endless_bench(&cluster[0], "--keys 1 --clients 1 --mix 1:0");
 
     let key = cluster[0].client_command("keys").1;
     assert_eq!(cluster[0].client_command(&format!("put {} foreign", key.trim_end())).0, 0);

@@ -13,7 +13,7 @@ mod revocation;
 mod rights;
 mod rotation;
 #[cfg(target_os = "linux")]
-mod strangers;
+mod unauthenticated;
 mod users;
 
 use crate::support::{Cluster, Node};

@@ -54,11 +54,11 @@ fn every_combination_of_port_address_and_credentials_is_closed_or_does_not_start
             let ca = &ca;
             scope.spawn(move || {
                 let own = Listeners { main: Addresses::unused(), cluster_client: free_address() };
-                let foreign = own.as_stranger();
+                let relayed = own.via_other_account();
                 for exposed in PORTS.map(Some).into_iter().chain([None]) {
                     for bits in 0..8 {
                         let [has_password, has_token, has_secret] = [1, 2, 4].map(|bit| bits & bit != 0);
-                        Setup { exposed, tls_mode, has_password, has_token, has_secret }.check(ca, own, foreign);
+                        Setup { exposed, tls_mode, has_password, has_token, has_secret }.check(ca, own, relayed);
                     }
                 }
             });
@@ -72,14 +72,14 @@ fn optional_peer_auth_opens_the_peer_port_alone() {
     node.set("cluster.peer_auth", "optional");
     node.start();
 
-    let foreign = Listeners { main: node.addresses, cluster_client: node.addresses.client }.as_stranger();
-    assert!(gets_member_list(&node, foreign.main.peer));
-    Client::default().assert_refused(&foreign.main, "only its own account and root");
-    assert_refused(Client::default().with_login("default", "any").resp(&foreign.main), "only its own account and root");
+    let relayed = Listeners { main: node.addresses, cluster_client: node.addresses.client }.via_other_account();
+    assert!(gets_member_list(&node, relayed.main.peer));
+    Client::default().assert_refused(&relayed.main, "only its own account and root");
+    assert_refused(Client::default().with_login("default", "any").resp(&relayed.main), "only its own account and root");
 }
 
 #[test]
-fn commands_of_a_stranger_exit_with_77_and_name_the_next_step() {
+fn commands_of_another_account_exit_with_77_and_name_the_next_step() {
     let cluster = Cluster::new(3).start_warm();
     let node = &cluster[0];
     let Addresses { client, admin, .. } = node.addresses;
@@ -136,7 +136,7 @@ impl Setup {
         node
     }
 
-    fn check(self, ca: &Ca, own: Listeners, foreign: Listeners) {
+    fn check(self, ca: &Ca, own: Listeners, relayed: Listeners) {
         let mut node = self.node(ca, own);
         node.spawn();
         if !self.may_start() {
@@ -147,31 +147,31 @@ impl Setup {
         node.wait_until_healthy();
         let client = node.monitor.clone();
         if self.has_password {
-            client.clone().with_login("default", PASSWORD).assert_served(&foreign.main);
+            client.clone().with_login("default", PASSWORD).assert_served(&relayed.main);
         } else {
             client.assert_served(&own.main);
         }
         if self.has_token {
             // Without users, the token also covers the keys.
             let path = if self.has_password { "/v1/status" } else { "/v1/kv/k" };
-            client.clone().with_login("any", TOKEN).http(&foreign.main, "GET", path, &[], "").unwrap();
+            client.clone().with_login("any", TOKEN).http(&relayed.main, "GET", path, &[], "").unwrap();
         }
         for path in ["/livez", "/readyz", "/metrics"] {
-            client.http(&foreign.main, "GET", path, &[], "").unwrap();
+            client.http(&relayed.main, "GET", path, &[], "").unwrap();
         }
 
-        for stranger in [Client::default()].into_iter().chain(self.has_tls().then_some(client)) {
-            self.assert_closed(&stranger, foreign);
+        for anonymous in [Client::default()].into_iter().chain(self.has_tls().then_some(client)) {
+            self.assert_closed(&anonymous, relayed);
         }
-        assert!(!gets_member_list(&node, foreign.main.peer), "{self:?}");
+        assert!(!gets_member_list(&node, relayed.main.peer), "{self:?}");
     }
 
-    fn assert_closed(self, stranger: &Client, Listeners { main, cluster_client }: Listeners) {
+    fn assert_closed(self, anonymous: &Client, Listeners { main, cluster_client }: Listeners) {
         let second = Addresses { client: cluster_client, ..main };
-        let read = |(protocol, addresses)| stranger.open(protocol, &addresses)?.get("k");
+        let read = |(protocol, addresses)| anonymous.open(protocol, &addresses)?.get("k");
         let keys =
             Protocol::ALL.map(|protocol| (protocol, main)).into_iter().chain([(Protocol::Resp, second)]).map(read);
-        let pages = PRIVATE_PATHS.map(|path| stranger.http(&main, "GET", path, &[], ""));
+        let pages = PRIVATE_PATHS.map(|path| anonymous.http(&main, "GET", path, &[], ""));
 
         for result in keys.chain(pages) {
             let is_denial = |error: &String| {
@@ -185,8 +185,8 @@ impl Setup {
 }
 
 impl Listeners {
-    /// Returns addresses through which the node sees a stranger.
-    fn as_stranger(self) -> Self {
+    /// Returns addresses through which the node sees another account.
+    fn via_other_account(self) -> Self {
         let Addresses { client, peer, admin, grpc } = self.main;
         let [client, peer, admin, grpc, cluster_client] = [client, peer, admin, grpc, self.cluster_client].map(relay);
         Self { main: Addresses { client, peer, admin, grpc }, cluster_client }
@@ -205,13 +205,13 @@ fn gets_member_list(member: &Node, seed: SocketAddr) -> bool {
     })
 }
 
-/// Forwards connections to `target` from a stranger's sockets, until the tests end.
+/// Forwards connections to `target` from another account's sockets, until the tests end.
 fn relay(target: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         for caller in listener.incoming() {
-            let (caller, node) = (caller.unwrap(), connect_as_stranger(target));
+            let (caller, node) = (caller.unwrap(), connect_as_other_account(target));
             caller.set_nodelay(true).unwrap();
             for (mut from, mut to) in [(caller.try_clone().unwrap(), node.try_clone().unwrap()), (node, caller)] {
                 // Either side may reset its connection.
@@ -224,7 +224,7 @@ fn relay(target: SocketAddr) -> SocketAddr {
 
 /// Only root can give a socket to another account. Otherwise the socket is bound to a device, which hides it from the
 /// node's lookup as if it were on another machine.
-fn connect_as_stranger(target: SocketAddr) -> TcpStream {
+fn connect_as_other_account(target: SocketAddr) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     if !rustix::process::geteuid().is_root() || std::os::unix::fs::fchown(&socket, Some(NOBODY), None).is_err() {
         socket.bind_device(Some(b"lo")).unwrap();
