@@ -1,1 +1,1 @@
-../core/node/build.rs
+../core/build.rs

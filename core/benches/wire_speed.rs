@@ -5,13 +5,13 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the benchmark times the core from outside")]
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::io::message::{
+use quorate_core::io::message::{
     Body, HintTargets, Message, QueryDetail, ReplicaReply, ReplicaRequest, Round, Route, Sender, TimestampRule,
 };
-use quorate_node::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId, RequestId};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Actor, Content, Dot, Hlc, Record, Summary, Version};
-use quorate_node::wire::{self, Decoder, Limits};
+use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, LogPosition, NodeId, RequestId};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Actor, Content, Dot, Hlc, Record, Summary, Version};
+use quorate_core::wire::{self, Decoder, Limits};
 use std::hint::black_box;
 use std::time::Instant;
 

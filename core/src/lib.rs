@@ -1,45 +1,64 @@
 //! The protocol core of Quorate: a deterministic, sans-I/O state machine that turns inputs into effects.
 //!
-//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. A host delivers inputs, executes effects, and wakes the
-//! node at [`Node::next_deadline`]. Clock readings and storage completions are inputs too, so a snapshot of a node and the
-//! inputs after it replay exactly.
+//! Design rules:
 //!
-//! | module | contents |
+//! 1. **One entry point**: [`Node::handle`] is the only way to change a node, so a run is a list of inputs.
+//! 2. **One-way data flow**: an input goes to the node and on to one protocol, which emits effects. The host executes
+//!    them and later delivers the results as new inputs.
+//! 3. **Thin, replaceable hosts**: the simulator and the TCP runtime both deliver inputs, execute effects and wake the
+//!    node at [`Node::next_deadline`].
+//! 4. **No hidden state**: clock readings and storage completions are inputs, and the RNG is a field. A node is
+//!    `Clone + Serialize`, so a snapshot plus the inputs after it replays exactly.
+//! 5. **Acknowledged means durable**: storage completions are inputs, so a crash can fall between issuing a write and
+//!    its becoming durable.
+//!
+//! The crate is layered. A module imports only from its own layer and the rows above it:
+//!
+//! | layer | contents |
 //! |---|---|
 //! | [`types`] | ids, time, configuration, keyspaces, versions, rows |
 //! | [`cluster`] | cluster metadata, replica placement, quorum rules |
-//! | [`io`] | inputs, effects, storage operations, peer messages and their wire format |
-//! | [`storage`] | the write-ahead log and the store built on it |
-//! | [`operator`] | operator commands and status advice, as state machines |
+//! | [`io`] | inputs, effects, timers, storage operations, peer messages |
+//! | [`v2`] | the released types, which are also the schema of the stored formats, and their conversions |
+//! | [`wire`] | the wire format |
+//! | [`storage`] | the write-ahead log and the store built on it; used by hosts |
+//! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
+//! | `protocol` | Raft, SWIM, quorum reads and writes, chain replication, hinted handoff, anti-entropy, rebuild |
+//! | `router`, [`node`] | dispatch of each input to its protocol, the public [`Node`], and its [saved form](node::saved) |
+//! | [`memory_host`] | a node with a store in memory, for benchmarks |
+//! | [`operator`] | operator commands and status advice, as state machines; used by tools and hosts |
 //!
-//! Everything here speaks cluster version 2. The implementation is in `quorate-node`, whose
-//! types can grow; this crate re-exports those that are fixed, and converts the others.
+//! [`types::coverage`] lists the rare branches that a simulator sweep should reach.
+//!
+//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node/inputs.rs`,
+//! `router.rs` and `protocol/coordinator/mod.rs`, in that order.
 #![no_std]
 extern crate alloc;
 
 pub mod cluster;
-mod codec;
-mod effects;
 pub mod io;
-mod logged_store;
+pub mod memory_host;
 pub mod node;
 pub mod operator;
+mod protocol;
+mod router;
+mod state;
 pub mod storage;
-mod timer_set;
-mod tree;
 pub mod types;
+pub mod v2;
+pub mod wire;
 
 pub use io::effect::{Effect, Effects};
 pub use io::input::Input;
 pub use node::Node;
-#[doc(hidden)]
-pub use quorate_node::SOURCE_HASH;
-pub use quorate_node::{GcStatus, IdentityStatus, hint_target};
+pub use protocol::gc::GcStatus;
+pub use protocol::hints::hint_target;
+pub use protocol::identity::IdentityStatus;
+pub use state::restart::Service;
 
-/// Conversions for the other crates of this workspace. They may change in any release.
+/// A hash of this crate's sources. It is part of the simulator's build fingerprint.
 #[doc(hidden)]
-pub mod internal {
-    pub use crate::logged_store::released_opened;
-    pub use crate::node::internal::{inner_node, replay_input, unwrap_node, wrap_node};
-    pub use crate::tree::internal_batch;
-}
+pub const SOURCE_HASH: &str = env!("QUORATE_SOURCE_HASH");
+
+#[cfg(test)]
+mod tests;

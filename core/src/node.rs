@@ -1,52 +1,103 @@
-//! The host's interface to a node: constructors, the input handler and read-only queries.
+//! The host's interface to a node: constructors, settings and read-only queries. `inputs` has the input handlers.
 
-use crate::effects::Effects;
-use alloc::collections::BTreeMap;
+mod inputs;
+pub mod saved;
+
+use crate::cluster::availability::WriteLimits;
+use crate::cluster::{ClusterState, ClusterVersion, Metadata};
+use crate::io::effect::FenceReason;
+use crate::io::message::Sender;
+use crate::io::storage_op::{DurableState, IdentityRecord, IdentityStage, Leases};
+use crate::io::timers::{
+    ChainTimer, CleanupTimer, ConfigLogTimer, ExpiryTimer, HintTimer, IdentityTimer, LossTimer, MembershipTimer,
+    RebuildTimer, RepairTimer, Timers,
+};
+use crate::protocol::anti_entropy::Repair;
+use crate::protocol::backfill::IndexBackfill;
+use crate::protocol::chain::Chain;
+use crate::protocol::cleanup::Cleanup;
+use crate::protocol::config_apply::Configuration;
+use crate::protocol::coordinator::Coordinator;
+use crate::protocol::data_loss::DataLoss;
+use crate::protocol::gc::{Gc, GcStatus};
+use crate::protocol::hints::Hints;
+use crate::protocol::identity::{Identity, IdentityStatus};
+use crate::protocol::join_contacts::JoinContacts;
+use crate::protocol::prefix_check::PrefixCheck;
+use crate::protocol::raft::Raft;
+use crate::protocol::rebuild::Rebuild;
+use crate::protocol::replica::Replica;
+use crate::protocol::scan::{ScanCoordinator, ScanReplica};
+use crate::protocol::stream::Streams;
+use crate::protocol::swim::Membership;
+use crate::protocol::ttl::Expiry;
+use crate::protocol::value_repair::ValueRepair;
+use crate::protocol::version_gate::VersionGate;
+use crate::router::Protocols;
+use crate::state::clock_skew::ClockSkew;
+use crate::state::context::NodeState;
+use crate::state::faulty_disks::FaultyDisks;
+use crate::state::full_disks::FullDisks;
+use crate::state::history::Recoveries;
+use crate::state::lease_guard::LeaseGuard;
+use crate::state::link_queues::LinkQueues;
+use crate::state::local_partitions::LocalPartitions;
+use crate::state::merkle::MerkleHashes;
+use crate::state::next_expiry::NextExpiry;
+use crate::state::one_way_peers::OneWayPeers;
+use crate::state::outages::Outages;
+use crate::state::reachability::Reachability;
+use crate::state::read_lease::{LeaseRenewals, ReadLease};
+use crate::state::rebuilds::Rebuilds;
+use crate::state::restart::{Restart, Service};
+use crate::state::round_trips::RoundTrips;
+use crate::state::timestamps::TimestampAllocator;
+use crate::state::window::StreamWindows;
+use crate::state::write_times::WriteTimes;
+use crate::types::chain_position::ChainPosition;
+use crate::types::config::{BootstrapConfig, Config};
+use crate::types::id::{
+    Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
+};
+use crate::types::limits::Limits;
+use crate::types::row::RowValue;
+use crate::types::time::{ClockStatus, Duration, Instant, Now};
+use crate::types::version::Hlc;
+use crate::v2;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::io::message::Sender;
-use quorate_node::types::config::{BootstrapConfig, Config};
-use quorate_node::types::id::{EntryId, GroupId, Key, LogPosition, NodeId, PartitionId, Term};
-use quorate_node::types::row::RowValue;
-use quorate_node::types::time::{Duration, Instant, Now};
-use quorate_node::types::version::Hlc;
-use quorate_node::v2::host::Input;
-use quorate_node::v2::storage::DurableState;
-use quorate_node::{GcStatus, IdentityStatus};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-/// The highest version that the released types can express.
-const VERSION_MAX: ClusterVersion = ClusterVersion(2);
-
-/// A cluster node, which may be serving, joining or fenced. [`Node::handle`] is the only way to change it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(transparent)]
+/// A cluster node, which may be serving, joining or fenced. It changes only through its inputs; see [`Node::handle`].
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Node {
-    inner: quorate_node::Node,
+    now: Instant,
+    role: Role,
 }
 
-pub(crate) mod internal {
-    use super::{Effects, Input, Node, Now};
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Role {
+    /// Fenced without an identity, because its disk cannot be trusted. It rejects every client request.
+    Fenced { is_reported: bool },
+    /// A node with an identity.
+    Initialized(Box<InitializedNode>),
+}
 
-    /// Like [`Node::handle`], without the limit on the disk version: the recorded node may have had a later one.
-    pub fn replay_input(node: &mut Node, now: Now, input: Input, effects: &mut Effects) {
-        node.handle_internal(now, input.into(), effects);
-    }
+#[derive(Clone, Debug)]
+struct InitializedNode {
+    shared: NodeState,
+    protocols: Protocols,
+}
 
-    /// Wraps a node.
-    pub const fn wrap_node(inner: quorate_node::Node) -> Node {
-        Node { inner }
-    }
-
-    /// Borrows the node inside.
-    pub const fn inner_node(node: &Node) -> &quorate_node::Node {
-        &node.inner
-    }
-
-    /// Returns the node inside.
-    pub fn unwrap_node(node: Node) -> quorate_node::Node {
-        node.inner
+// A derived implementation is inline, and so is compiled again in every crate that clones a node.
+impl Clone for Node {
+    #[inline(never)]
+    fn clone(&self) -> Self {
+        Self { now: self.now, role: self.role.clone() }
     }
 }
 
@@ -57,20 +108,37 @@ impl Node {
     /// # Panics
     /// If the bootstrap configuration does not list `me`. The host must validate its configuration first.
     pub fn bootstrap(me: NodeId, bootstrap: BootstrapConfig, config: Config, seed: u64) -> Self {
-        internal::wrap_node(quorate_node::Node::bootstrap(me, bootstrap, config, seed))
+        let incarnation = Incarnation(rng_stream(seed, 0, 0).next_u64().max(1));
+        Self::on_empty_disk(
+            IdentityRecord { me, incarnation, founding: bootstrap, stage: IdentityStage::Founding },
+            config,
+            seed,
+        )
     }
 
     /// Creates a node that joins a running cluster on an empty disk, either as a new member or after losing its disk.
     /// It generates an incarnation and requests admission, and does not serve until a committed change admits it.
     /// `seed` must differ from that of every earlier incarnation.
     pub fn join(me: NodeId, bootstrap: BootstrapConfig, config: Config, seed: u64) -> Self {
-        internal::wrap_node(quorate_node::Node::join(me, bootstrap, config, seed))
+        let incarnation = Incarnation(rng_stream(seed, u64::MAX, 0).next_u64().max(1));
+        Self::on_empty_disk(
+            IdentityRecord { me, incarnation, founding: bootstrap, stage: IdentityStage::Joining },
+            config,
+            seed,
+        )
+    }
+
+    fn on_empty_disk(identity: IdentityRecord, config: Config, seed: u64) -> Self {
+        let boot = Boot(config.counters_from);
+        let leases = Leases { sequence: config.counters_from, ..Leases::default() };
+        let durable = DurableState { identity: Some(identity), boot, leases, ..DurableState::default() };
+        Self::from_durable(config, seed, &durable, LogPosition(0))
     }
 
     /// Creates a fenced node, for a disk that has lost acknowledged state. The node has no incarnation, sends nothing
     /// to its peers and writes nothing until the operator gives it an empty disk.
     pub fn fenced() -> Self {
-        internal::wrap_node(quorate_node::Node::fenced())
+        Self { now: Instant::ZERO, role: Role::Fenced { is_reported: false } }
     }
 
     /// Recovers a node from its durable state. `recovered` is the end of its log. All volatile state starts empty, as
@@ -80,167 +148,478 @@ impl Node {
     /// If the durable state has no identity. Such a disk is empty, and the host must decide whether to bootstrap or
     /// join.
     pub fn recover(config: Config, seed: u64, durable: &DurableState, recovered: LogPosition) -> Self {
-        internal::wrap_node(quorate_node::Node::recover(config, seed, &durable.clone().into(), recovered))
+        Self::from_durable(config, seed, durable, recovered)
     }
 
-    /// Sets the cluster version that the disk's format allows. Report a later raise with [`Input::disk_version_raised`].
+    fn from_durable(config: Config, seed: u64, durable: &DurableState, recovered: LogPosition) -> Self {
+        let record = durable.identity.as_ref().expect("the durable state must contain an identity");
+        let bootstrap = record.founding.clone();
+        assert!(
+            record.stage != IdentityStage::Founding || bootstrap.has_member(record.me),
+            "a bootstrap member must be listed in the bootstrap configuration"
+        );
+        let (boot, counters_from) = (Boot(durable.boot.0 + 1), config.counters_from);
+        let is_new = durable.boot == Boot(counters_from);
+        let incarnation = record.incarnation;
+        // Boots that never served acknowledged nothing, so peers need not track their writes.
+        let position = if durable.lineage.needs_renewal() { recovered } else { durable.lineage.since };
+        let fingerprint = bootstrap.fingerprint();
+        let mut cluster = ClusterState::recover(bootstrap, durable.cluster.clone());
+        if record.stage != IdentityStage::Joining {
+            cluster.offset_epochs(config.epochs_from);
+        }
+        let recoveries = Recoveries::recover(durable, &config);
+        let mut shared = NodeState {
+            me: record.me,
+            sender: Sender { incarnation, boot, position },
+            config,
+            fingerprint,
+            cluster,
+            accepted_peers: BTreeMap::new(),
+            timestamps: TimestampAllocator::recover(durable.leases),
+            clock_skew: ClockSkew::default(),
+            reported_trust: None,
+            reachability: Reachability::default(),
+            lease: ReadLease::default(),
+            timers: Timers::default(),
+            rng: rng_stream(seed, incarnation.0, boot.0),
+            stores_issued: counters_from,
+            store_bytes_waiting: 0,
+            // The hash seed is the same on all members and unknown outside the cluster.
+            merkle: MerkleHashes::new(fingerprint, is_new),
+            clearing: None,
+            damaged_partitions: BTreeMap::new(),
+            next_expiry: NextExpiry::default(),
+            to_self: VecDeque::new(),
+            local_partitions: LocalPartitions::default(),
+            lease_guard: LeaseGuard::new(),
+            lease_renewals: LeaseRenewals::default(),
+            rebuilds: Rebuilds::default(),
+            recoveries,
+            round_trips: RoundTrips::default(),
+            restart: Restart::recover(durable),
+            down_after: Duration::ZERO,
+            stream_windows: StreamWindows::new(),
+            full_disks: FullDisks::default(),
+            outages: Outages::default(),
+            write_times: WriteTimes::default(),
+            faulty_disks: FaultyDisks::default(),
+            one_way_peers: OneWayPeers::default(),
+            link_queues: LinkQueues::default(),
+            unstored_chains: BTreeMap::new(),
+            chain_members_min: crate::cluster::CHAIN_MEMBERS_MIN_DEFAULT,
+            limits: Limits::default(),
+            straggler_deadlines: BTreeMap::new(),
+            damaged_values: Default::default(),
+            last_request_at: None,
+            slow_write: None,
+            broken_disks: Outages::default(),
+            is_disk_avoided: false,
+            heartbeat_answers: BTreeMap::new(),
+            value_waits: Default::default(),
+        };
+        // The first tick, whenever it comes, starts this boot.
+        shared.timers.set(IdentityTimer::Introduce, Instant::ZERO);
+        if shared.config.repair_interval > Duration::ZERO {
+            shared.timers.set(RepairTimer::Round, Instant::ZERO);
+        }
+        if shared.config.probe_interval > Duration::ZERO {
+            shared.timers.set(MembershipTimer::Probe, Instant::ZERO);
+        }
+        if shared.config.election_timeout > Duration::ZERO {
+            shared.timers.set(ConfigLogTimer::Election, Instant::ZERO);
+        }
+        if !durable.hints.is_empty() {
+            shared.timers.set(HintTimer::Look, Instant::ZERO);
+        }
+        if !is_new {
+            shared.timers.set(ExpiryTimer::Look, Instant::ZERO);
+        }
+        let data_loss = DataLoss::recover(&mut shared, &durable.lost);
+        if data_loss.has_losses() {
+            shared.timers.set(LossTimer::Look, Instant::ZERO);
+        }
+        let rebuild = Rebuild::recover(&shared);
+        if rebuild.len() > 0 {
+            shared.timers.set(RebuildTimer::Look, Instant::ZERO);
+        }
+        let cleanup = Cleanup::recover(&shared);
+        if cleanup.has_work(&shared) {
+            shared.timers.set(CleanupTimer::Look, Instant::ZERO);
+        }
+        let chain = Chain::recover(&shared, counters_from);
+        if chain.has_work() {
+            shared.timers.set(ChainTimer::Look, Instant::ZERO);
+        }
+        let expiry = Expiry::recover(shared.cluster.each_partition().filter(|_| !is_new));
+        let protocols = Protocols {
+            identity: Identity::recover(durable, recovered),
+            configuration: Configuration::default(),
+            config_log: Raft::recover(durable, shared.cluster.last_applied(), &shared.recoveries),
+            membership: Membership::default(),
+            coordinator: Coordinator::new(counters_from),
+            replica: Replica::default(),
+            hints: Hints::recover(durable, shared.sender.boot),
+            repair: Repair::default(),
+            rebuild,
+            cleanup,
+            expiry,
+            chain,
+            data_loss,
+            version_gate: VersionGate::recover(&shared.cluster),
+            prefix_check: PrefixCheck::recover(&shared),
+            join_contacts: JoinContacts::default(),
+            scan_coordinator: ScanCoordinator::default(),
+            scan_replica: ScanReplica::default(),
+            backfill: IndexBackfill::default(),
+            gc: Gc::recover(&shared),
+            streams: Streams::recover(&shared),
+            value_repair: ValueRepair::default(),
+        };
+        protocols.update_timers(&mut shared);
+        Self { now: Instant::ZERO, role: Role::Initialized(Box::new(InitializedNode { shared, protocols })) }
+    }
+
+    /// Sets the cluster version that the disk's format allows. Report a later raise with [`crate::Input::DiskVersionRaised`].
     #[must_use]
-    pub fn with_disk_version(self, version: ClusterVersion) -> Self {
-        Self { inner: self.inner.with_disk_version(version.min(VERSION_MAX)) }
-    }
-
-    /// Handles one input at time `now` and appends the resulting effects to `effects`.
-    ///
-    /// # Panics
-    /// If monotonic time goes backwards or an invariant of the node is violated, since continuing would be unsafe.
-    pub fn handle(&mut self, now: Now, input: Input, effects: &mut Effects) {
-        let mut input = quorate_node::Input::from(input);
-        if let quorate_node::Input::DiskVersionRaised(version) = &mut input {
-            *version = VERSION_MAX.min(*version);
+    pub fn with_disk_version(mut self, version: ClusterVersion) -> Self {
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.version_gate.on_disk_raised(version);
         }
-        self.handle_internal(now, input, effects);
-    }
-
-    fn handle_internal(&mut self, now: Now, mut input: quorate_node::Input, effects: &mut Effects) {
-        if let quorate_node::Input::Stored { token, .. } = &mut input {
-            *token = self.inner.token_of_released((*token).into());
-        }
-        self.inner.handle(now, input, &mut effects.internal);
-        effects.released.extend(effects.internal.drain().map(Into::into));
+        self
     }
 
     /// Returns the highest cluster version whose rows this node may store.
     pub fn disk_version(&self) -> ClusterVersion {
-        self.inner.disk_version()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.version_gate.disk_version(),
+            Role::Fenced { .. } => ClusterVersion::INITIAL,
+        }
     }
 
     /// Returns the version to which the host must raise the disk's format before this node can follow the cluster.
     pub fn wanted_disk_version(&self) -> Option<ClusterVersion> {
-        let wanted = self.inner.wanted_disk_version()?.min(VERSION_MAX);
-        (wanted > self.disk_version()).then_some(wanted)
+        match &self.role {
+            Role::Initialized(node) => node.protocols.version_gate.wanted_disk_version(),
+            Role::Fenced { .. } => None,
+        }
     }
 
-    /// Returns when the host should next deliver [`Input::Tick`]. Early or extra ticks are harmless.
+    /// Returns when the host should next deliver [`crate::Input::Tick`]. Early or extra ticks are harmless.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.inner.next_deadline()
+        match &self.role {
+            Role::Initialized(node) => node.shared.timers.next_deadline(),
+            Role::Fenced { is_reported } => (!is_reported).then_some(self.now),
+        }
     }
 
-    /// Checks all invariants that hold between inputs. Constant-time checks already run after every input; this one
+    /// Checks all invariants that hold between inputs. Cheap checks already run after every batch; this one
     /// also visits every open request and peer, so a host should call it as often as it can afford.
     ///
     /// # Panics
     /// If an invariant is violated.
     pub fn check_invariants(&self) {
-        self.inner.check_invariants()
+        if let Role::Initialized(node) = &self.role {
+            node.protocols.coordinator.check_all_invariants(&node.shared);
+            node.protocols.chain.check_all_invariants();
+            node.protocols.identity.scan(&node.shared);
+            node.protocols.repair.check_invariants(&node.shared);
+            node.protocols.scan_coordinator.check_invariants(&node.shared);
+            node.protocols.scan_replica.check_invariants(&node.shared.limits);
+            node.protocols.gc.check_invariants();
+            node.protocols.streams.check_invariants(&node.shared.limits);
+            node.shared.local_partitions.check_invariants(&node.shared.cluster, node.shared.me);
+        }
     }
 
     /// Returns the node's membership status, which determines whether it may serve.
     pub fn standing(&self) -> IdentityStatus {
-        self.inner.standing()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.identity.status(),
+            Role::Fenced { .. } => IdentityStatus::Blank(FenceReason::NoIdentity),
+        }
+    }
+
+    /// Returns the requests that this node serves. A restarted node may serve some before it is a `Member` again.
+    pub fn service(&self) -> Service {
+        match (&self.role, self.standing()) {
+            (_, IdentityStatus::Member) => Service::Full,
+            (Role::Initialized(node), IdentityStatus::Returning) => node.shared.restart.limited,
+            _ => Service::None,
+        }
+    }
+
+    /// Returns the members that have not confirmed this node's restart. Empty once it serves all requests.
+    pub fn unconfirmed_members(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.identity.unconfirmed_members(&node.shared).collect(),
+            Role::Fenced { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns whether a write of the peers' log positions is in progress. See [`crate::Input::Stopping`].
+    pub fn is_saving_positions(&self) -> bool {
+        matches!(&self.role, Role::Initialized(node) if node.protocols.identity.is_saving_positions())
+    }
+
+    /// Returns the members that are known to have a full disk, including this node.
+    pub fn full_disks(&self) -> Vec<NodeId> {
+        match &self.role {
+            Role::Initialized(node) => node.shared.full_disks.members().collect(),
+            Role::Fenced { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns what this node knows to stand in the way of writes, for the status.
+    pub fn write_limits(&self) -> WriteLimits {
+        let Role::Initialized(node) = &self.role else { return WriteLimits::default() };
+        let shared = &node.shared;
+        let members = shared.cluster.members().take_while(|_| shared.may_have_slow_links()).map(|member| member.id);
+        let slow_links: Vec<NodeId> = members.filter(|member| shared.is_link_slow(*member)).collect();
+        WriteLimits {
+            full_disks: self.full_disks(),
+            faulty_disks: shared.faulty_disks.members().collect(),
+            broken_disks: shared.broken_disks.members().collect(),
+            useless_links: slow_links.iter().copied().filter(|peer| shared.is_link_too_slow(*peer)).collect(),
+            slow_links,
+            is_disk_avoided: shared.is_disk_avoided,
+            chain_members_min: crate::cluster::chain_members_min(&shared.cluster, shared.chain_members_min),
+        }
+    }
+
+    /// Returns whether [`Self::write_limits`] lists a faulty or broken disk.
+    #[inline]
+    pub fn knows_faulty_disks(&self) -> bool {
+        matches!(&self.role, Role::Initialized(node) if !node.shared.faulty_disks.is_empty() || node.shared.broken_disks.members().next().is_some())
+    }
+
+    /// Returns the storage reads whose request has timed out. The host may fail them instead of executing them.
+    pub fn expired_reads(&self) -> Vec<StoreToken> {
+        match &self.role {
+            Role::Initialized(node) => node.protocols.replica.expired_reads(self.now).collect(),
+            Role::Fenced { .. } => Vec::new(),
+        }
     }
 
     /// Returns whether this node is still waiting for a committed change to admit it.
     pub fn is_awaiting_admission(&self) -> bool {
-        self.inner.is_awaiting_admission()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.identity.is_joining(),
+            Role::Fenced { .. } => false,
+        }
     }
 
     /// Returns the members that have not yet durably recorded this node. Its bootstrap completes when there are none.
     pub fn awaited_members(&self) -> Vec<NodeId> {
-        self.inner.awaited_members()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.identity.pending_bootstrap_members(&node.shared),
+            Role::Fenced { .. } => Vec::new(),
+        }
     }
 
     /// Returns the incarnation and boot that this node sends in its messages, or `None` if it has no identity.
     pub fn sender(&self) -> Option<Sender> {
-        self.inner.sender()
+        match &self.role {
+            Role::Initialized(node) => Some(node.shared.sender),
+            Role::Fenced { .. } => None,
+        }
     }
 
     /// Returns the cluster metadata in effect on this node (members, replica sets, epochs), or `None` if it has no
     /// identity.
     pub fn cluster(&self) -> Option<&ClusterState> {
-        self.inner.cluster()
+        match &self.role {
+            Role::Initialized(node) => Some(&node.shared.cluster),
+            Role::Fenced { .. } => None,
+        }
     }
 
     /// Returns the current Raft term and leader, as far as this node knows.
     pub fn leader(&self) -> (Term, Option<NodeId>) {
-        self.inner.leader()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.config_log.leader(&node.shared),
+            Role::Fenced { .. } => (Term(0), None),
+        }
     }
 
     /// Returns the id of this node's last Raft log entry, committed or not, or `None` if it has no identity.
     pub fn last_entry(&self) -> Option<EntryId> {
-        self.inner.last_entry()
+        match &self.role {
+            Role::Initialized(node) => Some(node.protocols.config_log.last_entry()),
+            Role::Fenced { .. } => None,
+        }
     }
 
     /// Returns the voters of a change that this node has logged but not applied, or none. Elections already use them.
     pub fn pending_voters(&self) -> Vec<NodeId> {
-        self.inner.pending_voters()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.config_log.pending_voters(&node.shared),
+            Role::Fenced { .. } => Vec::new(),
+        }
     }
 
-    /// Returns whether this node is the Raft leader and another voter could take over. See [`Input::HandOver`].
+    /// Returns whether this node is the Raft leader and another voter could take over. See [`crate::Input::HandOver`].
     pub fn can_transfer_leadership(&self) -> bool {
-        self.inner.can_transfer_leadership()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.config_log.can_transfer_leadership(&node.shared),
+            Role::Fenced { .. } => false,
+        }
     }
 
     /// Returns the members whose [`Config::lease`] or [`Config::election_timeout`] differs from this node's, or that
     /// run release 0.1.0. No read lease is granted to such a member, or to any member while it is a voter.
     pub fn members_with_other_lease_settings(&self) -> Vec<NodeId> {
-        self.inner.members_with_other_lease_settings()
+        match &self.role {
+            Role::Initialized(node) => {
+                node.shared.lease_guard.mismatched().filter(|peer| node.shared.cluster.is_member(*peer)).collect()
+            }
+            Role::Fenced { .. } => Vec::new(),
+        }
     }
 
     /// Returns the highest timestamp that this node's HLC has reached, for oracles and metrics.
     pub fn clock(&self) -> Option<Hlc> {
-        self.inner.clock()
+        match &self.role {
+            Role::Initialized(node) => Some(node.shared.timestamps.clock()),
+            Role::Fenced { .. } => None,
+        }
     }
 
     /// Changes [`Config::waiting_bytes_max`] at run time. The value must be in that setting's range.
     pub fn set_waiting_bytes_max(&mut self, bytes_max: usize) {
-        self.inner.set_waiting_bytes_max(bytes_max)
+        assert!(
+            (1..=1 << 40).contains(&bytes_max),
+            "`waiting_bytes_max` must be 1 byte to 1 TiB; the host validates it"
+        );
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.config.waiting_bytes_max = bytes_max;
+        }
     }
 
     /// Sets the age from which this node collects tombstones. At zero, which is the default, it only takes part in the
     /// rounds of other nodes. GC needs cluster version 2 and the Raft log.
     pub fn set_gc_delay(&mut self, delay: Duration) {
-        self.inner.set_gc_delay(delay)
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.gc.set_delay(delay);
+            node.protocols.update_timers(&mut node.shared);
+        }
+    }
+
+    /// Sets how long a member may be down, or its disk broken, before its replicas are restored on other members: the Raft leader then
+    /// starts the moves, and their targets do without that member. Zero, the default, leaves that to an operator.
+    pub fn set_down_after(&mut self, down_after: Duration) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.down_after = down_after;
+        }
+    }
+
+    /// Sets the time from which a write counts as slow. The default, and the most, is a quarter of the request timeout.
+    pub fn set_slow_write(&mut self, limit: Duration) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.slow_write = Some(limit);
+        }
+    }
+
+    /// Sets the fewest members with which a chain acknowledges a write, unless it has fewer replicas. The default is two.
+    /// From cluster version 4 on, the highest setting of any member applies.
+    pub fn set_chain_members_min(&mut self, members: u8) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.chain_members_min = members;
+        }
+    }
+
+    /// Lowers fixed limits, so that a short simulated run crosses them. It must precede the first input.
+    pub fn set_limits(&mut self, limits: Limits) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.limits = limits;
+        }
+    }
+
+    /// Returns the fixed limits, unless the node has no identity.
+    pub fn limits(&self) -> Option<&Limits> {
+        let Role::Initialized(node) = &self.role else { return None };
+        Some(&node.shared.limits)
+    }
+
+    /// Lets most reads ask only as many replicas as they need. By default every read asks all, so that a recording of an
+    /// earlier release replays, and a host's lost message needs no timer.
+    pub fn enable_partial_reads(&mut self) {
+        if let Role::Initialized(node) = &mut self.role {
+            node.protocols.coordinator.enable_partial_reads();
+        }
     }
 
     /// Limits the bytes per second that this node pulls for rebuilds and moves. Zero, the default, means no limit.
     pub fn set_rebuild_rate(&mut self, bytes_per_second: u64) {
-        self.inner.set_rebuild_rate(bytes_per_second)
+        if let Role::Initialized(node) = &mut self.role {
+            node.shared.rebuilds.rate = bytes_per_second;
+        }
     }
 
     /// Returns the bytes of keys and values that streams have sent and received since this node started.
     pub fn streamed_bytes(&self) -> (u64, u64) {
-        self.inner.streamed_bytes()
+        let Role::Initialized(node) = &self.role else { return (0, 0) };
+        (node.protocols.streams.source.sent_bytes, node.protocols.streams.target.received_bytes)
+    }
+
+    /// Returns how long the oldest expired value has been waiting for its removal, as of each partition's last sweep.
+    pub fn expiry_lag(&self) -> Duration {
+        let Role::Initialized(node) = &self.role else { return Duration::ZERO };
+        node.protocols.expiry.lag()
+    }
+
+    /// Returns the keys whose stored value is damaged, and has not been repaired yet.
+    pub fn damaged_values(&self) -> impl Iterator<Item = &Key> {
+        let node = if let Role::Initialized(node) = &self.role { Some(node) } else { None };
+        node.into_iter().flat_map(|node| &node.shared.damaged_values).map(|(_, key)| key)
     }
 
     /// Returns the progress of tombstone GC.
     pub fn gc_status(&self) -> GcStatus {
-        self.inner.gc_status()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.gc.status(&node.shared),
+            Role::Fenced { .. } => GcStatus::default(),
+        }
     }
 
     /// Returns whether a host that can apply backpressure should submit more writes. It turns false well before
     /// [`Config::waiting_bytes_max`] causes `Overloaded` replies.
     pub fn has_capacity(&self) -> bool {
-        self.inner.has_capacity()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.coordinator.load(&node.shared).has_capacity(&node.shared.config),
+            // Requests are rejected immediately, so none accumulate.
+            Role::Fenced { .. } => true,
+        }
     }
 
     /// Returns the replicas that this node holds hints for, each with its number of affected partitions.
     pub fn hints(&self) -> BTreeMap<NodeId, usize> {
-        self.inner.hints()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.hints.partitions_by_replica(),
+            Role::Fenced { .. } => BTreeMap::new(),
+        }
     }
 
     /// Returns the bytes used by hints, and the start time of the oldest backlog.
     pub fn hint_usage(&self) -> (usize, Option<Hlc>) {
-        self.inner.hint_usage()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.hints.usage(),
+            Role::Fenced { .. } => (0, None),
+        }
     }
 
     /// Returns the number of partitions whose local replica is out of sync and being rebuilt.
     pub fn rebuilding_partitions(&self) -> usize {
-        self.inner.rebuilding_partitions()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.rebuild.len() + node.protocols.chain.out_of_sync_partitions(),
+            Role::Fenced { .. } => 0,
+        }
     }
 
-    /// Returns the partitions that had lost rows when the disk was opened, and whose loss has not been written off yet.
-    pub fn damaged_partitions(&self) -> impl Iterator<Item = (GroupId, PartitionId)> + '_ {
-        self.inner.damaged_partitions().map(Into::into)
+    /// Returns the partitions that have lost rows, and whose loss has not been written off yet.
+    pub fn damaged_partitions(&self) -> impl Iterator<Item = PartitionRef> + '_ {
+        let node = if let Role::Initialized(node) = &self.role { Some(node) } else { None };
+        node.into_iter().flat_map(|node| node.shared.damaged_partitions.keys().copied())
     }
 
     /// Returns the changes that a scan of this node's stored rows of a partition would miss: chain updates that are
@@ -249,33 +628,109 @@ impl Node {
     ///
     /// Returns `None` unless this node holds an in-sync replica of the partition.
     pub fn unapplied_keys(&self, group: GroupId, partition: PartitionId) -> Option<BTreeMap<Key, bool>> {
-        self.inner.unapplied_keys(group, partition)
+        let Role::Initialized(node) = &self.role else { return None };
+        let (shared, partition_ref) = (&node.shared, PartitionRef::new(group, partition));
+        let is_in_sync = self.standing() == IdentityStatus::Member
+            && shared.cluster.has_partition(group, partition)
+            && shared
+                .cluster
+                .replicas(group, partition)
+                .old_replicas()
+                .any(|replica| replica.node == shared.me && replica.counted)
+            && !shared.damaged_partitions.contains_key(&partition_ref);
+        match is_in_sync {
+            true if shared.cluster.is_chain(group) => node.protocols.chain.unapplied_keys(partition_ref),
+            true => Some(BTreeMap::new()),
+            false => None,
+        }
+    }
+
+    /// Returns what the node knows about its wall clock at `now`. That changes only with time, with the membership, and
+    /// with the inputs that cause a clock notice.
+    #[doc(hidden)]
+    pub fn clock_status(&self, now: Now) -> ClockStatus {
+        let Role::Initialized(node) = &self.role else { return ClockStatus::Unconfirmed };
+        node.shared.clock_status(now, node.shared.restart.regional_clock)
+    }
+
+    /// Returns how far the chain of `key` is known here to have committed, or `None` if it is not a chain key.
+    #[doc(hidden)]
+    pub fn chain_position(&self, key: &Key) -> Option<ChainPosition> {
+        let Role::Initialized(node) = &self.role else { return None };
+        node.protocols.chain.position(&node.shared.cluster, key)
     }
 
     /// Returns the peers that anti-entropy found to be fully in sync with this node, each with the time of that
     /// comparison.
     pub fn in_sync_peers(&self) -> BTreeMap<NodeId, Instant> {
-        self.inner.in_sync_peers()
+        match &self.role {
+            Role::Initialized(node) => node.protocols.repair.in_sync_peers().clone(),
+            Role::Fenced { .. } => BTreeMap::new(),
+        }
     }
 
     /// Returns a partition's in-memory Merkle root and the root recomputed from `rows`, for callers that can read the
     /// disk. Returns `None` while the root is incomplete or a write is in flight.
     pub fn merkle_roots<'a>(
         &self,
-        partition: (GroupId, PartitionId),
+        partition: PartitionRef,
         rows: impl Iterator<Item = (&'a Bytes, &'a RowValue)>,
     ) -> Option<(u64, u64)> {
-        self.inner.merkle_roots(partition.into(), rows)
+        let Role::Initialized(node) = &self.role else { return None };
+        let hashes = &node.shared.merkle;
+        // Chain partitions have no Merkle hashes.
+        if node.shared.cluster.is_chain(partition.group) {
+            return None;
+        }
+        let root = hashes.settled_root(partition)?;
+        Some((root, rows.fold(0, |hash, (key, value)| hash ^ hashes.leaf_and_entry_hash(key, value).1)))
     }
 
     /// Returns whether background work remains for acknowledged writes: a replica may still turn out to have missed
     /// one, or a chain update has not been applied to the data rows yet.
     pub fn has_background_writes(&self) -> bool {
-        self.inner.has_background_writes()
+        match &self.role {
+            Role::Initialized(node) => {
+                node.protocols.coordinator.has_unacked_writes() || node.protocols.chain.has_unapplied_updates()
+            }
+            Role::Fenced { .. } => false,
+        }
+    }
+
+    /// Returns the token of the operation in flight that a released host knows by this one.
+    pub fn token_of_released(&self, released: v2::storage::StoreToken) -> StoreToken {
+        let Role::Initialized(node) = &self.role else { return released.into() };
+        let Protocols { scan_replica, gc, streams, prefix_check, backfill, value_repair, .. } = &node.protocols;
+        let token = |owner| StoreToken { owner, number: released.number };
+        let awaited = [
+            Some(token(Owner::Scan)).filter(|token| scan_replica.awaits(*token)),
+            Some(token(Owner::Gc)).filter(|token| gc.awaits(*token)),
+            Some(token(Owner::ChainGc)).filter(|token| gc.awaits(*token)),
+            Some(token(Owner::Stream)).filter(|token| streams.awaits(*token)),
+            Some(token(Owner::PrefixCheck)).filter(|token| prefix_check.awaits(*token)),
+            Some(token(Owner::Backfill)).filter(|token| backfill.awaits(*token)),
+            Some(token(Owner::ValueRepair)).filter(|token| value_repair.awaits(*token)),
+            Some(token(Owner::ChainValueRepair)).filter(|token| value_repair.awaits(*token)),
+        ];
+        awaited.into_iter().flatten().next().unwrap_or(released.into())
     }
 
     /// Returns the number of client requests in progress.
     pub fn in_flight(&self) -> usize {
-        self.inner.in_flight()
+        match &self.role {
+            Role::Initialized(node) => {
+                let Protocols { coordinator, chain, scan_coordinator, .. } = &node.protocols;
+                coordinator.len() + chain.open_requests() + scan_coordinator.len()
+            }
+            Role::Fenced { .. } => 0,
+        }
     }
+}
+
+/// Returns a separate RNG stream for each incarnation and boot, so that a recovered node does not repeat earlier random
+/// values.
+fn rng_stream(seed: u64, incarnation: u64, boot: u64) -> ChaCha8Rng {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    rng.set_stream(incarnation ^ boot.rotate_left(32));
+    rng
 }

@@ -8,35 +8,34 @@ use cargo_metadata::{DependencyKind, MetadataCommand, TargetKind};
 
 /// For each crate: its name, its directory, the workspace crates it may depend on, and the strings forbidden in its
 /// sources.
-const CRATES: [(&str, &str, &[&str], &[&str]); 12] = [
-    ("quorate-node", "core/node", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
-    ("quorate-core", "core", &["quorate-node"], &["std::", "tokio"]),
+const CRATES: [(&str, &str, &[&str], &[&str]); 11] = [
+    ("quorate-core", "core", &[], &["std::", "tokio", "quorate_", "cfg(simulation)"]),
     ("quorate-checker", "checker", &[], &["quorate_core", "quorate_sim", "quorate_traces", "quorate_runtime"]),
     (
         "quorate-traces",
         "traces",
-        &["quorate-node", "quorate-core"],
+        &["quorate-core"],
         &["quorate_sim", "quorate_runtime", "quorate_checker", "std::time", "std::net", "std::thread", "tokio"],
     ),
     (
         "quorate-sim",
         "sim",
-        &["quorate-node", "quorate-core", "quorate-traces", "quorate-checker"],
+        &["quorate-core", "quorate-traces", "quorate-checker"],
         &["quorate_runtime", "tokio", "std::net", "std::time", "SystemTime", "HashMap", "HashSet"],
     ),
     ("quorate-client", "runtime/client", &[], &[]),
     ("quorate-console", "runtime/console", &[], &[]),
-    ("quorate-storage", "runtime/storage", &["quorate-node", "quorate-core", "quorate-console"], &[]),
+    ("quorate-storage", "runtime/storage", &["quorate-core", "quorate-console"], &[]),
     (
         "quorate-server",
         "runtime/server",
-        &["quorate-node", "quorate-core", "quorate-traces", "quorate-client", "quorate-console", "quorate-storage"],
+        &["quorate-core", "quorate-traces", "quorate-client", "quorate-console", "quorate-storage"],
         &[],
     ),
     (
         "quorate-testing",
         "runtime/testing",
-        &["quorate-node", "quorate-traces", "quorate-sim", "quorate-client", "quorate-server"],
+        &["quorate-core", "quorate-traces", "quorate-sim", "quorate-client", "quorate-server"],
         &["SystemTime::now", "std::time::Instant", "std::net", "tokio::net", "HashMap<", "HashSet"],
     ),
     (
@@ -44,7 +43,6 @@ const CRATES: [(&str, &str, &[&str], &[&str]); 12] = [
         "runtime/cli",
         &[
             "quorate-testing",
-            "quorate-node",
             "quorate-core",
             "quorate-traces",
             "quorate-sim",
@@ -110,7 +108,7 @@ fn crates_have_only_allowed_dependencies() {
                 dependency.name
             );
         }
-        if package.name.as_str() == "quorate-node" {
+        if package.name.as_str() == "quorate-core" {
             for dependency in normal {
                 assert!(
                     CORE_LIBRARIES.contains(&dependency.name.as_str()),
@@ -206,7 +204,7 @@ fn front_end_has_no_clock_thread_or_entropy() {
 
 #[test]
 fn core_is_no_std_and_all_crates_forbid_unsafe() {
-    let core = fs::read_to_string(root().join("core/node/src/lib.rs")).unwrap();
+    let core = fs::read_to_string(root().join("core/src/lib.rs")).unwrap();
     assert!(core.lines().any(|line| line == "#![no_std]"));
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(workspace.contains("unsafe_code = \"forbid\""));

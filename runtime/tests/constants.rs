@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-const FOLDERS: [&str; 3] = ["core/node/src", "runtime/server/src/frontend", "runtime/server/src/resp"];
+const FOLDERS: [&str; 3] = ["core/src", "runtime/server/src/frontend", "runtime/server/src/resp"];
 const LIST: &str = "sim/constants.txt";
 
 /// Returns the name of the integer constant that a line declares.

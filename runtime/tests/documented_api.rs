@@ -26,7 +26,7 @@ use quorate_traces::OpKind;
 mod mentioned {
     use quorate_core::cluster::ClusterVersion;
     use quorate_core::io::storage_op::{DurableState, Fact};
-    use quorate_core::io::wire::Decoder;
+    use quorate_core::wire::Decoder;
     use quorate_core::{cluster, io, operator, storage, types};
     use quorate_server::{admin, client, config, driver, grpc, join_request, observe, peer, process};
     use quorate_server::{recorder, resp, secret, security, stream, tls, view};

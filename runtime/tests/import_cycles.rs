@@ -9,10 +9,9 @@ use std::fs;
 use std::path::Path;
 
 /// The crates that are checked. `quorate-runtime` has only `main` and re-exports.
-const CRATES: [&str; 11] = [
+const CRATES: [&str; 10] = [
     "checker",
     "core",
-    "core/node",
     "runtime/cli",
     "runtime/client",
     "runtime/console",
@@ -205,7 +204,7 @@ fn modules_have_no_import_cycles() {
 fn core_layers_import_only_lower_layers() {
     const LAYERS: [&str; 8] = ["types", "cluster", "io", "v2", "wire", "storage", "state", "protocol"];
     let mut modules = BTreeMap::new();
-    read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/node/src"), &[], &mut modules);
+    read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src"), &[], &mut modules);
     let re_exports = root_reexports(&modules[&Vec::new()], &modules);
     let layer = |module: &Module| LAYERS.iter().position(|layer| module.first().is_some_and(|top| top == layer));
     let mut imports = 0;

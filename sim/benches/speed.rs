@@ -8,8 +8,8 @@
 //! Rows: shipped, idle, busy, seeds, snapshot, large, start. Each result is the best of three rounds, since other load
 //! can only slow a round down.
 
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{EVENTS_MAX, GenerateOptions, Report, Session, VerdictWord, generate, run};
 use quorate_traces::names::Blob;

@@ -3,8 +3,8 @@
 //! A message is described from its `Debug` output, without the fields common to all messages and without the names of
 //! wrapper types. The messages of a new protocol are therefore readable without any change here.
 
-use quorate_node::types::id::NodeId;
-use quorate_node::types::version::Version;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Version;
 use quorate_traces::MessageName;
 use std::fmt::Debug;
 

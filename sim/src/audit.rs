@@ -13,9 +13,9 @@ use crate::exemption::{Exemption, ExemptionSet};
 use crate::generate::{GenerateOptions, Scenario};
 use crate::oracle::{Guarantee, Invariant, Property, RequestCounts, UNDETECTED_DISK_LOSS};
 use crate::pairs::PairCounts;
-use quorate_node::types::coverage::ALL_COVERAGE_POINTS;
-use quorate_node::types::limits::Limit;
-use quorate_node::types::scaling::FixedLimit;
+use quorate_core::types::coverage::ALL_COVERAGE_POINTS;
+use quorate_core::types::limits::Limit;
+use quorate_core::types::scaling::FixedLimit;
 use quorate_traces::{Fault, FaultKind, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -341,7 +341,7 @@ mod tests {
     fn situation_counts_once_and_only_while_fault_is_active() {
         let mut faults = ActiveFaults::default();
         faults.begin(Fault::Loss { per_million: 1, until: 50 }, 10, 100);
-        faults.begin(Fault::ClockStep { n: quorate_node::types::id::NodeId(1), by: 1 }, 20, 100);
+        faults.begin(Fault::ClockStep { n: quorate_core::types::id::NodeId(1), by: 1 }, 20, 100);
         let of = |role, at| {
             let mut audit = Audit::default();
             audit.record_hit_in_situation("m".into(), role, faults.active_at(at));

@@ -3,10 +3,10 @@
 use crate::layout::Layout;
 use crate::node_settings;
 use bytes::Bytes;
-use quorate_node::types::config::{BootstrapConfig, Config};
-use quorate_node::types::id::ClusterId;
-use quorate_node::types::keyspace::Keyspace;
-use quorate_node::types::time::Duration;
+use quorate_core::types::config::{BootstrapConfig, Config};
+use quorate_core::types::id::ClusterId;
+use quorate_core::types::keyspace::Keyspace;
+use quorate_core::types::time::Duration;
 use quorate_traces::KeyspacePlan;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Cluster, Shape};

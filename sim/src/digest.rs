@@ -3,7 +3,7 @@
 //! It uses folded multiplication (the mixing step of wyhash). Two words cost one multiplication, which is cheap enough
 //! to leave always on.
 
-use quorate_node::types::version::Content;
+use quorate_core::types::version::Content;
 use serde::{Deserialize, Serialize};
 
 /// The running hash.

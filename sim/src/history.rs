@@ -1,8 +1,8 @@
 //! The client history of a run: each operation and its outcome.
 
 use bytes::Bytes;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::version::Version;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Version;
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 

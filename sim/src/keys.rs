@@ -1,13 +1,13 @@
 //! The key table of a run: numbers each key of the plan and holds its placement and consistency rules.
 
 use bytes::Bytes;
-use quorate_node::cluster::{ClusterState, KeyLocation};
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{Key, PartitionRef};
-use quorate_node::types::keyspace::{Keyspace, Levels, Versions};
-use quorate_node::types::row::Row;
-use quorate_node::types::shared::Shared;
-use quorate_node::types::version::{Summary, Version};
+use quorate_core::cluster::{ClusterState, KeyLocation};
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Key, PartitionRef};
+use quorate_core::types::keyspace::{Keyspace, Levels, Versions};
+use quorate_core::types::row::Row;
+use quorate_core::types::shared::Shared;
+use quorate_core::types::version::{Summary, Version};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::names::Blob;
 use quorate_traces::{KeyspacePlan, Op, OpKind, Plan};

@@ -1,7 +1,7 @@
 //! The failure domains of a run's machines: assigned in turn, or listed in the plan.
 
-use quorate_node::types::config::Member;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::config::Member;
+use quorate_core::types::id::NodeId;
 
 use quorate_traces::Cluster;
 use quorate_traces::internal::{LayoutPlan, MemberPlan, PlanSteps};

@@ -121,6 +121,6 @@ pub trait Stopwatch: Sync {
 ///
 /// Digests and saved state are comparable only between builds with the same fingerprint.
 pub fn build_fingerprint() -> String {
-    let hashes = [quorate_node::SOURCE_HASH, quorate_traces::SOURCE_HASH, env!("QUORATE_SOURCE_HASH")];
+    let hashes = [quorate_core::SOURCE_HASH, quorate_traces::SOURCE_HASH, env!("QUORATE_SOURCE_HASH")];
     format!("{:016x}", xxhash_rust::xxh3::xxh3_64(hashes.concat().as_bytes()))
 }

@@ -9,7 +9,7 @@ use crate::report::Report;
 use crate::run::{EVENTS_MAX, build_report, catch_panic};
 use crate::world::{Load, World};
 use bytes::Bytes;
-use quorate_node::cluster::ClusterState;
+use quorate_core::cluster::ClusterState;
 use quorate_traces::Plan;
 use quorate_traces::internal::PlanSteps;
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
 //! The names and descriptions of messages, for people.
 
 use crate::action::describe_fields;
-use quorate_node::io::message::gc::{Action, Request};
-use quorate_node::io::message::scan::RowsReply;
-use quorate_node::io::message::stream::Pull;
-use quorate_node::io::message::{Body, GcMessage, ScanMessage, StreamMessage};
-use quorate_node::types::id::{Key, PartitionRef};
+use quorate_core::io::message::gc::{Action, Request};
+use quorate_core::io::message::scan::RowsReply;
+use quorate_core::io::message::stream::Pull;
+use quorate_core::io::message::{Body, GcMessage, ScanMessage, StreamMessage};
+use quorate_core::types::id::{Key, PartitionRef};
 use quorate_traces::MessageName;
 
 /// Returns a message's name in a trace. If a trace addresses it under another kind, returns its own kind, followed by

@@ -4,8 +4,8 @@
 //! Most get the same pair, because leases are granted only between nodes that agree.
 
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::config::Config;
-use quorate_node::types::time::Duration;
+use quorate_core::types::config::Config;
+use quorate_core::types::time::Duration;
 use quorate_traces::{Shape, Timeouts};
 
 /// Lease lengths, in sixths of the plan's election timeout.

@@ -4,7 +4,7 @@ use crate::audit::has_undecided_history;
 use crate::oracle::{Observation, Property, Violation};
 use crate::report::{Report, key_names};
 use crate::world::{Phase, World};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{Act, Directive, NodeTrace, Plan, VerdictWord};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

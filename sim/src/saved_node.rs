@@ -1,8 +1,8 @@
 //! Serializes a node as the bytes of its saved form, so that its serde code is not compiled again in this crate.
 
 use bytes::Bytes;
-use quorate_node::Node;
-use quorate_node::node::saved;
+use quorate_core::Node;
+use quorate_core::node::saved;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 

@@ -2,8 +2,10 @@
 //! a trace file.
 
 use crate::scaled::scaled;
-use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
-use quorate_core::{Effect, Effects};
+use quorate_core::Effects;
+use quorate_core::io::effect::PhaseKind;
+use quorate_core::v2::host::Effect;
+use quorate_core::v2::notice::{CoordinatorNotice, Notice};
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, generate, record, run};
 use quorate_traces::{Expect, NodeTrace, Origin, PlanTrace, VerdictWord};
@@ -89,9 +91,17 @@ fn disabling_tracing_effects_changes_nothing_else() {
         let Some(trace) = trace else { continue };
         let (mut node, mut effects) = (trace.start.clone(), Effects::without_tracing());
         for step in &trace.steps {
-            node.handle(step.now, step.input.clone(), &mut effects);
+            let mut input = quorate_core::Input::from(step.input.clone());
+            if let quorate_core::Input::Stored { token, .. } = &mut input {
+                *token = node.token_of_released((*token).into());
+            }
+            node.handle(step.now, input, &mut effects);
             let results: Vec<&Effect> = step.effects.iter().filter(|effect| !is_tracing_effect(effect)).collect();
-            assert_eq!(effects.drain().collect::<Vec<_>>().iter().collect::<Vec<_>>(), results, "seed {seed}");
+            assert_eq!(
+                effects.drain().map(Effect::from).collect::<Vec<_>>().iter().collect::<Vec<_>>(),
+                results,
+                "seed {seed}"
+            );
             omitted += step.effects.len() - results.len();
         }
         assert_eq!(
@@ -105,14 +115,14 @@ fn disabling_tracing_effects_changes_nothing_else() {
 
 #[test]
 fn grouping_messages_and_completions_changes_nothing() {
-    use quorate_core::Input::{Message, Stored};
-    use quorate_node::Input;
+    use quorate_core::Input;
+    use quorate_core::v2::host::Input::{Message, Stored};
 
     let (mut grouped_messages, mut grouped_completions) = (0, 0);
     for seed in 0..scaled(6, 40) {
         let (_, trace) = record(&generate(seed, &GenerateOptions::default()), quorate_core::types::id::NodeId(1));
         let Some(trace) = trace else { continue };
-        let [mut single, mut grouped] = [(); 2].map(|()| quorate_core::internal::unwrap_node(trace.start.clone()));
+        let [mut single, mut grouped] = [(); 2].map(|()| trace.start.clone());
         let groups = trace.steps.chunk_by(|a, b| {
             a.now == b.now
                 && match (&a.input, &b.input) {
@@ -123,7 +133,7 @@ fn grouping_messages_and_completions_changes_nothing() {
         });
         for group in groups {
             let (now, mut messages, mut completions) = (group[0].now, Vec::new(), Vec::new());
-            let [mut expected, mut effects] = [(); 2].map(|()| quorate_node::Effects::default());
+            let [mut expected, mut effects] = [(); 2].map(|()| quorate_core::Effects::default());
             for step in group {
                 let mut input = Input::from(step.input.clone());
                 if let (Input::Stored { token, .. }, Stored { token: released, .. }) = (&mut input, &step.input) {
@@ -161,7 +171,7 @@ fn recorded_node_replays_identically() {
         let mut trace = NodeTrace::read(&trace.write()).expect("a written trace can be read back");
         trace.replay().unwrap_or_else(|divergence| panic!("seed {seed} diverges: {divergence:?}"));
         // A modified recording must be reported as a divergence.
-        let is_send = |effect: &quorate_core::Effect| matches!(effect, quorate_core::Effect::Send { .. });
+        let is_send = |effect: &Effect| matches!(effect, Effect::Send { .. });
         if let Some(step) = trace.steps.iter().position(|step| step.effects.iter().any(is_send)) {
             trace.steps[step].effects.retain(|effect| !is_send(effect));
             assert_eq!(trace.replay().expect_err("an effect is missing").step, step);

@@ -1,7 +1,7 @@
 //! Exhaustive search, up to a depth, of the schedules of a few register or chain operations and of a few elections.
 
 use crate::scaled::scaled;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::exhaustive::{Explored, Limits, election, key};
 use quorate_traces::OpKind;
 

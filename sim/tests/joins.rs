@@ -1,7 +1,7 @@
 //! Tests nodes outside the bootstrap configuration, which do not serve until they are admitted, and operator commands.
 
 use crate::scaled::scaled;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, Session, TimeTravel, VerdictWord, generate, run};
 use quorate_traces::{ClockPlan, Plan, Scheduler};

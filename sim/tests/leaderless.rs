@@ -1,6 +1,6 @@
 //! Tests that reads and writes do not depend on the Raft leader.
 
-use quorate_node::io::message::ConfigLogKind;
+use quorate_core::io::message::ConfigLogKind;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{Ending, GenerateOptions, Report, generate, run};
 use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};

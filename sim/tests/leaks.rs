@@ -4,7 +4,7 @@
 //! Two processes run the same seed, and their digests must differ.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "these tests inject nondeterminism on purpose")]
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{EVENTS_MAX, GenerateOptions, Session, generate};
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord};
 use std::collections::HashMap;

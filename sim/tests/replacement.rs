@@ -1,8 +1,8 @@
 //! Replaces one replica of every partition under client load and faults. The configuration service notifies each node
 //! at a different time.
 
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, Property, Report, VerdictWord, generate, run};
 use quorate_traces::names::Blob;

@@ -1,18 +1,16 @@
 //! Tests that a replay of the WAL gives the result of the first execution, although reads fail in one of the two.
 
 use bytes::Bytes;
-use quorate_core::storage::store as released;
-use quorate_core::types::row as released_row;
-use quorate_node::io::storage_op::{Fact, LostRows, Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
-use quorate_node::storage::store::{MapTree, OpenError, Piece, Store, Tree, TreeBatch};
-use quorate_node::storage::wal::Options;
-use quorate_node::types::chain_update::{ChainCheckpoint, STUBS, Update, row_at, update_range};
-use quorate_node::types::id::{
+use quorate_core::io::storage_op::{Fact, LostRows, Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
+use quorate_core::storage::store::{MapTree, OpenError, Piece, Store, Tree, TreeBatch};
+use quorate_core::storage::wal::Options;
+use quorate_core::types::chain_update::{ChainCheckpoint, STUBS, Update, row_at, update_range};
+use quorate_core::types::id::{
     Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, RequestId, StoreToken,
 };
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::{Actor, Content, Expiry, Hlc, Put, Record, Summary, Version};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::{Actor, Content, Expiry, Hlc, Put, Record, Summary, Version};
 use quorate_sim::disk::SimDisk;
 use std::ops::RangeInclusive;
 
@@ -54,27 +52,6 @@ impl Tree for FaultyTree {
     fn mark_lost(&mut self, spans: &[RangeInclusive<Row>], _: LogPosition) -> Result<(), StoreError> {
         self.marked.extend_from_slice(spans);
         Ok(())
-    }
-}
-
-/// The same tree, written against a release that had no `mark_lost`.
-struct ReleasedTree(FaultyTree);
-
-impl released::Tree for ReleasedTree {
-    fn get(&self, row: &released_row::Row) -> Result<Option<RowValue>, StoreError> {
-        self.0.get(&row.clone().into())
-    }
-    fn scan(&self, range: released_row::RowRange, after: Option<&Bytes>, bytes_max: u32) -> Result<Piece, StoreError> {
-        self.0.scan(range.into(), after, bytes_max)
-    }
-    fn apply(&mut self, batch: released::TreeBatch) -> Result<(), StoreError> {
-        self.0.apply(quorate_core::internal::internal_batch(batch))
-    }
-    fn cut(&self) -> Result<LogPosition, StoreError> {
-        self.0.cut()
-    }
-    fn lost(&self) -> Vec<LostRows> {
-        self.0.lost()
     }
 }
 
@@ -348,26 +325,16 @@ fn write_off_covers_only_the_failures_that_its_loss_explains() {
 }
 
 #[test]
-fn released_tree_opens_after_a_failed_read_only_if_the_partition_has_a_loss() {
-    let mut machine = Machine::with([merge("b", 1)]);
-    machine.apply([merge("b", 2)]);
-    for (known, expected) in [(vec![], Some(OpenError::Tree(StoreError::Corrupt))), (loss_of(&row("b")), None)] {
-        let tree = FaultyTree { known, ..machine.flushed_tree(Some((row("b"), StoreError::Corrupt))) };
-        assert_eq!(released::Store::open(&mut machine.disk.clone(), ReleasedTree(tree), options()).err(), expected);
-    }
-}
-
-#[test]
-fn released_store_repeats_a_read_while_its_host_writes_commit_markers() {
-    let tree = ReleasedTree(FaultyTree { fault: Some((row("b"), StoreError::Io)), ..FaultyTree::default() });
+fn store_repeats_a_read_while_its_host_writes_commit_markers() {
+    let tree = FaultyTree { fault: Some((row("b"), StoreError::Io)), ..FaultyTree::default() };
     let (mut disk, mut completed) = (SimDisk::new(u64::MAX), Vec::new());
-    let (mut store, _) = released::Store::open(&mut disk, tree, options()).unwrap();
-    assert_eq!(store.submit(TOKEN.into(), StoreOp::step(merge("b", 1)).into()), None);
+    let (mut store, _) = Store::open(&mut disk, tree, options()).unwrap();
+    assert_eq!(store.submit(TOKEN, StoreOp::step(merge("b", 1))), None);
     let batch = store.seal().unwrap();
     store.committed(batch.id(), batch.write(&mut disk).and_then(|()| batch.sync(&mut disk)), &mut completed).unwrap();
     assert!(completed.is_empty() && store.seal_commit_marker().is_none() && store.is_commit_marker_due());
 
-    store.tree_mut().0.fault = None;
+    store.tree_mut().fault = None;
     let batch = store.seal_commit_marker().unwrap();
     store.committed(batch.id(), batch.write(&mut disk).and_then(|()| batch.sync(&mut disk)), &mut completed).unwrap();
     assert_eq!((completed.into_iter().map(error_of).collect(), store.waiting().count()), (vec![None], 0));

@@ -1,7 +1,7 @@
 //! Small sweeps that check that each scenario serves its purpose.
 
 use crate::scaled::scaled;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::generate::Scenario;
 use quorate_sim::internal::generate_realistic;
 use quorate_sim::runner::{Sweep, SweepEvent, sweep};

@@ -1,7 +1,7 @@
 //! Tests for session snapshots, branching, time travel, bisection and failure analysis.
 
 use crate::scaled::scaled;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::bisect::bisect;
 use quorate_sim::causality::analyze_causes;
 use quorate_sim::generate::Scenario;

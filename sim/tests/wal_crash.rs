@@ -4,8 +4,8 @@
 use crate::scaled::scaled;
 use crate::wal_model::{Step, TestDisk, World, steps};
 use proptest::prelude::*;
-use quorate_node::storage::wal::{Disk, DiskError};
-use quorate_node::types::id::LogPosition;
+use quorate_core::storage::wal::{Disk, DiskError};
+use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SimDisk};
 
 const DISK_CAPACITY_BYTES: u64 = 6 * 4_096;

@@ -3,10 +3,10 @@
 
 use crate::wal_model::small_options;
 use bytes::Bytes;
-use quorate_node::storage::wal::{
+use quorate_core::storage::wal::{
     Batch, Committed, Disk, DiskError, Log, Lost, OpenError, Options, Record, Recovered, SegmentId,
 };
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use quorate_sim::disk::{Fault, SECTOR_BYTES, SimDisk};
 
 const DISK_CAPACITY_BYTES: u64 = 6 * 4_096;
@@ -619,7 +619,7 @@ impl Disk for ReadTrackingDisk {
 
 #[test]
 fn invalid_options_are_reported_by_name() {
-    use quorate_node::storage::wal::OptionsError;
+    use quorate_core::storage::wal::OptionsError;
     let good = small_options(0);
     assert_eq!(good.check(), Ok(()));
     assert_eq!(Options::default().check(), Ok(()));

@@ -3,7 +3,7 @@
 //! A replay runs only the nodes, so these steps serve reports and diagrams. Their texts are shortened for that purpose.
 
 use crate::names;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

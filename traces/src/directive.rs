@@ -1,6 +1,6 @@
 //! Directives: a plan's decisions about individual messages, which override its random streams.
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A stable name for a message, as in `n4>n3/Hint#7`: the `count`-th message of its kind on its link.

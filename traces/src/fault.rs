@@ -5,7 +5,7 @@
 //! streams decide the rest. Removing one record therefore does not affect the others.
 
 use crate::names::{self, Blob};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A fault and its start time.

@@ -4,9 +4,9 @@
 //! nodes, and the result that they reached. That result stands for a replay only if the nodes answer as they did.
 
 use crate::names;
-use quorate_core::Input;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Regional;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Regional;
+use quorate_core::v2::host::Input;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -71,11 +71,6 @@ pub mod internal {
     pub use crate::json::Json;
     pub use crate::step_encoding::PlanSteps;
     pub use crate::workload::{OutageKind, OutagePlan, RealisticPlan};
-
-    /// Starts a trace with a snapshot of `node`.
-    pub fn start_node_trace(node: &quorate_node::Node) -> crate::NodeTrace {
-        crate::NodeTrace::new(&quorate_core::internal::wrap_node(node.clone()), "")
-    }
 }
 
 /// A hash of this crate's sources. It is part of the simulator's build fingerprint.

@@ -16,7 +16,7 @@ pub const VALUE_BYTES_MAX: usize = 2 << 20;
 /// A node ID, written as `n4`.
 pub mod node {
     use super::{Deserializer, Serializer, parse_prefixed_number};
-    use quorate_node::types::id::NodeId;
+    use quorate_core::types::id::NodeId;
 
     /// Serializes a node ID as `n4`.
     ///
@@ -38,7 +38,7 @@ pub mod node {
 /// A list of node IDs, written as `["n1","n2"]`.
 pub mod nodes {
     use super::{Deserialize, Deserializer, Serialize, Serializer};
-    use quorate_node::types::id::NodeId;
+    use quorate_core::types::id::NodeId;
 
     #[derive(Serialize, Deserialize)]
     #[serde(transparent)]

@@ -14,11 +14,11 @@
 
 use crate::lines::{LineError, TraceError, lines, push_line, read_file};
 use crate::names::{base64, from_base64};
-use quorate_core::internal::{inner_node, replay_input, wrap_node};
-use quorate_core::io::effect::Notice;
+use quorate_core::node::saved;
 use quorate_core::types::time::Now;
-use quorate_core::{Effect, Effects, Input, Node};
-use quorate_node::node::saved;
+use quorate_core::v2::host::{Effect, Input};
+use quorate_core::v2::notice::Notice;
+use quorate_core::{Effects, Node};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -84,8 +84,9 @@ impl NodeTrace {
     }
 
     /// Records one step.
-    pub fn record(&mut self, now: Now, input: Input, effects: &Effects) {
-        self.steps.push(Step { now, input, effects: effects.as_slice().to_vec() });
+    pub fn record(&mut self, now: Now, input: quorate_core::Input, effects: &Effects) {
+        let effects = effects.as_slice().iter().cloned().map(Into::into).collect();
+        self.steps.push(Step { now, input: input.into(), effects });
     }
 
     /// Replays all steps and returns the final node.
@@ -96,8 +97,12 @@ impl NodeTrace {
         let mut node = self.start.clone();
         let mut effects = Effects::default();
         for (step, recorded) in self.steps.iter().enumerate() {
-            replay_input(&mut node, recorded.now, recorded.input.clone(), &mut effects);
-            let replayed: Vec<Effect> = effects.drain().collect();
+            let mut input = quorate_core::Input::from(recorded.input.clone());
+            if let quorate_core::Input::Stored { token, .. } = &mut input {
+                *token = node.token_of_released((*token).into());
+            }
+            node.handle(recorded.now, input, &mut effects);
+            let replayed: Vec<Effect> = effects.drain().map(Into::into).collect();
             if !without_coverage_points(&replayed).eq(without_coverage_points(&recorded.effects)) {
                 return Err(Box::new(Divergence { step, recorded: recorded.effects.clone(), replayed }));
             }
@@ -108,7 +113,7 @@ impl NodeTrace {
     /// Returns the first line of a trace file, for callers that write the steps incrementally.
     pub fn head(node: &Node, core: &str) -> String {
         let mut text = String::new();
-        let node = base64(&saved::encode(inner_node(node), Vec::new()));
+        let node = base64(&saved::encode(node, Vec::new()));
         push_line(&mut text, &Header { quorate_node: VERSION, core: core.to_owned(), node });
         text
     }
@@ -126,7 +131,7 @@ impl NodeTrace {
     /// Returns the first invalid line.
     pub fn read(text: &str) -> Result<Self, LineError> {
         let decode = |bytes: &[u8]| {
-            let node = saved::decode_recorded(bytes).map(wrap_node);
+            let node = saved::decode_recorded(bytes);
             node.ok_or("the node's state is corrupt, or was written by a build with different node types")
         };
         let (core, start, steps) = read_lines(text, decode)?;

@@ -1,7 +1,7 @@
 //! Client operations in a plan: the request, its coordinator, and the client's behavior when it gets no answer.
 
 use crate::names::{self, Blob};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// One client operation.

@@ -2,7 +2,7 @@
 
 use crate::names;
 use crate::plan::KeyspacePlan;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// An operator's action, and its time.

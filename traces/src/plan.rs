@@ -10,8 +10,8 @@ use crate::directive::Directive;
 use crate::fault::FaultRecord;
 use crate::names::{self};
 use crate::op::Op;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use serde::{Deserialize, Serialize};
 
 /// All inputs of a run.

@@ -12,9 +12,9 @@ use crate::operator::OperatorStep;
 use crate::plan::{Latency, Plan};
 use crate::trigger::TriggerPlan;
 use crate::workload::{OutagePlan, RealisticPlan, ScanPlan, TransactionPlan, WorkloadStep};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::limits::{Limit, Limits};
-use quorate_node::types::scaling::FixedLimit;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::limits::{Limit, Limits};
+use quorate_core::types::scaling::FixedLimit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -100,7 +100,7 @@ pub fn span(micros: i64) -> String {
 mod tests {
     use super::*;
     use crate::{CrashPoint, DiskFate};
-    use quorate_node::types::id::NodeId;
+    use quorate_core::types::id::NodeId;
 
     #[test]
     fn fault_description_shows_nodes_and_times() {

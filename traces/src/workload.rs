@@ -7,7 +7,7 @@ use crate::names::{self, Blob};
 use crate::op::{Level, Ttl};
 use crate::plan::{Latency, Plan};
 use crate::trigger::TriggerPlan;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A part of a workload that an [`crate::Op`] cannot express.

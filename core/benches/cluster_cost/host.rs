@@ -1,10 +1,10 @@
 //! A host for many nodes: a network with a fixed latency, and disks in memory that take no time.
 
-use quorate_node::memory_host::MemoryHost;
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::wire;
-use quorate_node::{Effect, Input, Node};
+use quorate_core::memory_host::MemoryHost;
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::wire;
+use quorate_core::{Effect, Input, Node};
 use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);

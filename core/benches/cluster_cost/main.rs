@@ -12,16 +12,16 @@ mod host;
 
 use bytes::Bytes;
 use host::{CLUSTER, Host, Traffic};
-use quorate_node::cluster::{Amendment, Change, ClusterState, ClusterVersion};
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::memory_host::MemoryHost;
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{CallId, Key, NodeId};
-use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
-use quorate_node::wire::Heartbeat;
-use quorate_node::{IdentityStatus, Input, Node};
+use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::memory_host::MemoryHost;
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{CallId, Key, NodeId};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
+use quorate_core::wire::Heartbeat;
+use quorate_core::{IdentityStatus, Input, Node};
 use std::mem::take;
 
 const VERSION: ClusterVersion = ClusterVersion::LATEST;

@@ -4,15 +4,15 @@ use std::assert_matches;
 
 use super::host::{Member, Output, PeerState};
 use bytes::Bytes;
-use quorate_node::io::effect::{MembershipNotice, Notice};
-use quorate_node::io::message::{Body, Message};
-use quorate_node::storage::store::MapTree;
-use quorate_node::types::config::{self, BootstrapConfig, Config};
-use quorate_node::types::id::{ClusterId, LogPosition, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::wire;
-use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, Message};
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::config::{self, BootstrapConfig, Config};
+use quorate_core::types::id::{ClusterId, LogPosition, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::wire;
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 
 const CLUSTER: ClusterId = ClusterId(1);
 const WALL_CLOCK_START_MICROS: u64 = 1_700_000_000_000_000;

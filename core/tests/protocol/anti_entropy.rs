@@ -2,11 +2,11 @@
 
 use super::clocks::store_as_repair;
 use super::harness::{TestCluster, delete, scripted_config};
-use quorate_node::io::effect::{Notice, RepairNotice};
-use quorate_node::types::config::Config;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Record, Version};
+use quorate_core::io::effect::{Notice, RepairNotice};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Record, Version};
 
 const SECOND: Duration = Duration::from_secs(1);
 

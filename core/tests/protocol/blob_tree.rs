@@ -1,11 +1,11 @@
 //! A view of a test node's disk that keeps all values apart from their records, as a server does with large ones.
 
 use bytes::Bytes;
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::RecordMetadata;
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::RecordMetadata;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 

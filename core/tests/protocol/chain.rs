@@ -4,14 +4,14 @@ use std::assert_matches;
 
 use super::harness::{TestCluster, delete, get, key, put, value};
 use bytes::Bytes;
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::{Change, ClusterState, Stage};
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::config::{Config, Member};
-use quorate_node::types::id::{GroupId, NodeId, PartitionId};
-use quorate_node::types::time::Duration;
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::{Change, ClusterState, Stage};
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::config::{Config, Member};
+use quorate_core::types::id::{GroupId, NodeId, PartitionId};
+use quorate_core::types::time::Duration;
 
 const KEY: &str = "cas/k";
 
@@ -245,7 +245,7 @@ fn any_member_resumes_after_whole_chain_crashes() {
     // Three of the five voters are up again. Two chain members stay down.
     cluster.restart(chain[2]);
     for other in &outside {
-        cluster.handle(*other, quorate_node::Input::PeerBack { peer: quorate_node::types::id::NodeId(chain[2]) });
+        cluster.handle(*other, quorate_core::Input::PeerBack { peer: quorate_core::types::id::NodeId(chain[2]) });
     }
     for id in [chain[0], chain[1]] {
         cluster.lose_connection(chain[2], id);

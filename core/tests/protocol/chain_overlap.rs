@@ -2,11 +2,11 @@
 
 use super::chain_regions::{KEY, bootstrapped, complete, exclude, finalized, increment, serving, short_timeouts};
 use super::harness::{TestCluster, get, put, value};
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::message::Body;
-use quorate_node::types::chain_update::Update;
-use quorate_node::types::row::{RowKind, RowValue};
-use quorate_node::types::time::Duration;
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::message::Body;
+use quorate_core::types::chain_update::Update;
+use quorate_core::types::row::{RowKind, RowValue};
+use quorate_core::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 

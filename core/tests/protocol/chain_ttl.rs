@@ -5,12 +5,12 @@ use std::assert_matches;
 use super::harness::{TestCluster, expire, get, key, put, value, with_ttl};
 use super::online_changes::finalized;
 use bytes::Bytes;
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::operation::{Operation, OperationError, Ttl};
-use quorate_node::types::time::Duration;
-use quorate_node::types::transaction::Transaction;
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::operation::{Operation, OperationError, Ttl};
+use quorate_core::types::time::Duration;
+use quorate_core::types::transaction::Transaction;
 
 const KEY: &str = "cas/k";
 const HOUR_MICROS: i64 = 3_600_000_000;

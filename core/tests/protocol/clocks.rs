@@ -2,13 +2,13 @@
 //! corrected.
 
 use super::harness::{TestCluster, get, put, value, with_context, with_version};
-use quorate_node::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::{Input, KeyRequest};
-use quorate_node::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{CausalContext, Content, Hlc, Record, Version};
+use quorate_core::io::effect::{ClockNotice, Notice, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::{Input, KeyRequest};
+use quorate_core::io::message::{Body, ReplicaRequest, Round, Route, TimestampRule};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{CausalContext, Content, Hlc, Record, Version};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: i64 = 3_600_000_000;
@@ -36,13 +36,13 @@ pub(crate) fn store_for(
     value: &'static str,
 ) {
     let from = if to == 1 { 2 } else { 1 };
-    let request = quorate_node::types::id::RequestId {
+    let request = quorate_core::types::id::RequestId {
         incarnation: Default::default(),
         boot: Default::default(),
         counter: 1,
         slot: 0,
     };
-    let round = Round { request, phase: 0, epoch: quorate_node::types::id::Epoch(1) };
+    let round = Round { request, phase: 0, epoch: quorate_core::types::id::Epoch(1) };
     let record = Record::versioned(version, Content::Value(value.into()));
     let (within, timestamp) = (SECOND, TimestampRule::Existing);
     cluster.inject(

@@ -4,20 +4,20 @@
 use super::harness::{TestCluster, delete, get, key, put, value, with_request_id, with_ttl};
 use super::online_changes::{finalized, restart_all};
 use bytes::Bytes;
-use quorate_node::cluster::{Change, PartitionChange, Step as ClusterStep};
-use quorate_node::io::effect::{Outcome, RequestRefusal};
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::io::message::{Body, ChainMessage};
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::config::Config;
-use quorate_node::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
-use quorate_node::types::id::{Boot, ClientId, ClusterId, Incarnation, NodeId, OperationId};
-use quorate_node::types::keyspace::{Consistency, Mode};
-use quorate_node::types::limits::{Limit, Limits};
-use quorate_node::types::row::{RowKind, RowValue};
-use quorate_node::types::time::Duration;
-use quorate_node::wire;
+use quorate_core::cluster::{Change, PartitionChange, Step as ClusterStep};
+use quorate_core::io::effect::{Outcome, RequestRefusal};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::io::message::{Body, ChainMessage};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::config::Config;
+use quorate_core::types::dedup::{CLIENT_KEY_BYTES, CLIENTS_MAX, RESULTS_MAX, Results};
+use quorate_core::types::id::{Boot, ClientId, ClusterId, Incarnation, NodeId, OperationId};
+use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::limits::{Limit, Limits};
+use quorate_core::types::row::{RowKind, RowValue};
+use quorate_core::types::time::Duration;
+use quorate_core::wire;
 
 const KEY: &str = "cas/k";
 /// Two keys of one partition.

@@ -4,13 +4,13 @@ use super::chain;
 use super::harness::{TestCluster, get, key, put, value};
 use super::region_faults::{finalized, replace_disk, run};
 use bytes::Bytes;
-use quorate_node::cluster::{Change, ClusterState, PartitionChange, Replicas, Stage, Step};
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::message::Body;
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Replicas, Stage, Step};
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::message::Body;
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::Duration;
 
 const DOWN_AFTER: Duration = Duration::from_secs(10);
 /// The seconds within which a member is declared down, and `DOWN_AFTER` passes.

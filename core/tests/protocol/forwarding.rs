@@ -2,12 +2,12 @@
 //! to its client.
 
 use super::harness::{TestCluster, get, put, scripted_config, value, with_request_id};
-use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::io::message::{Body, ForwardMessage, Message};
-use quorate_node::types::config::Config;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Version;
+use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::io::message::{Body, ForwardMessage, Message};
+use quorate_core::types::config::Config;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Version;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,14 +4,14 @@ use std::assert_matches;
 
 use super::harness::{TestCluster, delete, get, put, value};
 use super::online_changes::amend;
-use quorate_node::Input;
-use quorate_node::cluster::{Amendment, ClusterVersion, Metadata};
-use quorate_node::io::effect::{ClientResponse, Outcome, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::types::config::{BootstrapConfig, Member, server_defaults};
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::cluster::{Amendment, ClusterVersion, Metadata};
+use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::types::config::{BootstrapConfig, Member, server_defaults};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::Duration;
 
 const KEYS: [&str; 4] = ["lww/k", "sib/k", "reg/k", "cas/k"];
 

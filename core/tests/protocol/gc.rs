@@ -3,20 +3,20 @@
 use super::harness::{TestCluster, delete, expire, get, key, put, value, with_context, with_ttl, with_version};
 use super::one_partition::BATCH_BYTES;
 use super::online_changes::{addition, amend, finalized, restart_all};
-use quorate_node::cluster::{Change, PartitionChange, Step as Move};
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::io::message::gc::{Action, GcMessage, Request};
-use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage, ReplicaRequest, Round, Route, TimestampRule};
-use quorate_node::io::storage_op::{Step, StoreError, StoreOp};
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::id::{NodeId, PartitionRef, RequestId};
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::row::{Row, RowKind};
-use quorate_node::types::time::Duration;
-use quorate_node::types::transaction::Transaction;
-use quorate_node::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
+use quorate_core::cluster::{Change, PartitionChange, Step as Move};
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::io::message::gc::{Action, GcMessage, Request};
+use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage, ReplicaRequest, Round, Route, TimestampRule};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::id::{NodeId, PartitionRef, RequestId};
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::operation::{Operation, Ttl};
+use quorate_core::types::row::{Row, RowKind};
+use quorate_core::types::time::Duration;
+use quorate_core::types::transaction::Transaction;
+use quorate_core::types::version::{Content, Hlc, Put, Record, Siblings, Summary};
 use std::assert_matches;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -74,7 +74,7 @@ fn sloppy_with_tombstone(k: &str) -> (TestCluster, Record) {
     let mut cluster = TestCluster::one_partition(Mode::Lww, true);
     let [a, .., d] = cluster.roles();
     if cluster.hosts[&d].node.leader().1 == Some(NodeId(d)) {
-        cluster.handle(d, quorate_node::Input::HandOver);
+        cluster.handle(d, quorate_core::Input::HandOver);
     }
     call(&mut cluster, a, put(k, "v"));
     let record = cluster.stored_record(a, k).unwrap().clone();
@@ -438,7 +438,7 @@ fn context_of_a_write_is_as_new_as_every_event_in_it() {
 fn change_of_the_replicas_is_not_taken_for_a_fence() {
     let mut cluster = TestCluster::one_partition(Mode::Lww, false);
     let [a, _, c, _] = cluster.roles();
-    cluster.handle(a, quorate_node::Input::HandOver);
+    cluster.handle(a, quorate_core::Input::HandOver);
     call(&mut cluster, a, delete("{p64}k"));
     cluster.hold(|_, body| matches!(body, Body::ConfigLog(ConfigLogMessage::Propose { .. })));
     enable_gc(&mut cluster);
@@ -491,7 +491,7 @@ fn tombstone_that_replaces_a_confirmed_one_is_not_purged_with_it() {
 fn change_of_the_replicas_is_not_taken_for_the_second_fence() {
     let (mut cluster, _) = sloppy_with_tombstone("{p64}k");
     let [a, _, c, _] = cluster.roles();
-    cluster.handle(a, quorate_node::Input::HandOver);
+    cluster.handle(a, quorate_core::Input::HandOver);
     cluster.run_for(SECOND);
     enable_gc(&mut cluster);
     cluster.run_until(|cluster| floor(cluster, a, "{p64}k") > Hlc::ZERO);

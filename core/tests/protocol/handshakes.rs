@@ -1,7 +1,7 @@
 //! Tests that identity introductions from peers use bounded resources.
 
 use super::harness::{TestCluster, value};
-use quorate_node::types::time::Duration;
+use quorate_core::types::time::Duration;
 
 #[test]
 fn pending_introductions_are_bounded_while_disk_is_stalled() {

@@ -5,21 +5,21 @@
 
 use super::blob_tree::{BlobTree, Blobs};
 use bytes::Bytes;
-use quorate_node::cluster::{Change, ClusterState, PartitionConfig};
-use quorate_node::io::effect::{ClientResponse, Notice, Outcome};
-use quorate_node::io::input::Request;
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
-use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::{self, MapTree, Tree};
-use quorate_node::types::chain_update::Update;
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
-use quorate_node::types::keyspace::{Consistency, Keyspace, Mode};
-use quorate_node::types::row::{Row, RowKind, RowValue};
-use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::types::version::{CausalContext, Content, Hlc, Record, Version};
-use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
+use quorate_core::cluster::{Change, ClusterState, PartitionConfig};
+use quorate_core::io::effect::{ClientResponse, Notice, Outcome};
+use quorate_core::io::input::Request;
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::io::message::{Body, ConfigurationMessage, HintMessage, Kind, Message};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{self, MapTree, Tree};
+use quorate_core::types::chain_update::Update;
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{CallId, ClusterId, Epoch, Key, LogPosition, NodeId, OperationId, Owner, StoreToken};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Mode};
+use quorate_core::types::row::{Row, RowKind, RowValue};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::version::{CausalContext, Content, Hlc, Record, Version};
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(crate) struct Host {

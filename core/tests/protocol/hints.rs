@@ -4,17 +4,17 @@ use std::assert_matches;
 
 use super::clocks::{store_as_repair, store_for};
 use super::harness::{TestCluster, delete, get, key, put, scripted_config, value};
-use quorate_node::cluster::Change;
-use quorate_node::io::effect::{HintNotice, Notice, Outcome, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::io::message::{Body, HintMessage};
-use quorate_node::io::storage_op::StoreOp;
-use quorate_node::types::config::Config;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Content, Record, Version};
+use quorate_core::cluster::Change;
+use quorate_core::io::effect::{HintNotice, Notice, Outcome, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::io::message::{Body, HintMessage};
+use quorate_core::io::storage_op::StoreOp;
+use quorate_core::types::config::Config;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Content, Record, Version};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -286,10 +286,10 @@ fn receiver_grants_two_handoffs_at_a_time() {
     let mut grants = Vec::new();
     for &from in &others {
         let sender = cluster.hosts[&from].node.sender().unwrap();
-        let message = quorate_node::io::message::Message {
+        let message = quorate_core::io::message::Message {
             sender,
-            clock: quorate_node::types::version::Hlc::ZERO,
-            epoch: quorate_node::types::id::Epoch(1),
+            clock: quorate_core::types::version::Hlc::ZERO,
+            epoch: quorate_core::types::id::Epoch(1),
             body: Body::Hint(HintMessage::Offer),
         };
         cluster.receive(replica, from, message);

@@ -2,12 +2,12 @@
 
 use super::harness::{TestCluster, key, put, value};
 use super::recovery::{admit, assert_recovers, cluster_with_data, forced_recovery, node, state, wipe_the_others};
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::Change;
-use quorate_node::cluster::Metadata;
-use quorate_node::io::effect::FenceReason;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Duration;
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::Change;
+use quorate_core::cluster::Metadata;
+use quorate_core::io::effect::FenceReason;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Duration;
 
 const FENCED: IdentityStatus = IdentityStatus::Blank(FenceReason::Replaced);
 

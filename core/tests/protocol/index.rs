@@ -1,18 +1,18 @@
 //! Tests of the stored Merkle leaves and the hash index: the rows that a restart and a repair read, and the backfill.
 
 use super::harness::{TestCluster, key, scripted_config};
-use quorate_node::Input;
-use quorate_node::cluster::Change;
-use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_node::io::effect::{Notice, RepairNotice};
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::storage::store::{IndexStatus, check_index};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, Epoch, GroupId, NodeId, PartitionId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::row::{RowKind, RowRange};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Content, Record};
+use quorate_core::Input;
+use quorate_core::cluster::Change;
+use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_core::io::effect::{Notice, RepairNotice};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::storage::store::{IndexStatus, check_index};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, Epoch, GroupId, NodeId, PartitionId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::row::{RowKind, RowRange};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Content, Record};
 use std::collections::BTreeSet;
 
 const SECOND: Duration = Duration::from_secs(1);

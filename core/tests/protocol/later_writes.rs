@@ -2,11 +2,11 @@
 
 use super::clocks::store_as_repair;
 use super::harness::{TestCluster, delete, get, put, value, with_request_id, with_version};
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Hlc, Version};
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Hlc, Version};
 
 /// Returns a cluster in which replicas 1 and 2 hold a version from a clock that is 20 ms ahead, and that version.
 fn written_by_a_fast_clock() -> (TestCluster, Version) {

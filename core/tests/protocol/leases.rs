@@ -1,12 +1,12 @@
 //! Tests of read leases: with different `lease` and `election_timeout` settings, and during moves.
 
 use super::harness::{TestCluster, get, key, put, value};
-use quorate_node::Input;
-use quorate_node::cluster::{Change, PartitionChange, Step};
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::config::{Config, Member};
-use quorate_node::types::id::{Epoch, NodeId, PartitionId};
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::cluster::{Change, PartitionChange, Step};
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::types::config::{Config, Member};
+use quorate_core::types::id::{Epoch, NodeId, PartitionId};
+use quorate_core::types::time::Duration;
 use std::collections::VecDeque;
 
 const KEY: &str = "cas/k";

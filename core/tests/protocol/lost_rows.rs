@@ -2,12 +2,12 @@
 
 use super::gc::call;
 use super::harness::{TestCluster, get, key, put, value};
-use quorate_node::Input;
-use quorate_node::io::storage_op::LostRows;
-use quorate_node::types::id::{GroupId, PartitionId};
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::row::Row;
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::io::storage_op::LostRows;
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::row::Row;
+use quorate_core::types::time::Duration;
 
 const KEY: &str = "{p64}a";
 

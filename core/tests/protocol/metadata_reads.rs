@@ -4,13 +4,13 @@ use std::assert_matches;
 
 use super::gc::call;
 use super::harness::{TestCluster, delete, get, key, put, with_ttl};
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::types::chain_update::STUBS;
-use quorate_node::types::keyspace::{Consistency, Mode};
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::RecordMetadata;
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::types::chain_update::STUBS;
+use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::RecordMetadata;
 
 const KEY: &str = "{p64}k";
 const A_WHILE: Duration = Duration::from_secs(3);

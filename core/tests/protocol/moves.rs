@@ -2,13 +2,13 @@
 
 use super::harness::{TestCluster, key, scripted_config, value};
 use super::online_changes::finalized;
-use quorate_node::Input;
-use quorate_node::cluster::availability::{WriteLimits, keyspace_health};
-use quorate_node::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
-use quorate_node::types::config::{Config, Member};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::cluster::availability::{WriteLimits, keyspace_health};
+use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
+use quorate_core::types::config::{Config, Member};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
 
 const TICK: Duration = Duration::from_millis(10);
 const ROWS: usize = 20;

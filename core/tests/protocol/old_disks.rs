@@ -5,12 +5,12 @@ use std::assert_matches;
 use super::chain_regions::{KEY, complete, finalized, serving, short_timeouts};
 use super::harness::{TestCluster, get, put, value};
 use super::online_changes::amend;
-use quorate_node::cluster::{Amendment, ClusterVersion};
-use quorate_node::io::effect::{FenceReason, Outcome};
-use quorate_node::io::message::IdentityRefusal;
-use quorate_node::storage::store::MapTree;
-use quorate_node::types::time::Duration;
-use quorate_node::{IdentityStatus, Input};
+use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_core::io::effect::{FenceReason, Outcome};
+use quorate_core::io::message::IdentityRefusal;
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::time::Duration;
+use quorate_core::{IdentityStatus, Input};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -2,13 +2,13 @@
 
 use super::harness::{TestCluster, key};
 use bytes::Bytes;
-use quorate_node::Input;
-use quorate_node::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step};
-use quorate_node::io::message::{Body, HintMessage};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, GroupId, NodeId, PartitionId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::cluster::{Amendment, Change, ClusterVersion, PartitionChange, Step};
+use quorate_core::io::message::{Body, HintMessage};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, GroupId, NodeId, PartitionId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::Duration;
 
 /// The size of a batch in a transfer.
 pub(crate) const BATCH_BYTES: u32 = 2_000;

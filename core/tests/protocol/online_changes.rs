@@ -2,11 +2,11 @@
 
 use super::harness::{TestCluster, delete, get, put, value};
 use bytes::Bytes;
-use quorate_node::Input;
-use quorate_node::cluster::Change;
-use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::cluster::Change;
+use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 

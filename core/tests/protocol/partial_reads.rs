@@ -1,11 +1,11 @@
 //! Tests of reads that ask only as many replicas as their level needs.
 
 use super::harness::{TestCluster, get, key, value};
-use quorate_node::cluster::{Change, PartitionChange, Step};
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::{Change, PartitionChange, Step};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
 
 /// Returns three nodes that all have the key, and the peers that node 1 asks and leaves out.
 fn cluster_with_spare(key: &str) -> (TestCluster, u32, u32) {

@@ -5,14 +5,14 @@ use std::assert_matches;
 use super::harness::{
     TestCluster, delete, get, key, put, scripted_config, value, with_context, with_request_id, with_version,
 };
-use quorate_node::io::effect::{CoordinatorNotice, FenceReason, Notice, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::io::message::{Body, IdentityRefusal, QueryDetail, ReplicaRequest};
-use quorate_node::types::config::Config;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Values, Version};
-use quorate_node::{IdentityStatus, Input};
+use quorate_core::io::effect::{CoordinatorNotice, FenceReason, Notice, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::io::message::{Body, IdentityRefusal, QueryDetail, ReplicaRequest};
+use quorate_core::types::config::Config;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Values, Version};
+use quorate_core::{IdentityStatus, Input};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -406,10 +406,10 @@ fn cloned_node_is_detected() {
     let host = cluster.hosts.get_mut(&3).unwrap();
     host.disk = copy;
     host.wall_clock_offset_micros = 1;
-    let config = quorate_node::types::config::Config::default();
-    let position = quorate_node::types::id::LogPosition(host.disk.applied().0);
-    let facts = quorate_node::storage::store::facts(&host.disk).unwrap();
-    host.node = quorate_node::Node::recover(config, 999, &facts, position);
+    let config = quorate_core::types::config::Config::default();
+    let position = quorate_core::types::id::LogPosition(host.disk.applied().0);
+    let facts = quorate_core::storage::store::facts(&host.disk).unwrap();
+    host.node = quorate_core::Node::recover(config, 999, &facts, position);
     cluster.restart_as_is(3);
     cluster.run_for(SECOND);
     let standing = cluster.hosts[&3].node.standing();
@@ -463,20 +463,20 @@ fn node_restored_from_snapshot_behaves_identically() {
     let mut cluster = TestCluster::new(3);
     cluster.put(1, "reg/x", "a");
     let bytes = postcard::to_vec(&cluster.hosts[&1].node).unwrap();
-    let mut copy: quorate_node::Node = postcard::from_bytes(&bytes).unwrap();
-    let call = quorate_node::types::id::CallId { connection: 9, sequence: 9 };
+    let mut copy: quorate_core::Node = postcard::from_bytes(&bytes).unwrap();
+    let call = quorate_core::types::id::CallId { connection: 9, sequence: 9 };
     let input = Input::Client { call, request: put("reg/x", "b").into() };
-    let now = quorate_node::types::time::Now {
-        monotonic: quorate_node::types::time::Instant::from_micros(60_000_000),
-        wall: quorate_node::types::time::WallTime::from_micros(1_700_000_060_000_000),
+    let now = quorate_core::types::time::Now {
+        monotonic: quorate_core::types::time::Instant::from_micros(60_000_000),
+        wall: quorate_core::types::time::WallTime::from_micros(1_700_000_060_000_000),
     };
-    let mut original_effects = quorate_node::Effects::default();
-    let mut copy_effects = quorate_node::Effects::default();
+    let mut original_effects = quorate_core::Effects::default();
+    let mut copy_effects = quorate_core::Effects::default();
     cluster.hosts.get_mut(&1).unwrap().node.handle(now, input.clone(), &mut original_effects);
     copy.handle(now, input, &mut copy_effects);
     assert_eq!(original_effects.as_slice(), copy_effects.as_slice());
     assert!(!original_effects.as_slice().is_empty());
-    let after = |node: &quorate_node::Node| postcard::to_vec(node).unwrap();
+    let after = |node: &quorate_core::Node| postcard::to_vec(node).unwrap();
     assert_eq!(after(&cluster.hosts[&1].node), after(&copy));
     assert!(cluster.stored_record(1, "reg/x").is_some_and(|record| !record.summary().is_absent()));
     assert_eq!(key("a").bytes().len(), 1);

@@ -1,13 +1,13 @@
 //! Raft tests for the configuration log: committed changes survive leader crashes and network partitions.
 
 use super::harness::{TestCluster, value};
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Change, ClusterRow, ClusterState, Entry};
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::config::{Config, Member};
-use quorate_node::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
-use quorate_node::types::time::Duration;
-use quorate_node::{IdentityStatus, Input};
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Change, ClusterRow, ClusterState, Entry};
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::types::config::{Config, Member};
+use quorate_core::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
+use quorate_core::types::time::Duration;
+use quorate_core::{IdentityStatus, Input};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -213,7 +213,7 @@ fn snapshot_discards_conflicting_log_suffix() {
     cluster.run_for(SECOND + SECOND);
     let committed = state(&cluster, rest[0]).clone();
     let behind = |cluster: &TestCluster| {
-        let facts = quorate_node::storage::store::facts(&cluster.hosts[&deposed].disk).unwrap();
+        let facts = quorate_core::storage::store::facts(&cluster.hosts[&deposed].disk).unwrap();
         facts.entries.range(committed.epoch().next()..).count()
     };
     assert!(behind(&cluster) > 0, "the deposed leader has entries beyond the committed index");

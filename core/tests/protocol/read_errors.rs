@@ -2,17 +2,17 @@
 
 use super::clocks::{store_as_repair, store_for};
 use super::harness::{TestCluster, get, scripted_config, value};
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::types::chain_update::{Attempt, Edit};
-use quorate_node::types::config::Config;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::limits::{Limit, Limits};
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Version;
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::types::chain_update::{Attempt, Edit};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::limits::{Limit, Limits};
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Version;
 
 const A_WHILE: Duration = Duration::from_secs(5);
 const CHAIN_KEY: &str = "cas/k";

@@ -1,11 +1,11 @@
 //! Replica rebuild and bulk replay tests: a replica gets its missing data without starving client requests.
 
 use super::harness::{TestCluster, get, key, scripted_config};
-use quorate_node::cluster::Change;
-use quorate_node::io::effect::Outcome;
-use quorate_node::types::config::{Config, Member};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::Change;
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::config::{Config, Member};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 

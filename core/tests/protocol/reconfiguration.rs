@@ -4,15 +4,15 @@
 use std::assert_matches;
 
 use super::harness::{TestCluster, get, key, put, value};
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
-use quorate_node::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Notice, Outcome, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::types::config::Member;
-use quorate_node::types::id::{Epoch, GroupId, Incarnation, NodeId, PartitionId};
-use quorate_node::types::keyspace::{Consistency, Regional};
-use quorate_node::types::time::Duration;
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
+use quorate_core::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Notice, Outcome, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::types::config::Member;
+use quorate_core::types::id::{Epoch, GroupId, Incarnation, NodeId, PartitionId};
+use quorate_core::types::keyspace::{Consistency, Regional};
+use quorate_core::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const ALL: [u32; 5] = [1, 2, 3, 4, 5];

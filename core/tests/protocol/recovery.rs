@@ -3,14 +3,14 @@
 use super::harness::{TestCluster, get, key, put, value};
 use crate::scaled::scaled;
 use proptest::prelude::*;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Change, ClusterState, ClusterVersion, Step};
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::config::Member;
-use quorate_node::types::id::{GroupId, NodeId, PartitionId};
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::time::Duration;
-use quorate_node::{IdentityStatus, Input, Node};
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Step};
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::types::config::Member;
+use quorate_core::types::id::{GroupId, NodeId, PartitionId};
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::time::Duration;
+use quorate_core::{IdentityStatus, Input, Node};
 
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: [&str; 3] = ["plain", "reg/x", "cas/x"];

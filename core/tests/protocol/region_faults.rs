@@ -5,15 +5,15 @@ use std::assert_matches;
 use super::harness::{TestCluster, get, key, put, value};
 use super::regions::{A, B, at_level, isolate_region_a};
 use bytes::Bytes;
-use quorate_node::cluster::{Amendment, Change, ClusterState, Metadata, NEWEST_VERSION};
-use quorate_node::io::effect::{ClientResponse, Outcome, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::io::message::{Kind, ReplicaKind};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::types::keyspace::{Consistency, Keyspace, Mode, Regional};
-use quorate_node::types::time::Duration;
-use quorate_node::{IdentityStatus, Input, Service};
+use quorate_core::cluster::{Amendment, Change, ClusterState, Metadata, NEWEST_VERSION};
+use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::io::message::{Kind, ReplicaKind};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::keyspace::{Consistency, Keyspace, Mode, Regional};
+use quorate_core::types::time::Duration;
+use quorate_core::{IdentityStatus, Input, Service};
 
 fn wait(cluster: &mut TestCluster, seconds: u64) {
     cluster.run_for(Duration::from_secs(seconds));

@@ -4,13 +4,13 @@ use std::assert_matches;
 
 use super::clocks::store_as_repair;
 use super::harness::{TestCluster, get, key, put, value};
-use quorate_node::io::effect::{Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::io::message::{Body, HintKind, HintMessage, Kind, RepairKind, ReplicaKind};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::{Consistency, Regional};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Record, Version};
+use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::io::message::{Body, HintKind, HintMessage, Kind, RepairKind, ReplicaKind};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::{Consistency, Regional};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Record, Version};
 
 pub(crate) const A: [u32; 3] = [1, 4, 7];
 pub(crate) const B: [u32; 3] = [2, 5, 8];

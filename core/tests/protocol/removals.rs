@@ -2,11 +2,11 @@
 
 use super::harness::{TestCluster, get, put};
 use super::online_changes::amend;
-use quorate_node::cluster::{Amendment, NEWEST_VERSION};
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::input::{Command, Input, KeyRequest};
-use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest};
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::{Amendment, NEWEST_VERSION};
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::input::{Command, Input, KeyRequest};
+use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest};
+use quorate_core::types::time::Duration;
 
 const KEYS: [&str; 3] = ["k", "reg/k", "sib/k"];
 const SECOND: Duration = Duration::from_secs(1);

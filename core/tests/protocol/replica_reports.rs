@@ -3,11 +3,11 @@
 use std::assert_matches;
 
 use super::harness::{TestCluster, get, value};
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::time::Duration;
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::Duration;
 
 fn read_local_replica(k: &str) -> KeyRequest {
     KeyRequest { consistency: Consistency::Own, ..get(k) }

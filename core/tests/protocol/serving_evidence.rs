@@ -1,9 +1,9 @@
 //! Tests that the messages of a real node prove that it serves, and only then.
 
 use super::harness::TestCluster;
-use quorate_node::IdentityStatus;
-use quorate_node::operator::ServingEvidence;
-use quorate_node::types::time::Duration;
+use quorate_core::IdentityStatus;
+use quorate_core::operator::ServingEvidence;
+use quorate_core::types::time::Duration;
 
 /// Delivers the messages between n2 and n1, and shows those of n2 to `evidence`.
 fn exchange(cluster: &mut TestCluster, evidence: &mut ServingEvidence) {

@@ -1,12 +1,12 @@
 //! Sibling tests: a value is superseded only by a write whose causal context covers it.
 
 use super::harness::{TestCluster, delete, get, put, scripted_config, with_context, with_request_id, with_version};
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::types::config::Config;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::CausalContext;
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::types::config::Config;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::CausalContext;
 
 const KEY: &str = "sib/k";
 

@@ -2,13 +2,13 @@
 
 use super::harness::{TestCluster, delete, get, key, put};
 use super::one_partition::BATCH_BYTES;
-use quorate_node::cluster::{Change, PartitionChange, Step};
-use quorate_node::io::input::KeyRequest;
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::types::id::{GroupId, NodeId, PartitionId};
-use quorate_node::types::keyspace::{Consistency, Mode};
-use quorate_node::types::row::RowKind;
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::{Change, PartitionChange, Step};
+use quorate_core::io::input::KeyRequest;
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::types::id::{GroupId, NodeId, PartitionId};
+use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::row::RowKind;
+use quorate_core::types::time::Duration;
 
 const KEYS: usize = 600;
 const VALUE_BYTES: usize = 100;

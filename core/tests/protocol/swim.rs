@@ -3,12 +3,12 @@
 use std::assert_matches;
 
 use super::harness::{TestCluster, put};
-use quorate_node::io::effect::{MembershipNotice, Notice, Outcome};
-use quorate_node::io::message::{Body, MembershipMessage};
-use quorate_node::types::config::Config;
-use quorate_node::types::id::{Boot, Epoch, NodeId};
-use quorate_node::types::member_state::{MemberState, Rank, Rumour};
-use quorate_node::types::time::Duration;
+use quorate_core::io::effect::{MembershipNotice, Notice, Outcome};
+use quorate_core::io::message::{Body, MembershipMessage};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::{Boot, Epoch, NodeId};
+use quorate_core::types::member_state::{MemberState, Rank, Rumour};
+use quorate_core::types::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,9 +1,9 @@
 //! Tests of value expiry (TTL).
 
 use super::harness::{TestCluster, expire, put, with_ttl};
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::io::input::Lifetime;
-use quorate_node::types::time::Duration;
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_core::io::input::Lifetime;
+use quorate_core::types::time::Duration;
 
 const TEN_SECONDS: Duration = Duration::from_secs(10);
 

@@ -4,12 +4,12 @@ use std::assert_matches;
 
 use super::gc::call;
 use super::harness::{TestCluster, get, key, put, value, with_ttl};
-use quorate_node::Input;
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::input::Lifetime;
-use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef};
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::input::Lifetime;
+use quorate_core::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef};
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::time::Duration;
 
 const MODES: [Mode; 4] = [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain];
 const KEYS: [&str; 3] = ["{p64}a", "{p64}b", "{p64}c"];

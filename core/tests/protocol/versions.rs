@@ -2,9 +2,9 @@
 
 use super::harness::TestCluster;
 use super::online_changes::{amend, finalized, restart_all};
-use quorate_node::Input;
-use quorate_node::cluster::{Amendment, ClusterVersion, NEWEST_VERSION};
-use quorate_node::types::time::Duration;
+use quorate_core::Input;
+use quorate_core::cluster::{Amendment, ClusterVersion, NEWEST_VERSION};
+use quorate_core::types::time::Duration;
 
 fn versions(cluster: &TestCluster) -> Vec<u32> {
     cluster.hosts.values().map(|host| host.node.cluster().unwrap().version().0).collect()

@@ -2,13 +2,13 @@
 
 use super::harness::{TestCluster, key};
 use bytes::Bytes;
-use quorate_node::cluster::{Amendment, Change, ClusterVersion};
-use quorate_node::io::message::{Body, HintMessage, Message, PartitionAtEpoch};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, Epoch, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::Duration;
-use quorate_node::{Input, wire};
+use quorate_core::cluster::{Amendment, Change, ClusterVersion};
+use quorate_core::io::message::{Body, HintMessage, Message, PartitionAtEpoch};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, Epoch, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::Duration;
+use quorate_core::{Input, wire};
 use std::collections::VecDeque;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -7,12 +7,12 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_node::cluster::{Change, Entry};
-use quorate_node::io::storage_op::{Fact, Step, StepOutcome, StoreOp, StoreOutcome};
-use quorate_node::types::id::{Boot, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
+use quorate_core::cluster::{Change, Entry};
+use quorate_core::io::storage_op::{Fact, Step, StepOutcome, StoreOp, StoreOutcome};
+use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A store under test.

@@ -1,11 +1,11 @@
 //! Tests that stored facts are either refused or start a node, even if their checksum was valid.
 
-use quorate_node::Node;
-use quorate_node::io::storage_op::{Fact, IdentityRecord, IdentityStage, Step, StoreError, StoreOp};
-use quorate_node::storage::store::{MapTree, facts};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, Incarnation, LogPosition, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_core::Node;
+use quorate_core::io::storage_op::{Fact, IdentityRecord, IdentityStage, Step, StoreError, StoreOp};
+use quorate_core::storage::store::{MapTree, facts};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, Incarnation, LogPosition, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
 
 #[test]
 fn identity_with_any_wrong_byte_is_refused_or_starts_a_node() {

@@ -8,10 +8,10 @@ use crate::scaled::scaled;
 use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_concurrent_writes};
 use proptest::prelude::*;
 use proptest::test_runner::{TestError, TestRunner};
-use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
-use quorate_node::storage::store::MapTree;
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::RowKind;
+use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::RowKind;
 use std::assert_matches;
 use std::collections::VecDeque;
 

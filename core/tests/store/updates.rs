@@ -2,13 +2,13 @@
 
 use std::assert_matches;
 
-use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::MapTree;
-use quorate_node::types::chain_update::{STUBS, Update, row_at, update_range};
-use quorate_node::types::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::{Row, RowRange, RowValue};
-use quorate_node::types::version::{Actor, Content};
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::chain_update::{STUBS, Update, row_at, update_range};
+use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, NodeId, PartitionId, RequestId};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::version::{Actor, Content};
 
 const PARTITION: (GroupId, PartitionId) = (GroupId(1), PartitionId(3));
 

@@ -1,14 +1,16 @@
 //! Proptest strategies and fixed examples for chain replication messages.
 
+use crate::wire::version2::io::message::{ChainAnswer, ChainId, ChainMessage, JoinBase, ObservedValue};
+use crate::wire::version2::types::chain_update::{Attempt, Condition, Edit, Forgotten, Update};
+use crate::wire::version2::types::dedup::{Clients, Results};
+use crate::wire::version2::types::id::{
+    Boot, ClientId, Epoch, GroupId, Incarnation, Key, NamedRequest, PartitionId, RequestId,
+};
+use crate::wire::version2::types::time::Duration;
+use crate::wire::version2::types::version::{Content, Expiry, Hlc, Record, Version};
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
 use proptest::prelude::*;
-use quorate_core::io::message::{ChainAnswer, ChainId, ChainMessage, JoinBase, ObservedValue};
-use quorate_core::types::chain_update::{Attempt, Condition, Edit, Forgotten, Update};
-use quorate_core::types::dedup::{Clients, Results};
-use quorate_core::types::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, NamedRequest, PartitionId, RequestId};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Content, Expiry, Hlc, Record, Version};
 
 fn chain() -> impl Strategy<Value = ChainId> {
     (any::<u8>(), any::<u16>(), any::<u64>()).prop_map(|(group, partition, epoch)| ChainId {

@@ -1,17 +1,17 @@
 //! Proptest strategies and fixed examples for Raft and SWIM messages.
 
-use proptest::collection::vec;
-use proptest::option::of as perhaps;
-use proptest::prelude::*;
-use quorate_core::cluster::{
+use crate::wire::version2::cluster::{
     AdmittedIncarnation, Change, ClusterRow, Entry, MemberRow, MemberStage, PartitionChange, PartitionConfig, Step,
     Voter, Voters,
 };
-use quorate_core::io::message::{Body, ConfigLogMessage, MembershipMessage};
-use quorate_core::types::config::Member;
-use quorate_core::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use quorate_core::types::member_state::{MemberState, Rank, Rumour};
-use quorate_core::types::time::{Duration, Instant};
+use crate::wire::version2::io::message::{Body, ConfigLogMessage, MembershipMessage};
+use crate::wire::version2::types::config::Member;
+use crate::wire::version2::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use crate::wire::version2::types::member_state::{MemberState, Rank, Rumour};
+use crate::wire::version2::types::time::{Duration, Instant};
+use proptest::collection::vec;
+use proptest::option::of as perhaps;
+use proptest::prelude::*;
 
 fn node() -> impl Strategy<Value = NodeId> {
     any::<u32>().prop_map(NodeId)

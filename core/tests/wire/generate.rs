@@ -1,18 +1,22 @@
 //! Proptest strategies for messages of every kind, with lengths around every boundary.
 
 use super::{PAYLOAD_MAX, chain, control, value};
-use proptest::prelude::*;
-use quorate_core::cluster::{PartitionConfig, ReplicaSlot};
-use quorate_core::io::message::{
+use crate::wire::version2::cluster::{PartitionConfig, ReplicaSlot};
+use crate::wire::version2::io::message::{
     Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
     Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
-use quorate_core::types::config::BootstrapConfig;
-use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId};
-use quorate_core::types::keyspace::{Need, Regional};
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
+use crate::wire::version2::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
+use crate::wire::version2::types::config::BootstrapConfig;
+use crate::wire::version2::types::id::{
+    Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
+};
+use crate::wire::version2::types::keyspace::{Need, Regional};
+use crate::wire::version2::types::time::Duration;
+use crate::wire::version2::types::version::{
+    Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version,
+};
+use proptest::prelude::*;
 
 fn hlc() -> impl Strategy<Value = Hlc> {
     (0..=Hlc::MAX.as_ticks()).prop_map(|ticks| Hlc::from_ticks(ticks).unwrap())

@@ -8,24 +8,25 @@ mod generate;
 mod hello;
 mod raw;
 mod refused;
+mod version2;
 
 use self::raw::{Raw, field, meta_of, nested};
 use crate::scaled::scaled;
-use bytes::{Bytes, BytesMut};
-use proptest::prelude::*;
-use quorate_core::cluster::{PartitionConfig, ReplicaSlot};
-use quorate_core::io::message::{
+use crate::wire::version2::cluster::{PartitionConfig, ReplicaSlot};
+use crate::wire::version2::io::message::{
     Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
     Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use quorate_core::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
-use quorate_core::io::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
-use quorate_core::types::id::{
+use crate::wire::version2::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
+use crate::wire::version2::io::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
+use crate::wire::version2::types::id::{
     Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
 };
-use quorate_core::types::keyspace::Need;
-use quorate_core::types::time::Duration;
-use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
+use crate::wire::version2::types::keyspace::Need;
+use crate::wire::version2::types::time::Duration;
+use crate::wire::version2::types::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
+use bytes::{Bytes, BytesMut};
+use proptest::prelude::*;
 
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
 const TIMEOUT: Duration = Duration::from_millis(800);

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use quorate_core::io::wire::Fault;
+use crate::wire::version2::io::wire::Fault;
 
 pub(crate) fn malformed(field: &'static str, fault: Fault) -> FrameError {
     FrameError::Malformed { field, fault }

@@ -11,17 +11,17 @@ use std::{fs, panic};
 
 use libfuzzer_sys::fuzz_target;
 use lsm_tree::{AbstractTree, SequenceNumberCounter};
+use quorate_core::storage::store::{self, Tree};
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_core::types::row::RowRange;
 use quorate_fuzz::log::{self, MemoryDisk};
 use quorate_fuzz::seeds::{self, Seeds};
 use quorate_fuzz::{SEPARATOR, parts, with_checksum};
-use quorate_node::storage::store::{self, Tree};
-use quorate_node::types::id::{GroupId, PartitionId};
-use quorate_node::types::row::RowRange;
 use quorate_storage::alarms::Alarms;
 use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::inspect::inspect;
 use quorate_storage::migration::Migration;
-use quorate_storage::{DiskOptions, DiskStore, LsmOptions, LsmTree, Wake, is_catching_panics, marker};
+use quorate_storage::{DiskEngine, DiskOptions, DiskStore, LsmOptions, LsmTree, Wake, is_catching_panics, marker};
 
 const MARKER: u8 = 0;
 /// The body of `NEWEST`, and the names of segment files.
@@ -137,7 +137,7 @@ fn start(folder: &Path) {
     let _ = inspect(folder, &OPTIONS);
     let (disk, wake): (_, Wake) = (MemoryDisk::default, Arc::new(|| {}));
     let (tree, guard) = (folder.join("tree"), DirectoryGuard::default());
-    let _ = DiskStore::open(disk(), disk(), &tree, OPTIONS, &wake, guard, &Alarms::default());
+    let _ = DiskStore::open(DiskEngine::Lsm, [disk(), disk()], &tree, OPTIONS, &wake, guard, &Alarms::default());
 }
 
 fn migrate(folder: &Path, log_commands: &[&[u8]]) {

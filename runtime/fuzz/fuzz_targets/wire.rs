@@ -7,8 +7,8 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use quorate_core::io::wire::{self, Decoder, Hello, Limits};
 use quorate_core::types::id::ClusterId;
+use quorate_core::wire::{self, Decoder, Hello, Limits};
 use quorate_fuzz::seeds::{self, Seeds};
 
 const CLUSTER: ClusterId = ClusterId(7);

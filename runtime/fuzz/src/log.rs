@@ -1,7 +1,7 @@
 //! Builds WAL segments with valid checksums from fuzzer input, and holds them on an in-memory disk.
 //!
 //! Each [part](crate::parts) of the input is a command byte and its argument. The batch layout mirrors
-//! `core/node/src/storage/wal/format.rs`.
+//! `core/src/storage/wal/format.rs`.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_node::types::id::{Epoch, Incarnation, NodeId};
+use quorate_core::types::id::{Epoch, Incarnation, NodeId};
 
 /// The number of earliest admissions in an identity. It must fit into a hello.
 const EARLIEST_MAX: usize = 8;

@@ -2,12 +2,12 @@
 //!
 //! A limit that cannot be lowered stays a constant of its module, and `sim/constants.txt` gives the reason.
 
-use quorate_node::types::scaling::{COUNT, ScaledLimits};
+use quorate_core::types::scaling::{COUNT, ScaledLimits};
 
 /// The limits of one front end.
 pub type FrontendLimits = ScaledLimits<FrontendLimit>;
 
-quorate_node::limit_table! {
+quorate_core::limit_table! {
     /// A fixed limit of the front end.
     pub enum FrontendLimit;
 

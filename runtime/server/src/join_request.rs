@@ -6,8 +6,8 @@
 use std::fmt;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use quorate_node::types::config::Member;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::config::Member;
+use quorate_core::types::id::NodeId;
 
 /// The identity of a node that asks to join. The name and the addresses contain no space, and an empty field
 /// means unknown.

@@ -86,6 +86,6 @@ pub mod internal {
             NewcomerStatus, NodeDetails, PartitionCounts, PendingKeyspace, RebuildProgress, RequestStats,
             StatusDocument,
         };
-        pub use quorate_node::cluster::availability::Availability;
+        pub use quorate_core::cluster::availability::Availability;
     }
 }

@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use quorate_core::{Effects, Input, Node};
-use quorate_node::types::time::Now;
+use quorate_core::types::time::Now;
+use quorate_core::{Effect, Input, Node};
 use quorate_traces::{NodeTrace, Step};
 use tracing::{info, warn};
 
@@ -68,18 +68,9 @@ impl Recorder {
     }
 
     /// Queues one step for writing. Does not block.
-    pub fn record_step(&mut self, now: Now, input: Input, effects: &Effects) {
-        self.queue(&Step { now, input, effects: effects.as_slice().to_vec() });
-    }
-
-    /// Like [`Self::record_step`], for this crate's driver.
-    pub(crate) fn record(&mut self, now: Now, input: quorate_node::Input, effects: &[quorate_node::Effect]) {
-        self.queue(&Step { now, input: input.into(), effects: effects.iter().cloned().map(Into::into).collect() });
-    }
-
-    fn queue(&mut self, step: &Step) {
+    pub fn record_step(&mut self, now: Now, input: Input, effects: &[Effect]) {
         let Some(lines) = &self.lines else { return };
-        let line = step.line();
+        let line = Step { now, input: input.into(), effects: effects.iter().cloned().map(Into::into).collect() }.line();
         if self.queued_bytes.fetch_add(line.len(), Ordering::Relaxed) > QUEUED_BYTES_MAX {
             let name = self.path.display();
             warn!(
@@ -118,7 +109,7 @@ fn write_lines(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::time::{Instant, WallTime};
+    use quorate_core::types::time::{Instant, WallTime};
     use std::io::{BufRead, BufReader, PipeReader};
 
     /// Returns a recorder whose output is a pipe that blocks until it is read.
@@ -129,7 +120,7 @@ mod tests {
 
     fn tick(recorder: &mut Recorder) {
         let now = Now { monotonic: Instant::ZERO, wall: WallTime::from_micros(0) };
-        recorder.record_step(now, Input::Tick, &Effects::default());
+        recorder.record_step(now, Input::Tick, &[]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The limits on the siblings of one key, for ordinary puts and for those of a restore.
 
-use quorate_node::types::config::Config;
+use quorate_core::types::config::Config;
 
 /// The highest `Config::siblings_max`. It exceeds what the largest number of replicas can accept together.
 const RESTORED_VALUES_MAX: u16 = 1_024;

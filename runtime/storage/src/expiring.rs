@@ -1,8 +1,8 @@
 //! A running count of the keys that have a TTL, which is the number of rows in the expiry index.
 
-use quorate_node::types::row::{Row, RowKind};
-use quorate_node::types::time::WallTime;
-use quorate_node::types::version::Hlc;
+use quorate_core::types::row::{Row, RowKind};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::version::Hlc;
 
 /// The keys of a store that have a TTL. An expired key counts until it is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -17,7 +17,7 @@
 //! | `memory`      | an in-memory engine without a log, for comparison                          |
 //! | `operations`  | a host's interface to either engine                                        |
 //!
-//! The durability rules are in `quorate_node::store` and `quorate_node::wal`, which decide when a write is applied and
+//! The durability rules are in `quorate_core::store` and `quorate_core::wal`, which decide when a write is applied and
 //! acknowledged. This crate provides their files, tree and threads.
 
 pub mod alarms;
@@ -52,11 +52,10 @@ pub mod internal {
     pub use crate::directory::mirrored_file::MirroredFile;
     pub use crate::directory::small_files::describe_damage;
     pub use crate::directory::stored_replicas::StoredReplicas;
-    pub use crate::operations::open_store;
 }
 
-use quorate_node::storage::wal::Disk;
-use quorate_node::types::id::LogPosition;
+use quorate_core::storage::wal::Disk;
+use quorate_core::types::id::LogPosition;
 use std::time::Duration;
 
 /// A node's storage engine.

@@ -1,59 +1,14 @@
-//! A host's interface to either engine: opening it, and executing a node's storage operations.
+//! A host's interface to either engine: it executes a node's storage operations.
 
-use crate::alarms::Alarms;
-use crate::log::disk::DirectoryGuard;
 use crate::tree::builtin::blobs;
-use crate::{DiskEngine, DiskOptions, DiskStore, Engine, Failure, StartError, Wake};
-use quorate_core::internal::released_opened;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::effect::Effect;
-use quorate_node::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome};
-use quorate_node::storage::store::Opened;
-use quorate_node::storage::wal::Disk;
-use quorate_node::types::id::StoreToken;
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::Row;
-use std::path::Path;
-
-impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Recovers from `disk` and the tree in `tree_folder`.
-    ///
-    /// `second` is another handle to the same disk, used to create and delete segments concurrently with syncs. `wake`
-    /// is called whenever [`Self::collect`] has something to collect. `claim` covers the directories that must not be
-    /// replaced while the node runs. Faults are reported to `alarms`.
-    ///
-    /// # Errors
-    /// Returns a [`StartError`] if the node must not serve.
-    pub fn open(
-        disk: D,
-        second: D,
-        tree_folder: &Path,
-        options: DiskOptions,
-        wake: &Wake,
-        claim: DirectoryGuard,
-        alarms: &Alarms,
-    ) -> Result<(Self, quorate_core::storage::store::Opened), StartError> {
-        Self::open_with_engine(DiskEngine::Lsm, [disk, second], tree_folder, options, wake, claim, alarms)
-    }
-
-    /// Like [`Self::open`], with a choice of engine. Call [`DiskEngine::record`] first, so that releases without that
-    /// engine refuse the data directory.
-    ///
-    /// # Errors
-    /// As for [`Self::open`].
-    pub fn open_with_engine(
-        engine: DiskEngine,
-        disks: [D; 2],
-        tree_folder: &Path,
-        options: DiskOptions,
-        wake: &Wake,
-        claim: DirectoryGuard,
-        alarms: &Alarms,
-    ) -> Result<(Self, quorate_core::storage::store::Opened), StartError> {
-        let (store, opened) = Self::recover(engine, disks, tree_folder, options, wake, claim, alarms)?;
-        Ok((store, released_opened(opened)))
-    }
-}
+use crate::{Engine, Failure};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::effect::Effect;
+use quorate_core::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome};
+use quorate_core::storage::wal::Disk;
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::Row;
 
 impl<D: Disk + Send + 'static> Engine<D> {
     /// Reads the memory that the storage operations among these effects will need at once, so that their cache misses
@@ -157,20 +112,4 @@ impl<D: Disk + Send + 'static> Engine<D> {
             store.allow_blob_files();
         }
     }
-}
-
-/// Like [`DiskStore::open_with_engine`], for a host of `quorate_node::Node`.
-///
-/// # Errors
-/// Returns a [`StartError`] if the node must not serve.
-pub fn open_store<D: Disk + Send + 'static>(
-    engine: DiskEngine,
-    disks: [D; 2],
-    tree_folder: &Path,
-    options: DiskOptions,
-    wake: &Wake,
-    claim: DirectoryGuard,
-    alarms: &Alarms,
-) -> Result<(DiskStore<D>, Opened), StartError> {
-    DiskStore::recover(engine, disks, tree_folder, options, wake, claim, alarms)
 }

@@ -4,8 +4,8 @@
 //! freeing an old value. Short keys are therefore stored in the table itself, and small values are overwritten in place.
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::types::row::{Row, RowValue};
-use quorate_node::types::version::{Content, Record, Version, plain_value_version};
+use quorate_core::types::row::{Row, RowValue};
+use quorate_core::types::version::{Content, Record, Version, plain_value_version};
 use smallvec::SmallVec;
 
 /// A larger value is shared with its readers instead of being copied for each.
@@ -110,7 +110,7 @@ impl PackedValue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::version::{Content, Version};
+    use quorate_core::types::version::{Content, Version};
     use std::convert::identity;
 
     fn record(length: usize) -> Record {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_node::storage::wal::{Disk, DiskError, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 use quorate_storage::disk::{DirectoryError, FileDisk};
 use tempfile::TempDir;
 use wal_model::{TestDisk, World, steps};

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
-use quorate_node::Node;
-use quorate_node::io::effect::Outcome;
-use quorate_node::types::id::NodeId;
+use quorate_core::Node;
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::id::NodeId;
 use quorate_server::config::Sections;
 use quorate_server::internal::{Action, ConnectionId, Frontend, FrontendLimits};
 use quorate_sim::internal::LiveRun;

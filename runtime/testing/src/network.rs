@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::internal::CLIENTS_START;
 use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, PlanSteps};
 use quorate_traces::{Latency, Plan};

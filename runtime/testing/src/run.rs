@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use quorate_node::types::scaling::FixedLimit;
+use quorate_core::types::scaling::FixedLimit;
 use quorate_sim::Report;
 use quorate_sim::internal::{Findings, Guarantee, Recording};
 use quorate_traces::{Plan, WorkloadStep};

@@ -6,8 +6,8 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use quorate_core::Effect;
-use quorate_core::io::effect::Notice;
+use quorate_core::v2::host::Effect;
+use quorate_core::v2::notice::Notice;
 use quorate_sim::{Session, build_fingerprint};
 use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;

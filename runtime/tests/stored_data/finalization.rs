@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr};
 
 use bytes::BytesMut;
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::wire::{Hello, Names};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::wire::{Hello, Names};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fixture::{Fixture, corrupt};

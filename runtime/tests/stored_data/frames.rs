@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::wire::{self, Hello};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::wire::{self, Hello};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::expected::from_hex;

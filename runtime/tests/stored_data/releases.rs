@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::io::storage_op::DurableState;
-use quorate_node::storage::store::{self, Store};
-use quorate_node::storage::wal;
-use quorate_node::types::id::{GroupId, PartitionId};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::storage_op::DurableState;
+use quorate_core::storage::store::{self, Store};
+use quorate_core::storage::wal;
+use quorate_core::types::id::{GroupId, PartitionId};
 use quorate_storage::alarms::Alarms;
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{LsmOptions, LsmTree};

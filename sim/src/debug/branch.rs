@@ -4,7 +4,7 @@
 //! or not yet sent, apply the change, and run it to the end.
 
 use super::session::Session;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{Act, CrashPoint, Directive, DiskFate, Fault, FaultRecord, MessageName};
 
 /// A change to a running session.

@@ -2,8 +2,8 @@
 
 use super::session::Session;
 use crate::world::Event;
-use quorate_node::IdentityStatus;
-use quorate_node::types::id::NodeId;
+use quorate_core::IdentityStatus;
+use quorate_core::types::id::NodeId;
 
 use crate::keys::KeyInfo;
 

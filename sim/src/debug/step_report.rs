@@ -3,7 +3,7 @@
 use super::event_info::EventInfo;
 use super::session::Session;
 use crate::action::{Action, mentions_key};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::MessageName;
 
 /// An event and the actions that it caused.

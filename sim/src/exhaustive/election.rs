@@ -17,10 +17,10 @@ use super::voter::{Voter, VoterEvent, VoterOutput};
 use super::{Explored, Limits, StateSpace, search_breadth_first};
 use crate::oracle::Property;
 use bytes::Bytes;
-use quorate_node::io::message::{Body, ConfigLogMessage, Message, Sender};
-use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{ClusterId, EntryId, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message, Sender};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::id::{ClusterId, EntryId, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 

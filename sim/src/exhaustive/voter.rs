@@ -6,16 +6,16 @@
 //! request.
 
 use super::fingerprint::fingerprint;
-use quorate_node::cluster::ClusterRow;
-use quorate_node::io::effect::{ConfigLogNotice, Notice};
-use quorate_node::io::message::{Body, ConfigLogMessage, Message, Sender};
-use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::storage::store::{self, MapTree};
-use quorate_node::types::config::{BootstrapConfig, Config};
-use quorate_node::types::id::{Boot, EntryId, Epoch, LogPosition, NodeId, Owner, StoreToken, Term};
-use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::types::version::Hlc;
-use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
+use quorate_core::cluster::ClusterRow;
+use quorate_core::io::effect::{ConfigLogNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message, Sender};
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::storage::store::{self, MapTree};
+use quorate_core::types::config::{BootstrapConfig, Config};
+use quorate_core::types::id::{Boot, EntryId, Epoch, LogPosition, NodeId, Owner, StoreToken, Term};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::version::Hlc;
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The time that passes before each input. Longer than any timeout.

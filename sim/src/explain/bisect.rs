@@ -7,7 +7,7 @@ use crate::debug::EventInfo;
 use crate::debug::Session;
 use crate::explain::difference::{Difference, differences};
 use quorate_checker::escape;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use std::fmt;
 
 /// The maximum number of differing fields reported per node.

@@ -3,7 +3,7 @@
 //! Its reader is the author of an application, who does not know the simulator's terms.
 
 use crate::generate::outages::HUNG_DISK_LATENCY;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{ApplicationEvent, ConnectionFault, Connections, PlanSteps, Seconds};
 use quorate_traces::words::span;
 use quorate_traces::{CrashPoint, Fault, FaultRecord, Plan};

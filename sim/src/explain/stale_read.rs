@@ -5,8 +5,8 @@ use crate::action::mentions_key;
 use crate::debug::{Propagation, Session};
 use crate::history::OpRecord;
 use crate::report::Report;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::version::Version;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Version;
 use quorate_traces::{OpKind, Plan};
 use std::collections::BTreeMap;
 

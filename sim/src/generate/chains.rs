@@ -7,10 +7,10 @@
 use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
 use crate::node_settings;
 use crate::rng::Stream;
-use quorate_node::types::config::Config;
-use quorate_node::types::dedup::CLIENTS_MAX;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::config::Config;
+use quorate_core::types::dedup::CLIENTS_MAX;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
     ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Level, Op, OpKind, Plan, Timeouts, Transition,
@@ -61,7 +61,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         let old = if converts_all_keys { other } else { before.as_bytes() };
         let Some(name) = op.key.0.strip_prefix(old) else { continue };
         let mut key = [b"cas/", name].concat();
-        key.truncate(quorate_node::types::id::Key::BYTES_MAX);
+        key.truncate(quorate_core::types::id::Key::BYTES_MAX);
         op.key = Blob(key.into());
         // A retry carries the write's request ID, whichever node it goes to.
         (op.context, op.forged, op.id, op.lasts) = (false, None, op.retry.is_some(), None);

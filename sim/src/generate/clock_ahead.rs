@@ -5,7 +5,7 @@
 
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, Fault, FaultKind, FaultRecord, Plan};
 
 const SECOND: u64 = 1_000_000;

@@ -3,7 +3,7 @@
 
 use super::GenerateOptions;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 

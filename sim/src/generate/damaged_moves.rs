@@ -4,8 +4,8 @@ use super::GenerateOptions;
 use super::chains::is_permanent_damage;
 use crate::oracle::STRAGGLER_TIMEOUTS;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {

@@ -7,7 +7,7 @@
 use super::{GenerateOptions, Scenario};
 use crate::oracle::election::ELECTION_BOUND_TIMEOUTS;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 
 /// The minimum election timeout, in microseconds.

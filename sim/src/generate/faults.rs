@@ -3,8 +3,8 @@
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
-use quorate_node::io::message::{HintKind, Kind};
-use quorate_node::types::id::NodeId;
+use quorate_core::io::message::{HintKind, Kind};
+use quorate_core::types::id::NodeId;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan};
 

@@ -6,7 +6,7 @@ use crate::oracle::detection::{
     PAUSE_RECOVERY_PERIODS, RECOVERY_PERIODS, SHORT_PAUSE_PERIODS_MAX, detection_bound_periods,
 };
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 
 /// The probe period, in microseconds.

@@ -3,8 +3,8 @@
 
 use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Levels;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Levels;
 use quorate_traces::{Fault, FaultKind, FaultRecord, Plan};
 
 const MS: u64 = 1_000;

@@ -1,8 +1,8 @@
 //! Lowers fixed limits, so that a run of a few dozen operations reaches second chunks, full tables and evictions.
 
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::limits::Limit;
-use quorate_node::types::scaling::FixedLimit;
+use quorate_core::types::limits::Limit;
+use quorate_core::types::scaling::FixedLimit;
 use quorate_traces::{LastReads, Plan, Scheduler, WorkloadStep};
 use xxhash_rust::xxh3::xxh3_64;
 

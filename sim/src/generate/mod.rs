@@ -525,7 +525,7 @@ mod tests {
 
     #[test]
     fn every_workload_feature_is_generated_often() {
-        use quorate_node::cluster::placement::{SLOTS, slot};
+        use quorate_core::cluster::placement::{SLOTS, slot};
         use quorate_traces::{Op, OpKind, WorkloadStep};
         use std::collections::BTreeMap;
         let mut seeds_with: BTreeMap<&str, u32> = BTreeMap::new();
@@ -545,7 +545,7 @@ mod tests {
                 ("empty value", values.contains(&&b""[..])),
                 ("1 MiB", values.iter().any(|value| value.len() == 1 << 20)),
                 ("too large", values.iter().any(|value| value.len() > plan.shape.patience.value_bytes_max as usize)),
-                ("longest key", plan.ops.iter().any(|op| op.key.0.len() == quorate_node::types::id::Key::BYTES_MAX)),
+                ("longest key", plan.ops.iter().any(|op| op.key.0.len() == quorate_core::types::id::Key::BYTES_MAX)),
                 ("shortest key", plan.ops.iter().any(|op| op.key.0.len() == 1)),
                 ("key at a partition boundary", plan.ops.iter().any(is_at_boundary)),
                 ("deletes", plan.ops.iter().any(|op| op.what == OpKind::Delete)),

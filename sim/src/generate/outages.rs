@@ -3,9 +3,9 @@
 use super::GenerateOptions;
 use super::chains::is_permanent_damage;
 use crate::rng::{Purpose, Stream};
-use quorate_node::cluster::CHAIN_MEMBERS_MIN_DEFAULT;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::{OutageKind, OutagePlan};
 use quorate_traces::{Fault, FaultKind, Plan, WorkloadStep};
 

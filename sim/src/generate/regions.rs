@@ -3,7 +3,7 @@
 
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
-use quorate_node::types::keyspace::Levels;
+use quorate_core::types::keyspace::Levels;
 use quorate_traces::{Cluster, Level, Plan};
 
 /// Uses its own random stream, so seeds without such levels are unaffected.

@@ -4,10 +4,10 @@
 
 use super::GenerateOptions;
 use crate::rng::Stream;
-use quorate_node::cluster::placement::{SLOTS, slot};
-use quorate_node::io::message::{HintKind, Kind};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::cluster::placement::{SLOTS, slot};
+use quorate_core::io::message::{HintKind, Kind};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{Fault, FaultKind, FaultRecord, Level, OpKind, Plan, ScanPlan, WorkloadStep};
 

@@ -5,9 +5,9 @@ use super::pacing;
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
-use quorate_node::io::message::{HintKind, Kind};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::io::message::{HintKind, Kind};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::{ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, LastReads, Plan, ServicePlan, Shape};
 
 /// Uses its own random stream, so seeds without a service are unaffected.

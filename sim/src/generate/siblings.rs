@@ -2,7 +2,7 @@
 
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{OpKind, Plan, WorkloadStep};
 

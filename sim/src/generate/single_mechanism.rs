@@ -6,8 +6,8 @@
 use super::large_counters::rely_on_read_repair;
 use super::{GenerateOptions, Scenario, sort_and_renumber_ops};
 use crate::rng::Stream;
-use quorate_node::io::message::{HintKind, Kind};
-use quorate_node::types::id::NodeId;
+use quorate_core::io::message::{HintKind, Kind};
+use quorate_core::types::id::NodeId;
 use quorate_traces::{Fault, FaultRecord, LastReads, OpKind, Plan};
 
 const REPAIR_INTERVAL: u64 = 300_000;

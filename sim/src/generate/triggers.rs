@@ -4,7 +4,7 @@ use super::chains::{is_chained, is_permanent_damage};
 use super::{GenerateOptions, Scenario};
 use crate::oracle::has_timing_bounds;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{
     Fault, FaultKind, FaultRecord, OperatorAction, Plan, Transition, TriggerPlan, TriggeredFault, WorkloadStep,
 };

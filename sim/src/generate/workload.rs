@@ -7,9 +7,9 @@
 use super::topology::GeneratedShape;
 use super::{GenerateOptions, Scenario};
 use crate::rng::Stream;
-use quorate_node::cluster::placement::{SLOTS, slot};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::cluster::placement::{SLOTS, slot};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{FaultKind, Level, Op, OpKind, Retry};
 
@@ -225,6 +225,6 @@ fn boundary_key(prefix: &str, partitions: u16, rng: &mut Stream) -> String {
 /// Returns a key of the maximum length.
 fn long_key(prefix: &str) -> String {
     let mut key = prefix.to_owned();
-    key.extend(std::iter::repeat_n('x', quorate_node::types::id::Key::BYTES_MAX - prefix.len()));
+    key.extend(std::iter::repeat_n('x', quorate_core::types::id::Key::BYTES_MAX - prefix.len()));
     key
 }

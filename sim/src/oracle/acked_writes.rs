@@ -7,7 +7,7 @@
 use super::durable::DurabilityOracle;
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
-use quorate_node::types::version::{Hlc, Record, Summary, Version};
+use quorate_core::types::version::{Hlc, Record, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
     use crate::oracle::observation::KeyWrite;
     use bytes::Bytes;
-    use quorate_node::types::version::Content;
+    use quorate_core::types::version::Content;
 
     fn version(ticks: u64) -> Version {
         Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT }

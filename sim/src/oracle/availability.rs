@@ -9,9 +9,9 @@ use super::property::{CheckResult, Property, fail_check, node_id_at};
 use super::request_time::longest_round_trips;
 use crate::keys::KeyInfo;
 use crate::layout::Layout;
-use quorate_node::io::effect::{Effect, Outcome};
-use quorate_node::types::coverage::CoveragePoint;
-use quorate_node::types::keyspace::{Need, Regional, Versions};
+use quorate_core::io::effect::{Effect, Outcome};
+use quorate_core::types::coverage::CoveragePoint;
+use quorate_core::types::keyspace::{Need, Regional, Versions};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{Fault, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};
@@ -218,9 +218,9 @@ fn has_no_other_faults(plan: &Plan, steps: &PlanSteps) -> bool {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_node::io::effect::Notice;
-    use quorate_node::types::id::Key;
-    use quorate_node::types::keyspace::{Keyspace, Mode};
+    use quorate_core::io::effect::Notice;
+    use quorate_core::types::id::Key;
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     /// Nodes 0 and 1 are on one side, 2 to 4 on the other. The regions are {0, 2, 4} and {1, 3}.
     fn oracle_with_split() -> AvailabilityOracle {
@@ -282,7 +282,7 @@ mod tests {
         available.on_step(&[], 2..3);
         available.on_step(&over_quota, 3..4);
         assert_eq!([1, 2, 3].map(|op| available.is_over_hint_quota(op)), [false, false, true]);
-        let refused = Outcome::Unavailable(quorate_node::io::effect::Unavailable::Silent { have: 1, need: 2 });
+        let refused = Outcome::Unavailable(quorate_core::io::effect::Unavailable::Silent { have: 1, need: 2 });
         assert!(
             AvailabilityOracle::check_response(0, &refused).is_err()
                 && AvailabilityOracle::check_response(0, &Outcome::Unknown).is_err()

@@ -3,8 +3,8 @@
 //! It shares no code with the core's evaluation, which would otherwise be checked against its own mistakes.
 
 use bytes::Bytes;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Hlc, Version};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Hlc, Version};
 use quorate_traces::{KeyCondition, KeyStep, Ttl};
 use serde::{Deserialize, Serialize};
 

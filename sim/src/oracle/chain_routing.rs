@@ -6,11 +6,11 @@ use super::property::{Guarantee, fail_check, node_id_at};
 use super::{Oracles, ViolationSink};
 use crate::keys::Keys;
 use bytes::Bytes;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::types::chain_update::Update;
-use quorate_node::types::id::{PartitionRef, RequestId};
-use quorate_node::types::version::{Hlc, Record};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_core::types::chain_update::Update;
+use quorate_core::types::id::{PartitionRef, RequestId};
+use quorate_core::types::version::{Hlc, Record};
 
 /// A step in the life of a chain request or of its update.
 pub(crate) enum ChainEvent<'a> {

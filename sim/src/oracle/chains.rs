@@ -5,9 +5,9 @@
 //! configuration that any node has applied.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_node::cluster::ClusterState;
-use quorate_node::cluster::Metadata;
-use quorate_node::types::id::{Epoch, PartitionRef};
+use quorate_core::cluster::ClusterState;
+use quorate_core::cluster::Metadata;
+use quorate_core::types::id::{Epoch, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -9,9 +9,9 @@ use super::property::{Guarantee, InvariantSet, Property};
 use super::{OpState, Oracles};
 use crate::history::Ending;
 use crate::keys::Keys;
-use quorate_node::io::effect::{Outcome, PhaseKind};
-use quorate_node::io::message::ConfigLogMessage;
-use quorate_node::types::keyspace::Versions;
+use quorate_core::io::effect::{Outcome, PhaseKind};
+use quorate_core::io::message::ConfigLogMessage;
+use quorate_core::types::keyspace::Versions;
 use quorate_traces::OpKind;
 
 impl Oracles {

@@ -21,8 +21,8 @@
 
 use super::property::{CheckResult, Property, fail_check};
 use super::ttl::WallClockRange;
-use quorate_node::types::time::{Duration, Now, WallTime};
-use quorate_node::types::version::Hlc;
+use quorate_core::types::time::{Duration, Now, WallTime};
+use quorate_core::types::version::Hlc;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -288,7 +288,7 @@ impl ClockOracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::time::Instant;
+    use quorate_core::types::time::Instant;
 
     fn read(wall_clock: u64) -> Now {
         Now { monotonic: Instant::from_micros(wall_clock), wall: WallTime::from_micros(wall_clock) }

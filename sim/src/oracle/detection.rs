@@ -7,8 +7,8 @@
 //! mask those.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::member_state::{MemberState as Word, Rank, Rumour};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::member_state::{MemberState as Word, Rank, Rumour};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 
 use super::property::{CheckResult, Guarantee, PendingViolation, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
-use quorate_node::types::id::{Boot, Incarnation};
-use quorate_node::types::version::{Actor, Dot, Summary, Version};
+use quorate_core::types::id::{Boot, Incarnation};
+use quorate_core::types::version::{Actor, Dot, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,8 +114,8 @@ impl DotOracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::id::{Incarnation, NodeId};
-    use quorate_node::types::version::Hlc;
+    use quorate_core::types::id::{Incarnation, NodeId};
+    use quorate_core::types::version::Hlc;
 
     fn version(ticks: u64, sequence: u64) -> Version {
         let actor = Actor { node: NodeId(1), incarnation: Incarnation(7) };

@@ -11,7 +11,7 @@
 use super::observation::KeyWrite;
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
-use quorate_node::types::version::{Summary, Version};
+use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -301,7 +301,7 @@ impl DurabilityOracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::version::Hlc;
+    use quorate_core::types::version::Hlc;
 
     fn write(ticks: u64) -> Summary {
         Summary::of(Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT })

@@ -5,7 +5,7 @@
 //! fault crashes one of three or more nodes, and whose earlier faults affect only the network.
 
 use super::property::{CheckResult, Guarantee, fail_check};
-use quorate_node::io::message::ConfigLogMessage;
+use quorate_core::io::message::ConfigLogMessage;
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, Fault, FaultKind, FaultRecord, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};

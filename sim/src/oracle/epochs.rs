@@ -10,9 +10,9 @@
 //! This oracle keeps no state.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_node::Input;
-use quorate_node::io::effect::Outcome;
-use quorate_node::io::message::{Body, ReplicaRefusal, ReplicaReply};
+use quorate_core::Input;
+use quorate_core::io::effect::Outcome;
+use quorate_core::io::message::{Body, ReplicaRefusal, ReplicaReply};
 
 /// Returns whether `input` is a replica's reply that its epoch differs from the request's.
 pub(crate) fn is_epoch_mismatch(input: &Input) -> bool {

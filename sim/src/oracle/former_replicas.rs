@@ -3,8 +3,8 @@
 //! Such a replica cannot tell its removal from a network partition, in which it must answer reads at `one`. Every other
 //! former replica was a source of its move, and knows that it must ask the new replica set.
 
-use quorate_node::cluster::Replicas;
-use quorate_node::types::id::Epoch;
+use quorate_core::cluster::Replicas;
+use quorate_core::types::id::Epoch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,8 +4,8 @@
 //! The bytes are counted on disk, independently of the node's own accounting and of restarts.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::row::RowValue;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::RowValue;
 use std::collections::BTreeMap;
 
 /// The size charged for a key-only hint, in addition to its key.

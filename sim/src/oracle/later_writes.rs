@@ -9,7 +9,7 @@ use super::{Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
-use quorate_node::types::keyspace::{Need, Regional};
+use quorate_core::types::keyspace::{Need, Regional};
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use crate::table::Table;
 use bytes::Bytes;
 use quorate_checker as checker;
 use quorate_checker::{ClientId, KeyId, Kind, Operation, Verdict};
-use quorate_node::types::version::Version;
+use quorate_core::types::version::Version;
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -243,9 +243,9 @@ pub(crate) fn check_keys(
 mod tests {
     use super::*;
     use crate::keys::KeyInfo;
-    use quorate_node::types::id::{Key, NodeId};
-    use quorate_node::types::keyspace::{Keyspace, Mode, Versions};
-    use quorate_node::types::version::Hlc;
+    use quorate_core::types::id::{Key, NodeId};
+    use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
+    use quorate_core::types::version::Hlc;
 
     fn op(op: u32, what: OpKind, value: Option<&'static str>, times: (u64, u64), ticks: u64) -> OpRecord {
         OpRecord {

@@ -7,7 +7,7 @@
 use super::property::{CheckResult, Property, describe_versions, fail_check};
 use crate::keys::KeyInfo;
 use crate::table::Table;
-use quorate_node::types::version::{Hlc, Summary, Version};
+use quorate_core::types::version::{Hlc, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -107,8 +107,8 @@ impl MonotonicReadOracle {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_node::types::id::Key;
-    use quorate_node::types::keyspace::{Keyspace, Mode, Versions};
+    use quorate_core::types::id::Key;
+    use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
 
     #[test]
     fn regressing_read_is_detected_when_quorums_overlap() {

@@ -11,14 +11,14 @@ use crate::digest::value_hash;
 use crate::exemption::Exemption;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_node::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal, Unavailable};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::keyspace::{Need, Regional, Versions};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Summary, Version};
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_core::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal, Unavailable};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::keyspace::{Need, Regional, Versions};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Summary, Version};
 use quorate_traces::OpKind;
 
 impl Oracles {

@@ -5,8 +5,8 @@
 //! name.
 
 use crate::exemption::Exemption;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::version::Summary;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 
 /// Defines `Property` from a table. Each entry has a description (exactly one line, also shown to users), a variant,

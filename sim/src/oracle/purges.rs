@@ -7,8 +7,8 @@
 
 use super::property::{CheckResult, Guarantee, describe_versions, fail_check, node_id_at};
 use crate::history::OpRecord;
-use quorate_node::types::id::Epoch;
-use quorate_node::types::version::{Hlc, Record, Summary};
+use quorate_core::types::id::Epoch;
+use quorate_core::types::version::{Hlc, Record, Summary};
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;

@@ -9,8 +9,8 @@
 
 use super::property::{CheckResult, Property, describe_versions, fail_check};
 use crate::table::Table;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::version::{Actor, Summary};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::version::{Actor, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,8 +119,8 @@ impl QuorumIntersectionOracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::id::Incarnation;
-    use quorate_node::types::version::{Hlc, Version};
+    use quorate_core::types::id::Incarnation;
+    use quorate_core::types::version::{Hlc, Version};
 
     fn actors(nodes: &[u32], incarnation: u64) -> Vec<Actor> {
         let actor = |&node: &u32| Actor { node: NodeId(node), incarnation: Incarnation(incarnation) };

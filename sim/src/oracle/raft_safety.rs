@@ -7,10 +7,10 @@
 //! voter loses entries that it has acknowledged.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_node::cluster::{ClusterRows, ClusterState};
-use quorate_node::io::message::ConfigLogMessage;
-use quorate_node::types::id::{EntryId, Epoch, Term};
-use quorate_node::types::shared::Shared;
+use quorate_core::cluster::{ClusterRows, ClusterState};
+use quorate_core::io::message::ConfigLogMessage;
+use quorate_core::types::id::{EntryId, Epoch, Term};
+use quorate_core::types::shared::Shared;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -9,9 +9,9 @@ use super::ttl::TtlOracle;
 use super::{OpState, Oracles, ViolationSink};
 use crate::exemption::Exemption;
 use crate::keys::Keys;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::types::keyspace::Versions;
-use quorate_node::types::version::Summary;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::keyspace::Versions;
+use quorate_core::types::version::Summary;
 use quorate_traces::{OpKind, Ttl};
 
 impl Oracles {

@@ -7,9 +7,9 @@
 use super::durable::DurabilityOracle;
 use super::property::{CheckResult, Guarantee, Property, describe_versions, fail_check, node_id_at};
 use crate::keys::KeyInfo;
-use quorate_node::cluster::{ReplicaSlot, Replicas};
-use quorate_node::types::id::Epoch;
-use quorate_node::types::version::Summary;
+use quorate_core::cluster::{ReplicaSlot, Replicas};
+use quorate_core::types::id::Epoch;
+use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -8,8 +8,8 @@ use super::durable::DurabilityOracle;
 use super::property::{CheckResult, Property, describe_versions, fail_check};
 use crate::keys::KeyInfo;
 use crate::layout::Layout;
-use quorate_node::types::keyspace::{Need, Regional};
-use quorate_node::types::version::Summary;
+use quorate_core::types::keyspace::{Need, Regional};
+use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -105,9 +105,9 @@ impl RegionOracle {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_node::types::id::Key;
-    use quorate_node::types::keyspace::{Keyspace, Mode, Versions};
-    use quorate_node::types::version::{Hlc, Version};
+    use quorate_core::types::id::Key;
+    use quorate_core::types::keyspace::{Keyspace, Mode, Versions};
+    use quorate_core::types::version::{Hlc, Version};
 
     #[test]
     fn region_floor_includes_local_and_each_quorum_writes() {

@@ -7,8 +7,8 @@
 
 use super::property::{CheckResult, PendingViolation, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
-use quorate_node::types::id::RequestId;
-use quorate_node::types::version::Version;
+use quorate_core::types::id::RequestId;
+use quorate_core::types::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -221,7 +221,7 @@ impl ResponseOracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::version::Hlc;
+    use quorate_core::types::version::Hlc;
 
     fn version(ticks: u64) -> Version {
         Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT }

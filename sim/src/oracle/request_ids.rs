@@ -3,7 +3,7 @@
 
 use super::property::{CheckResult, Guarantee, Property, describe_versions, fail_check};
 use super::{OpState, Oracles};
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
 
 impl Oracles {
     /// Records that `op` sends the ID of the operation `reused`, or else one that was never issued.

@@ -9,8 +9,8 @@ use super::{Observation, OpState, Oracles, ViolationSink, epochs, garbage, raft_
 use crate::exemption::Exemption;
 use crate::history::Ending;
 use crate::keys::Keys;
-use quorate_node::io::effect::PhaseKind;
-use quorate_node::types::keyspace::Versions;
+use quorate_core::io::effect::PhaseKind;
+use quorate_core::types::keyspace::Versions;
 use quorate_traces::OpKind;
 
 const WRONG_TOPIC: &str = "`dispatch` gave an observation to a topic that has no arm for it";

@@ -13,10 +13,10 @@ use super::{Oracles, ViolationSink};
 use crate::digest::value_hash;
 use crate::history::Ending;
 use crate::keys::{KeyInfo, Keys};
-use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanPage};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::keyspace::Versions;
-use quorate_node::types::version::{Expiry, Hlc, Summary};
+use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanPage};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::keyspace::Versions;
+use quorate_core::types::version::{Expiry, Hlc, Summary};
 use quorate_traces::{Level, OpKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -242,7 +242,7 @@ impl Oracles {
     }
 
     fn check_siblings(&self, key: usize, floor: &Floor, entry: &ScanEntry, coordinator: usize) -> CheckResult {
-        let put_of = |value: &quorate_node::io::scan::ScanValue| self.siblings.put_of_value(key as u32, &value.value);
+        let put_of = |value: &quorate_core::io::scan::ScanValue| self.siblings.put_of_value(key as u32, &value.value);
         let listed: Vec<u32> = entry.values.iter().filter_map(put_of).collect();
         if let Some(put) = self.required_siblings(key, floor, coordinator).find(|put| !listed.contains(put)) {
             let message = format!("a scan omitted the sibling of op {}, which no write has seen", self.number_of(put));

@@ -9,7 +9,7 @@ use super::property::{CheckResult, Property, describe_versions, fail_check, node
 use crate::digest::value_hash;
 use crate::history::{Ending, OpRecord};
 use bytes::Bytes;
-use quorate_node::types::version::{Content, Record, Sibling, Version};
+use quorate_core::types::version::{Content, Record, Sibling, Version};
 use quorate_traces::OpKind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,8 +154,8 @@ fn values_of(record: Option<&Record>) -> &[Sibling] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::id::NodeId;
-    use quorate_node::types::version::{Actor, Dot, Hlc, Put, Summary};
+    use quorate_core::types::id::NodeId;
+    use quorate_core::types::version::{Actor, Dot, Hlc, Put, Summary};
 
     fn record(op: u32, client: u32, what: OpKind, value: Option<&'static str>) -> OpRecord {
         OpRecord {
@@ -192,7 +192,7 @@ mod tests {
                 is_alone: false,
             };
             Some(
-                quorate_node::types::version::Siblings::apply_put(held, &put)
+                quorate_core::types::version::Siblings::apply_put(held, &put)
                     .expect("the sequence numbers increase")
                     .record,
             )

@@ -5,8 +5,8 @@
 //! a frequent protocol could hide another that sends ten times too much.
 
 use super::property::{CheckResult, Property, fail_check};
-use quorate_node::io::message::{ChainKind, ConfigLogKind, Kind, StreamKind};
-use quorate_node::types::keyspace::Versions;
+use quorate_core::io::message::{ChainKind, ConfigLogKind, Kind, StreamKind};
+use quorate_core::types::keyspace::Versions;
 use quorate_traces::{Cluster, Timeouts};
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,8 @@
 //! between the two is the clock skew, plus one second for imprecise knowledge of other nodes' clocks.
 
 use super::property::{CheckResult, Property, describe_versions, fail_check};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::{Expiry, Hlc, Version};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Expiry, Hlc, Version};
 use quorate_traces::Ttl;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn late_and_early_expiry_are_detected() {
         let at =
-            |seconds: u64| Hlc::of_wall_clock(quorate_node::types::time::WallTime::from_micros(seconds * 1_000_000));
+            |seconds: u64| Hlc::of_wall_clock(quorate_core::types::time::WallTime::from_micros(seconds * 1_000_000));
         let wall_clocks = WallClockRange { min: at(100), max: at(104) };
         let read = |expires_at: u64, is_present| {
             let expiry = Expiry { said: at(1), ends: Some(at(expires_at)) };
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn wrong_stored_expiry_is_detected() {
         let at =
-            |seconds: u64| Hlc::of_wall_clock(quorate_node::types::time::WallTime::from_micros(seconds * 1_000_000));
+            |seconds: u64| Hlc::of_wall_clock(quorate_core::types::time::WallTime::from_micros(seconds * 1_000_000));
         let mut oracle = TtlOracle::default();
         oracle.on_version_assigned(1, Ttl::For(5_000_000), at(100));
         oracle.on_version_assigned(2, Ttl::AsBefore, at(100));

@@ -3,7 +3,7 @@
 
 use super::property::{CheckResult, Property, describe_versions, fail_check, node_id_at};
 use crate::table::Table;
-use quorate_node::types::version::{Summary, Version};
+use quorate_core::types::version::{Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -110,7 +110,7 @@ impl ValueOracle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::version::Hlc;
+    use quorate_core::types::version::Hlc;
 
     fn version(ticks: u64) -> Version {
         Version { hlc: Hlc::from_ticks(ticks).unwrap(), ..Version::ABSENT }

@@ -5,9 +5,9 @@
 //! read within one lease period; the early vote that makes it possible is far easier to catch.
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
-use quorate_node::io::message::ConfigLogMessage;
-use quorate_node::types::id::Term;
-use quorate_node::types::time::Instant;
+use quorate_core::io::message::ConfigLogMessage;
+use quorate_core::types::id::Term;
+use quorate_core::types::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

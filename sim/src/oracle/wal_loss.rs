@@ -5,10 +5,10 @@
 //! copy of the node.
 
 use super::property::{CheckResult, Guarantee, Property, fail_check, node_id_at};
-use quorate_node::io::effect::FenceReason;
-use quorate_node::io::message::IdentityRefusal;
-use quorate_node::storage::wal;
-use quorate_node::types::id::LogPosition;
+use quorate_core::io::effect::FenceReason;
+use quorate_core::io::message::IdentityRefusal;
+use quorate_core::storage::wal;
+use quorate_core::types::id::LogPosition;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -175,7 +175,7 @@ mod tests {
     fn empty_disk_must_not_be_refused_as_stale_copy() {
         let mut oracle = WalLossOracle::new(1, 1);
         let refused =
-            FenceReason::Refused { by: quorate_node::types::id::NodeId(2), reason: IdentityRefusal::SeenTwice };
+            FenceReason::Refused { by: quorate_core::types::id::NodeId(2), reason: IdentityRefusal::SeenTwice };
         oracle.on_disk_damaged(0);
         oracle.on_disk_replaced(0, false);
         assert!(oracle.check_fenced(0, refused).is_ok());

@@ -3,10 +3,10 @@
 //! `steps/streams.rs` does the same for transfers, and `steps/records.rs` accounts for the values of a merged record.
 
 use super::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::io::storage_op::Step;
-use quorate_node::storage::store::MapTree;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::{Record, Summary};
+use quorate_core::io::storage_op::Step;
+use quorate_core::storage::store::MapTree;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::{Record, Summary};
 use std::collections::BTreeSet;
 
 /// The read failures that affect a replay. See `Observation::Replayed`.

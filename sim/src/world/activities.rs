@@ -5,12 +5,12 @@
 use super::context::Context;
 use super::machine::hosts::Hosts;
 use crate::pairs::{Activities, Activity, PairEvent};
-use quorate_node::cluster::{Change, Stage};
-use quorate_node::io::effect::{IdentityNotice, Notice};
-use quorate_node::io::message::gc::{Action, GcMessage};
-use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage, ScanMessage, StreamMessage};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::{Effect, Input};
+use quorate_core::cluster::{Change, Stage};
+use quorate_core::io::effect::{IdentityNotice, Notice};
+use quorate_core::io::message::gc::{Action, GcMessage};
+use quorate_core::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage, ScanMessage, StreamMessage};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::{Effect, Input};
 
 impl Activities {
     fn set_gc_phase(&mut self, phase: Option<Activity>) {

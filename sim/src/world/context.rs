@@ -17,9 +17,9 @@ use crate::oracle::{
     Invariant, Observation, Oracles, PendingViolation, Property, UNDETECTED_DISK_LOSS, Violation, check_linearizable,
 };
 use crate::rng::{Purpose, SplitMix, Stream};
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::types::id::{CallId, Epoch, Incarnation, Key, NodeId};
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::types::id::{CallId, Epoch, Incarnation, Key, NodeId};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{FaultKind, Latency, Plan, Scheduler};
 use serde::{Deserialize, Serialize};

@@ -3,12 +3,12 @@
 use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
-use quorate_node::Input;
-use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
-use quorate_node::storage::store::Tree;
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::keyspace::Keyspace;
-use quorate_node::types::row::RowRange;
+use quorate_core::Input;
+use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
+use quorate_core::storage::store::Tree;
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::keyspace::Keyspace;
+use quorate_core::types::row::RowRange;
 
 impl Hosts {
     /// Returns whether a member has unreadable rows that its store has not reported as lost.

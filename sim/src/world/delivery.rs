@@ -8,13 +8,13 @@ use crate::action::{Action, describe_fields, request_of};
 use crate::message_text;
 use crate::oracle::{Observation, SentMessage, ServiceEvent};
 use bytes::{Bytes, BytesMut};
-use quorate_node::Input;
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::message::{
+use quorate_core::Input;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::message::{
     Body, ForwardMessage, HintMessage, IdentityMessage, MembershipMessage, Message, ReplicaReply, ReplicaRequest, Route,
 };
-use quorate_node::types::id::{ClusterId, Epoch, NodeId};
-use quorate_node::wire;
+use quorate_core::types::id::{ClusterId, Epoch, NodeId};
+use quorate_core::wire;
 use quorate_traces::FaultKind;
 
 /// One in this many messages is decoded as it is sent, and compared with the original.

@@ -3,9 +3,9 @@
 use super::network::MessageId;
 use crate::digest::value_hash;
 use bytes::Bytes;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::types::id::{LogPosition, PartitionRef, StoreToken};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::id::{LogPosition, PartitionRef, StoreToken};
 use quorate_traces::{FaultRecord, TriggeredFault};
 use serde::{Deserialize, Serialize};
 

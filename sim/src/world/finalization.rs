@@ -7,9 +7,9 @@ use super::event::Event;
 use super::machine::host::{HostVersions, newest_build};
 use super::machine::hosts::Hosts;
 use super::service::ConfigService;
-use quorate_node::Input;
-use quorate_node::cluster::Change;
-use quorate_node::cluster::{Amendment, CHAIN_MEMBERS_MIN_DEFAULT, ClusterVersion};
+use quorate_core::Input;
+use quorate_core::cluster::Change;
+use quorate_core::cluster::{Amendment, CHAIN_MEMBERS_MIN_DEFAULT, ClusterVersion};
 use quorate_traces::internal::PlanSteps;
 
 /// The minimum interval between attempts.

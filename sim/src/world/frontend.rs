@@ -6,8 +6,8 @@ use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
 use crate::oracle::{Guarantee, Invariant, Violation};
-use quorate_node::Input;
-use quorate_node::io::input::Request;
+use quorate_core::Input;
+use quorate_core::io::input::Request;
 use quorate_traces::Plan;
 use quorate_traces::internal::PlanSteps;
 

@@ -6,10 +6,10 @@
 use super::stored_records::StoredRecords;
 use crate::digest::Digest;
 use crate::history::{Ending, OpRecord};
-use quorate_node::Input;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::types::id::{CallId, Key, NodeId};
+use quorate_core::Input;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::types::id::{CallId, Key, NodeId};
 use quorate_traces::OpKind;
 use quorate_traces::internal::{FrontendInput, FrontendPlan, PlanSteps};
 use serde::{Deserialize, Serialize};

@@ -13,9 +13,9 @@ use super::event::Event;
 use super::machine::host::PeerLink;
 use super::machine::hosts::Hosts;
 use crate::oracle::Observation;
-use quorate_node::Input;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::{Duration, WallTime};
+use quorate_core::Input;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::{Duration, WallTime};
 use quorate_traces::Plan;
 use quorate_traces::internal::PlanSteps;
 

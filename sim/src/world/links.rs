@@ -2,9 +2,9 @@
 
 use super::machine::hosts::Hosts;
 use super::network::KINDS;
-use quorate_node::cluster::ClusterState;
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{Key, NodeId};
+use quorate_core::cluster::ClusterState;
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Key, NodeId};
 use quorate_traces::Fault;
 use quorate_traces::names::Blob;
 

@@ -249,7 +249,7 @@ impl World {
         let node = (step / checkpoint_interval(step)) as usize % self.hosts.len();
         if let Some(running) = self.hosts.all[node].running() {
             let mut state =
-                quorate_node::node::saved::encode(&running.node, std::mem::take(&mut self.checkpoint_buffer));
+                quorate_core::node::saved::encode(&running.node, std::mem::take(&mut self.checkpoint_buffer));
             self.digest.fold(node as u64, xxhash_rust::xxh3::xxh3_64(&state));
             state.clear();
             self.checkpoint_buffer = state;
@@ -364,11 +364,11 @@ mod tests {
     use super::network::{DeliveryOutcome, MessageId, kind_of};
     use super::*;
     use crate::generate::{GenerateOptions, Scenario, generate};
-    use quorate_node::io::message::{Body, IdentityMessage, Message};
-    use quorate_node::types::id::{Boot, Epoch};
-    use quorate_node::types::time::WallTime;
-    use quorate_node::types::version::Hlc;
-    use quorate_node::wire;
+    use quorate_core::io::message::{Body, IdentityMessage, Message};
+    use quorate_core::types::id::{Boot, Epoch};
+    use quorate_core::types::time::WallTime;
+    use quorate_core::types::version::Hlc;
+    use quorate_core::wire;
 
     /// Runs a fault-free plan in which the first node sends the second a message every 5 ms, forever, with a latency of
     /// 30 ms.

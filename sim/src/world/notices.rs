@@ -4,13 +4,13 @@ use super::context::{Context, NodeOutput};
 use super::machine::hosts::Hosts;
 use crate::action::Action;
 use crate::oracle::{ChainEvent, Observation, ServiceEvent};
-use quorate_node::cluster::{ClusterState, ClusterVersion, Metadata};
-use quorate_node::io::effect::{
+use quorate_core::cluster::{ClusterState, ClusterVersion, Metadata};
+use quorate_core::io::effect::{
     ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, PhaseKind,
 };
-use quorate_node::types::id::{Key, NodeId, PartitionRef};
-use quorate_node::types::version::Actor;
+use quorate_core::types::id::{Key, NodeId, PartitionRef};
+use quorate_core::types::version::Actor;
 use quorate_traces::FaultKind;
 
 impl Hosts {

@@ -6,7 +6,7 @@
 use super::context::Context;
 use super::faults::wipe;
 use super::machine::hosts::Hosts;
-use quorate_node::cluster::ClusterState;
+use quorate_core::cluster::ClusterState;
 
 /// The downtime for a new disk, in microseconds.
 const REPAIR_DOWNTIME: u64 = 1_000;

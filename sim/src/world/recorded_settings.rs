@@ -1,7 +1,7 @@
 //! The settings of a machine that the Raft log keeps. Its host proposes them until the log has them.
 
 use super::machine::hosts::Hosts;
-use quorate_node::cluster::{Change, ClusterState, chain_minimum_change, default_counts_change};
+use quorate_core::cluster::{Change, ClusterState, chain_minimum_change, default_counts_change};
 
 impl Hosts {
     /// Returns the next change that the machine `at` proposes if it has the metadata `cluster`.

@@ -15,9 +15,9 @@
 //!
 //! What a peer remembers is derived from the messages delivered to it, not from what it reports.
 
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::message::Sender;
-use quorate_node::types::id::{Boot, Epoch, Incarnation, LogPosition};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::message::Sender;
+use quorate_core::types::id::{Boot, Epoch, Incarnation, LogPosition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

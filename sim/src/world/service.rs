@@ -27,12 +27,12 @@ use super::operator;
 use crate::bootstrap::MOVES_MAX;
 use crate::history::Ending;
 use crate::oracle::Observation;
-use quorate_node::Input;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Change, ClusterState, PartitionChange, ReplicaSlot, Stage, Step};
-use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{EntryId, Epoch, Incarnation, Key, NodeId, PartitionId, PartitionRef, Term};
-use quorate_node::types::row::RowRange;
+use quorate_core::Input;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, ReplicaSlot, Stage, Step};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::id::{EntryId, Epoch, Incarnation, Key, NodeId, PartitionId, PartitionRef, Term};
+use quorate_core::types::row::RowRange;
 use quorate_traces::{FaultRecord, Level, ServicePlan};
 use serde::{Deserialize, Serialize};
 

@@ -10,13 +10,14 @@ use super::probes::merkle::hashes_in_request;
 use super::store_ops::CompletedOps;
 use crate::action::{Action, describe_with_variant};
 use crate::oracle::{ChainEvent, NodeEvent, Observation, Property, ServiceEvent, is_epoch_mismatch};
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::effect::{ClientResponse, ClockNotice, Notice, Outcome};
-use quorate_node::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
-use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{CallId, NodeId, Owner};
-use quorate_node::types::time::{Instant, Now};
-use quorate_node::{Effect, Effects, IdentityStatus, Input, Service};
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::effect::{ClientResponse, ClockNotice, Notice, Outcome};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message, RepairMessage};
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::types::id::{CallId, NodeId, Owner};
+use quorate_core::types::time::{Instant, Now};
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Service};
+use quorate_traces::NodeTrace;
 use quorate_traces::names::Blob;
 
 impl Hosts {
@@ -142,10 +143,9 @@ impl Hosts {
         };
         match &mut self.recording {
             Some((recorded, trace)) if *recorded == node => {
-                let trace = trace.get_or_insert_with(|| quorate_traces::internal::start_node_trace(&running.node));
+                let trace = trace.get_or_insert_with(|| NodeTrace::new(&running.node, ""));
                 running.node.accept(read, input.clone(), effects);
-                let effects = effects.as_slice().iter().cloned().map(Into::into).collect();
-                trace.steps.push(quorate_traces::Step { now: read, input: input.into(), effects });
+                trace.record(read, input, effects);
             }
             Some(_) | None => running.node.accept(read, input, effects),
         }

@@ -10,12 +10,12 @@ use crate::action::Action;
 use crate::digest::content_hash;
 use crate::keys::KeyInfo;
 use crate::oracle::{KeyWrite, Observation};
-use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::Piece;
-use quorate_node::types::id::{Owner, PartitionRef, StoreToken};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::RowKind;
-use quorate_node::types::version::{Content, Record, Sibling, Summary, VersionedValue};
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::Piece;
+use quorate_core::types::id::{Owner, PartitionRef, StoreToken};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::RowKind;
+use quorate_core::types::version::{Content, Record, Sibling, Summary, VersionedValue};
 use std::collections::VecDeque;
 
 pub(super) type CompletedOps = VecDeque<(StoreToken, StoreOutcome)>;

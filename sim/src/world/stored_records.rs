@@ -3,10 +3,10 @@
 //! A chain applies its log to its rows late, and skips overwritten updates, so its records are taken when they commit.
 
 use crate::oracle::RecordChange;
-use quorate_node::types::chain_update::Update;
-use quorate_node::types::id::{Key, PartitionRef};
-use quorate_node::types::row::RowKind;
-use quorate_node::types::version::Record;
+use quorate_core::types::chain_update::Update;
+use quorate_core::types::id::{Key, PartitionRef};
+use quorate_core::types::row::RowKind;
+use quorate_core::types::version::Record;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default)]

@@ -9,11 +9,11 @@ use super::links;
 use super::machine::hosts::Hosts;
 use crate::oracle::Observation;
 use crate::pairs::{Activity, PairEvent};
-use quorate_node::Effect;
-use quorate_node::io::effect::{ConfigurationNotice, IdentityNotice, Notice};
-use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage};
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::id::PartitionRef;
+use quorate_core::Effect;
+use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice, Notice};
+use quorate_core::io::message::{Body, ChainMessage, ConfigLogMessage, HintMessage};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::PartitionRef;
 use quorate_traces::{DiskFate, FaultKind, Transition, TriggerPlan, TriggeredFault};
 
 impl Hosts {

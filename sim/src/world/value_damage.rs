@@ -6,11 +6,11 @@ use super::service::ConfigService;
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
 use crate::oracle::{Guarantee, Observation};
-use quorate_node::Input;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::types::id::{Key, PartitionRef};
-use quorate_node::types::row::Row;
-use quorate_node::types::version::Record;
+use quorate_core::Input;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::id::{Key, PartitionRef};
+use quorate_core::types::row::Row;
+use quorate_core::types::version::Record;
 
 impl Hosts {
     /// Damages one of a node's values, with the probability that the plan gives.

@@ -11,12 +11,12 @@
     reason = "shared with the tests of quorate-storage, each crate of which uses a part"
 )]
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_node::storage::wal::{
+use quorate_core::storage::wal::{
     Batch, Committed, Disk, DiskError, Log, OpenError, Options, Prepare, Prepared, Recovered, SegmentId,
 };
 

@@ -4,15 +4,15 @@
 //! affect the voter set.
 
 use super::{CommittedEntry, RaftVoter};
-use quorate_node::cluster::{Change, ClusterRow, Entry};
-use quorate_node::io::message::Message;
-use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::storage::store::{self, MapTree};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::{ClusterId, Epoch, Incarnation, LogPosition, NodeId, StoreToken, Term};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::{Effect, Effects, IdentityStatus, Input, Node};
+use quorate_core::cluster::{Change, ClusterRow, Entry};
+use quorate_core::io::message::Message;
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::storage::store::{self, MapTree};
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::{ClusterId, Epoch, Incarnation, LogPosition, NodeId, StoreToken, Term};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::{Effect, Effects, IdentityStatus, Input, Node};
 use std::collections::{BTreeMap, VecDeque};
 
 const TICK: Duration = Duration::from_millis(10);

@@ -5,14 +5,14 @@
 
 use super::ours::QuorateVoter;
 use super::{RaftVoter, theirs};
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::{Change, Entry};
-use quorate_node::io::message::{Body, ConfigLogMessage, Message};
-use quorate_node::io::storage_op::{Fact, Step, StoreOp, Vote};
-use quorate_node::storage::store;
-use quorate_node::types::id::{EntryId, Epoch, NodeId, Term};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Hlc;
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::{Change, Entry};
+use quorate_core::io::message::{Body, ConfigLogMessage, Message};
+use quorate_core::io::storage_op::{Fact, Step, StoreOp, Vote};
+use quorate_core::storage::store;
+use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Hlc;
 use raft::eraftpb::{self, HardState, MessageType};
 
 const TERMS: u64 = 3;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{Difference, EVENTS_MAX, Plan, Session, StepReport, differences};
 
 /// One event, and the node fields that it changed.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::causality::CausalAnalysis;
 use quorate_sim::internal::fault_periods;
 use quorate_sim::{Action, Ending, OpRecord, Plan, Report};

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::Path;
 use std::str::FromStr;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::internal::has_undecided_history;
 use quorate_sim::{
     Condition, Difference, EVENTS_MAX, Halt, Plan, Report, Session, TimeTravel, VerdictWord, differences,

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::iter;
 
 use clap::Args;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::internal::fault_periods;
 use quorate_sim::{EventInfo, Plan, Session, StepReport};
 use quorate_traces::MessageName;

@@ -7,11 +7,11 @@ use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::anyhow;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::input::Request;
-use quorate_node::io::message::Body;
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::{Effect, Input};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::input::Request;
+use quorate_core::io::message::Body;
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::{Effect, Input};
 use quorate_traces::internal::Json;
 use quorate_traces::{LoggedStep, NodeLog, NodeTrace};
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ fn text(log: &NodeLog) -> String {
 
 /// Returns an input of cluster version 2 or 3 under its own name. A recording holds it in the released form.
 fn opened_input(recorded: &Value) -> Option<Value> {
-    let input = Input::from(quorate_core::Input::from_json(&recorded.to_string()).ok()?);
+    let input = Input::from(quorate_core::v2::host::Input::from_json(&recorded.to_string()).ok()?);
     match &input {
         Input::Message { message, .. } if is_carried(&message.body) => serde_json::to_value(&input).ok(),
         Input::Client { request: Request::Scan(_), .. }
@@ -88,7 +88,7 @@ fn opened_input(recorded: &Value) -> Option<Value> {
 
 /// Like [`opened_input`], for an effect.
 fn opened_effect(recorded: &Value) -> Option<Value> {
-    let effect = Effect::from(quorate_core::Effect::from_json(&recorded.to_string()).ok()?);
+    let effect = Effect::from(quorate_core::v2::host::Effect::from_json(&recorded.to_string()).ok()?);
     let is_opened = match &effect {
         Effect::Send { message, .. } => is_carried(&message.body),
         Effect::Store { op: StoreOp::Apply { steps }, .. } => {

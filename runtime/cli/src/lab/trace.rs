@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{EVENTS_MAX, Session, record, run};
 use quorate_traces::{PlanTrace, VerdictWord};
 use serde_json::{Value, json};

@@ -243,7 +243,7 @@ fn rewind(session: Session) -> Result<Session, Failure> {
 fn divergence_json(divergence: Option<&Divergence>) -> Value {
     let show = |moment: &Option<quorate_sim::EventInfo>| moment.as_ref().map(|moment| moment.to_string());
     let divergence = divergence.map(|divergence| {
-        let node = |(node, fields): &(quorate_node::types::id::NodeId, Vec<quorate_sim::Difference>)| {
+        let node = |(node, fields): &(quorate_core::types::id::NodeId, Vec<quorate_sim::Difference>)| {
             let fields: Vec<Value> = (fields.iter())
                 .map(|field| json!({"path": field.path, "left": field.left, "right": field.right}))
                 .collect();

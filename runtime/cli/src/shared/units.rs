@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 
 pub(crate) use quorate_console::format::{format_duration, grouped};
 use quorate_console::units::{parse_duration, parse_size, parse_with_unit};

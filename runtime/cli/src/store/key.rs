@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_node::types::version::Version;
+use quorate_core::types::version::Version;
 use serde_json::{Value, json};
 
 use super::error_reply::{printable, reply_failure};

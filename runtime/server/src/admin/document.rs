@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::cluster::ClusterVersion;
+use quorate_core::cluster::ClusterVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
-use quorate_node::cluster::availability::Availability;
+use quorate_core::cluster::availability::Availability;
 
 /// One node's view of the cluster, and its own health.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_node::cluster::availability::WriteLimits;
-use quorate_node::cluster::{CriticalDomain, critical_domains};
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::availability::WriteLimits;
+use quorate_core::cluster::{CriticalDomain, critical_domains};
+use quorate_core::types::id::NodeId;
 
 use super::document::{DomainStatus, MemberStatus};
 use crate::view::ClusterView;

@@ -10,9 +10,9 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::config::Config;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::config::Config;
+use quorate_core::types::keyspace::Consistency;
 use serde_json::json;
 
 use super::auth;

@@ -8,7 +8,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use quorate_node::io::scan::{ScanEntry, ScanValue};
+use quorate_core::io::scan::{ScanEntry, ScanValue};
 use serde_json::{Value, json};
 
 use super::connections::RequestOrigin;

@@ -2,8 +2,8 @@
 
 use axum::http::{HeaderMap, HeaderName, header};
 use headers::{ETag, HeaderMapExt, IfMatch, IfNoneMatch};
-use quorate_node::types::chain_update::Condition;
-use quorate_node::types::version::Version;
+use quorate_core::types::chain_update::Condition;
+use quorate_core::types::version::Version;
 
 use crate::service::ServiceError;
 

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use quorate_node::cluster::availability::{WriteLimits, failures_without};
-use quorate_node::operator::{failures_without_host, host_of};
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::availability::{WriteLimits, failures_without};
+use quorate_core::operator::{failures_without_host, host_of};
+use quorate_core::types::id::NodeId;
 
 use super::Status;
 use super::status::serving_peers;

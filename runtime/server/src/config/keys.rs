@@ -4,8 +4,8 @@
 //! here and read it from [`Sections`].
 
 use super::value::{Allowed, NonEmptyString, OffOr, Setting, Share, Size, Span};
-use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
-use quorate_node::types::config::{Config as NodeConfig, SLOW_WRITE_DEFAULT, server_defaults};
+use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::types::config::{Config as NodeConfig, SLOW_WRITE_DEFAULT, server_defaults};
 use std::collections::BTreeMap;
 
 /// All single-valued settings, that is, everything except `[[member]]` and `[[keyspace]]`.

@@ -1,6 +1,6 @@
 //! Refuses to create a cluster whose metadata could outgrow one message and one log record.
 
-use quorate_node::cluster::ClusterState;
+use quorate_core::cluster::ClusterState;
 
 use super::{EngineSettings, Problems, Settings};
 

@@ -3,9 +3,9 @@
 use super::addresses::is_loopback;
 use super::load::{Config, KeyspaceEntry, Problems};
 use super::print::{KEYSPACES, print_keyspace};
-use quorate_node::cluster::REPLICAS_DEFAULT;
-use quorate_node::cluster::placement::SLOTS;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::cluster::REPLICAS_DEFAULT;
+use quorate_core::cluster::placement::SLOTS;
+use quorate_core::types::keyspace::Mode;
 use std::fmt::Write;
 use std::net::IpAddr;
 
@@ -348,7 +348,7 @@ pub(super) fn bracketed(host: &str) -> String {
 mod tests {
     use super::*;
     use crate::config::JoiningNode;
-    use quorate_node::cluster::{ClusterState, critical_domains};
+    use quorate_core::cluster::{ClusterState, critical_domains};
 
     fn cluster(members: &[(&str, &str)]) -> Result<NewCluster, Problems> {
         let owned: Vec<_> = members.iter().map(|(name, host)| ((*name).to_owned(), (*host).to_owned())).collect();

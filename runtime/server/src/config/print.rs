@@ -4,7 +4,7 @@ use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry, Origin};
 use super::regional;
 use super::value::Setting;
-use quorate_node::types::config::Member;
+use quorate_core::types::config::Member;
 use std::fmt::Write;
 
 impl Config {

@@ -6,7 +6,7 @@
 use super::check::Settings;
 use super::keys::{Sections, TimeoutsSection};
 use super::value::Span;
-use quorate_node::types::config::{Member, server_defaults};
+use quorate_core::types::config::{Member, server_defaults};
 
 impl Sections {
     pub(super) fn mark_explicit(&mut self, section: &str, key: &str) {
@@ -49,7 +49,7 @@ pub(super) fn are_several<'a>(regions: impl Iterator<Item = &'a str>) -> bool {
 mod tests {
     use super::*;
     use crate::config::{Config, JoiningNode};
-    use quorate_node::types::time::Duration;
+    use quorate_core::types::time::Duration;
 
     fn config(second_region: &str, flags: &[&str]) -> Config {
         let member = |id: u16, region: &str| {

@@ -146,7 +146,7 @@ fn is_replica_name(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::types::id::NodeId;
+    use quorate_core::types::id::NodeId;
     use std::assert_matches;
 
     use super::*;

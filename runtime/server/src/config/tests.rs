@@ -2,9 +2,9 @@ use std::assert_matches;
 
 use super::keys::{KEYSPACE_KEYS, MEMBER_KEYS};
 use super::*;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::{Mode, Regional};
-use quorate_node::types::time::Duration;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::{Mode, Regional};
+use quorate_core::types::time::Duration;
 
 const THREE_MEMBERS: &str = r#"
     [node]

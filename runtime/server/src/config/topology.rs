@@ -6,7 +6,7 @@
 use super::addresses;
 use super::load::{Config, MemberEntry, Problems};
 use super::regional::are_several;
-use quorate_node::types::config::{BootstrapConfig, Config as NodeConfig};
+use quorate_core::types::config::{BootstrapConfig, Config as NodeConfig};
 
 /// A cluster as it is bootstrapped.
 #[derive(Clone, Debug)]

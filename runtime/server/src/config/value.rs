@@ -1,7 +1,7 @@
 //! Configuration value types: parsing, formatting and allowed values.
 
 use quorate_console::units::{parse_duration, parse_size};
-use quorate_node::types::time::Duration;
+use quorate_core::types::time::Duration;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;

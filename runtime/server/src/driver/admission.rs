@@ -6,7 +6,7 @@
 //! The limit adapts like TCP's congestion window: it grows gradually while iterations are short, and halves after a
 //! long one. It needs no knowledge of the machine, so it also works on slow or busy ones.
 
-use quorate_node::types::time::Duration;
+use quorate_core::types::time::Duration;
 
 /// An iteration that takes longer than this had too much work or too little CPU time.
 pub(super) const LONG_ITERATION: Duration = Duration::from_millis(50);

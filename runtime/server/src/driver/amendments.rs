@@ -1,7 +1,7 @@
 //! Describes the amendments between two cluster states, for the epoch history and the log.
 
-use quorate_node::cluster::ClusterState;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::ClusterState;
+use quorate_core::types::id::NodeId;
 
 use crate::view::{ClusterView, MemberView};
 

@@ -14,7 +14,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_node::types::time::{Instant, Now, WallTime};
+use quorate_core::types::time::{Instant, Now, WallTime};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The clock that keeps running during suspend. On other systems, either the monotonic clock does so or no clock does.
@@ -99,7 +99,7 @@ mod tests {
         let clock = Clock::start();
         let ahead = |at| clock.to_std(at).duration_since(std::time::Instant::now()).as_millis();
         assert!(
-            (900..=1_000).contains(&ahead(clock.now().monotonic + quorate_node::types::time::Duration::from_secs(1)))
+            (900..=1_000).contains(&ahead(clock.now().monotonic + quorate_core::types::time::Duration::from_secs(1)))
         );
         assert_eq!(ahead(Instant::ZERO), 0, "a past deadline is due immediately");
         assert!(ahead(Instant::from_micros(u64::MAX)) >= 3_590_000);

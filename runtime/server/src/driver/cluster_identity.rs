@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::types::id::{Incarnation, NodeId};
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::types::id::{Incarnation, NodeId};
 
 use super::Driver;
 use crate::cluster_identity::{Admission, ClusterIdentity};

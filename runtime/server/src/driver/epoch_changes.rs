@@ -3,8 +3,8 @@
 //! Changes of members, voters or settings are logged immediately. One operator command can cause hundreds of partition
 //! move steps, so those are aggregated and logged once per second.
 
-use quorate_node::cluster::ClusterState;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::ClusterState;
+use quorate_core::types::id::NodeId;
 use tracing::info;
 
 use super::amendments;

@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fmt, io};
 
-use quorate_core::internal::{unwrap_node, wrap_node};
-use quorate_node::Node;
-use quorate_node::io::effect::Effects;
-use quorate_node::io::input::Input;
-use quorate_node::io::message::Message;
-use quorate_node::types::id::{Incarnation, NodeId};
-use quorate_node::types::time::{Duration, Instant, WallTime};
+use quorate_core::Node;
+use quorate_core::io::effect::Effects;
+use quorate_core::io::input::Input;
+use quorate_core::io::message::Message;
+use quorate_core::types::id::{Incarnation, NodeId};
+use quorate_core::types::time::{Duration, Instant, WallTime};
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, Failure};
 use tokio::sync::{Notify, watch};
@@ -68,14 +67,14 @@ impl fmt::Debug for Host {
 impl Host {
     /// Creates the driver for `node`. The storage threads notify `wakeup`.
     pub fn new(
-        node: quorate_core::Node,
+        node: Node,
         engine: Engine<FileDisk>,
         peers: Peers,
         endpoint: Rc<Endpoint>,
         wakeup: Arc<Notify>,
     ) -> Rc<Self> {
         let security = Security::with_password(endpoint.password.clone());
-        Self::with_security(unwrap_node(node), engine, peers, endpoint, wakeup, security)
+        Self::with_security(node, engine, peers, endpoint, wakeup, security)
     }
 
     /// Like [`Self::new`], with the node's users and TLS configuration in place of the endpoint's password.
@@ -173,7 +172,7 @@ impl Host {
     /// Starts recording all inputs of the node. Must be called before the first input.
     pub fn record(&self, path: &Path, bytes_max: u64) -> io::Result<()> {
         let driver = &mut *self.driver.borrow_mut();
-        driver.recorder = Some(Recorder::start(path, bytes_max, &wrap_node(driver.node.clone()))?);
+        driver.recorder = Some(Recorder::start(path, bytes_max, &driver.node)?);
         // Collect all effects, not only results, so that a replay also shows the steps of each request.
         driver.effects = Effects::default();
         Ok(())
@@ -329,7 +328,7 @@ impl Host {
                 return;
             }
             driver.begin_iteration(&self.wakeup);
-            driver.feed(quorate_node::Input::Stopping);
+            driver.feed(quorate_core::Input::Stopping);
         }
 
         let deadline = std::time::Instant::now() + LAST_WRITE_TIMEOUT;

@@ -1,11 +1,11 @@
 //! The driver's once-per-second tasks: peer heartbeats, session timeouts, automatic replacement of members, upgrades,
 //! address changes and metrics.
 
-use quorate_node::io::input::Input;
-use quorate_node::operator::Instruction;
-use quorate_node::types::time::{Duration, Instant};
-use quorate_node::types::version::Hlc;
-use quorate_node::{IdentityStatus, Service};
+use quorate_core::io::input::Input;
+use quorate_core::operator::Instruction;
+use quorate_core::types::time::{Duration, Instant};
+use quorate_core::types::version::Hlc;
+use quorate_core::{IdentityStatus, Service};
 use tracing::{info, warn};
 
 use super::Driver;

@@ -1,11 +1,11 @@
 //! Passes batches of inputs to the node, and executes their effects.
 
-use quorate_node::io::effect::{Effect, Notice};
-use quorate_node::io::input::Input;
-use quorate_node::io::message::{Body, Message};
-use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
-use quorate_node::types::row::Row;
+use quorate_core::io::effect::{Effect, Notice};
+use quorate_core::io::input::Input;
+use quorate_core::io::message::{Body, Message};
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::types::id::{Key, NodeId, Owner, PartitionRef, StoreToken};
+use quorate_core::types::row::Row;
 
 use super::{Driver, traffic};
 use crate::observe::metrics::Direction;
@@ -113,7 +113,7 @@ impl Driver {
             Some(recorder) if recorder.is_active() => {
                 let earlier_effects = self.effects.as_slice().len();
                 self.node.accept(self.now, input.clone(), &mut self.effects);
-                recorder.record(self.now, input, &self.effects.as_slice()[earlier_effects..]);
+                recorder.record_step(self.now, input, &self.effects.as_slice()[earlier_effects..]);
             }
             Some(_) | None => self.node.accept(self.now, input, &mut self.effects),
         }

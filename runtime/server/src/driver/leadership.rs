@@ -2,7 +2,7 @@
 //!
 //! Every voter logs what it observes, not only the leader, because the log of a dead leader may be unavailable.
 
-use quorate_node::types::id::{NodeId, Term};
+use quorate_core::types::id::{NodeId, Term};
 use tracing::{info, warn};
 
 use crate::view::Cluster;

@@ -1,7 +1,7 @@
 //! Membership changes: propagates the node's configuration and identity notices to peer connections, client sessions
 //! and metrics.
 
-use quorate_node::io::effect::{ConfigurationNotice, IdentityNotice};
+use quorate_core::io::effect::{ConfigurationNotice, IdentityNotice};
 use tracing::warn;
 
 use super::Driver;

@@ -52,11 +52,11 @@ pub(crate) use own_address::OwnAddress;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_node::io::effect::Effects;
-use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::types::id::{NodeId, StoreToken};
-use quorate_node::types::time::{Duration, Instant, Now};
-use quorate_node::{IdentityStatus, Node};
+use quorate_core::io::effect::Effects;
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::types::id::{NodeId, StoreToken};
+use quorate_core::types::time::{Duration, Instant, Now};
+use quorate_core::{IdentityStatus, Node};
 use quorate_storage::disk::FileDisk;
 use quorate_storage::{Engine, StorageStats};
 

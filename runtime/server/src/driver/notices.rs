@@ -1,13 +1,13 @@
 //! Translates the node's notices into log lines, metrics and the state shown to clients.
 
 use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
-use quorate_node::IdentityStatus;
-use quorate_node::io::effect::{
+use quorate_core::IdentityStatus;
+use quorate_core::io::effect::{
     ClockNotice, ConfigurationNotice, CoordinatorNotice, FenceReason, HintNotice, IdentityNotice, MembershipNotice,
     Notice, PhaseKind, RepairNotice,
 };
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::{Duration, Instant, Now};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::{Duration, Instant, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::{debug, error, info, warn};
 
@@ -307,7 +307,7 @@ fn log_configuration_notice(notice: &ConfigurationNotice) {
 
 /// Explains why a node is fenced, and what the operator can do.
 fn fenced_reason(reason: FenceReason, view: &ClusterView) -> String {
-    use quorate_node::io::message::IdentityRefusal as Refusal;
+    use quorate_core::io::message::IdentityRefusal as Refusal;
     let name = &view.members()[view.me()].name;
     let remedy = format!(
         "If a newer data directory exists, restart the node on it. Otherwise, to set this one aside and rebuild \

@@ -1,10 +1,10 @@
 //! Address changes: a member whose configured addresses differ from those that the cluster knows proposes them until
 //! they are in effect. Only the member itself does so, and only once a majority has confirmed its identity.
 
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::Change;
-use quorate_node::cluster::{Amendment, ClusterVersion};
-use quorate_node::io::input::Input;
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::Change;
+use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_core::io::input::Input;
 use tracing::warn;
 
 use super::Driver;

@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_node::cluster::ClusterState;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Instant;
+use quorate_core::cluster::ClusterState;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Instant;
 
 use crate::observe::metrics::RebuildStatus;
 
@@ -77,7 +77,7 @@ mod tests {
     fn estimate_follows_completions_and_restarts_with_new_work() {
         let mut progress = RebuildProgress::default();
         let mut sample = |second: u64, left| {
-            let now = Instant::ZERO + quorate_node::types::time::Duration::from_secs(second);
+            let now = Instant::ZERO + quorate_core::types::time::Duration::from_secs(second);
             let status = progress.update(now, left, second * 500)?;
             Some((status.bytes_per_second, status.time_left.map(|time| time.as_secs())))
         };

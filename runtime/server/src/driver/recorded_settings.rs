@@ -1,8 +1,8 @@
 //! Proposes the settings of this member that the Raft log keeps, until it has them.
 
 use bytes::Bytes;
-use quorate_node::cluster::{CHAIN_MEMBERS_MIN_DEFAULT, chain_minimum_change, default_counts_change};
-use quorate_node::io::input::Input;
+use quorate_core::cluster::{CHAIN_MEMBERS_MIN_DEFAULT, chain_minimum_change, default_counts_change};
+use quorate_core::io::input::Input;
 
 use super::Driver;
 

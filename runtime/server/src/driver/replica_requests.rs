@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest, Round, Route};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Instant;
+use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round, Route};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Instant;
 use smallvec::SmallVec;
 
 use crate::observe::metrics::{ReplicaOp, ReplicaResult, ReplicaStats};
@@ -123,12 +123,12 @@ mod tests {
     use crate::observe::metrics::Metrics;
     use crate::view::{ClusterView, MemberView};
     use bytes::Bytes;
-    use quorate_node::io::message::{Found, QueryDetail, ReplicaRefusal};
-    use quorate_node::types::config::{BootstrapConfig, Member};
-    use quorate_node::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, RequestId};
-    use quorate_node::types::keyspace::{Keyspace, Mode};
-    use quorate_node::types::time::Duration;
-    use quorate_node::types::version::Summary;
+    use quorate_core::io::message::{Found, QueryDetail, ReplicaRefusal};
+    use quorate_core::types::config::{BootstrapConfig, Member};
+    use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, Key, RequestId};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
+    use quorate_core::types::time::Duration;
+    use quorate_core::types::version::Summary;
     use std::sync::Arc;
 
     fn cluster() -> Cluster {

@@ -10,7 +10,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 
-use quorate_node::types::time::Instant;
+use quorate_core::types::time::Instant;
 use tokio::sync::Notify;
 
 use crate::resp::{Batch, FinishedBatch, Interpreter, ScriptRunner, Ticket};
@@ -135,9 +135,9 @@ pub(super) fn random_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::types::key_view::KeyView;
-    use quorate_node::types::time::{ClockStatus, WallTime};
-    use quorate_node::types::version::Version;
+    use quorate_core::types::key_view::KeyView;
+    use quorate_core::types::time::{ClockStatus, WallTime};
+    use quorate_core::types::version::Version;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::Input;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Version;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::Input;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Version;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Driver;

@@ -1,7 +1,7 @@
 //! Stall detection: counts and logs disk and event loop stalls with their cause, because a client sees them only as
 //! timeouts. It also tells whether syncs are fast enough to run on the event loop.
 
-use quorate_node::types::time::{Duration, Instant};
+use quorate_core::types::time::{Duration, Instant};
 use tracing::warn;
 
 use crate::observe::metrics::{Metrics, StallCause};

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Change, ClusterState, PartitionChange, Step};
-use quorate_node::io::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
-use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::WallTime;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
+use quorate_core::io::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::id::{ClusterId, EntryId, GroupId, PartitionId, Term};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::WallTime;
 use tracing_subscriber::layer::SubscriberExt;
 
 use super::*;

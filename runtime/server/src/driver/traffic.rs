@@ -1,9 +1,9 @@
 //! Metrics for background traffic between members: gossip, and data streamed to new replicas.
 
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::message::{Body, ChainMessage, HintMessage};
-use quorate_node::types::id::{Key, NodeId};
-use quorate_node::types::version::Record;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::message::{Body, ChainMessage, HintMessage};
+use quorate_core::types::id::{Key, NodeId};
+use quorate_core::types::version::Record;
 
 use crate::observe::metrics::{Direction, Metrics};
 

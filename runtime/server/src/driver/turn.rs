@@ -1,9 +1,9 @@
 //! One turn of the event loop: delivers the queued work, writes to sockets and commits the log.
 
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::input::Input;
-use quorate_node::types::id::CallId;
-use quorate_node::types::time::{Duration, Instant};
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::input::Input;
+use quorate_core::types::id::CallId;
+use quorate_core::types::time::{Duration, Instant};
 use quorate_storage::Failure;
 use tokio::sync::Notify;
 

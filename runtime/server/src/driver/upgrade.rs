@@ -1,12 +1,12 @@
 //! The host's part in an upgrade: raises the disk version, and finalizes the cluster version once the hellos show that
 //! every member has done so. A new cluster is in that state from its start.
 
-use quorate_node::cluster::Change;
+use quorate_core::cluster::Change;
 use std::path::PathBuf;
 
-use quorate_node::cluster::{ClusterState, ClusterVersion, NEWEST_VERSION, finalization_up_to};
-use quorate_node::io::input::Input;
-use quorate_node::types::id::Epoch;
+use quorate_core::cluster::{ClusterState, ClusterVersion, NEWEST_VERSION, finalization_up_to};
+use quorate_core::io::input::Input;
+use quorate_core::types::id::Epoch;
 use quorate_storage::marker;
 use tracing::{info, warn};
 

@@ -3,7 +3,7 @@
 //! The node treats a call id as opaque and returns it with the response. This module decodes it into the kind of client
 //! and the connection.
 
-use quorate_node::types::id::CallId;
+use quorate_core::types::id::CallId;
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Buf;
-use quorate_node::Node;
-use quorate_node::cluster::Change;
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::message::Sender;
-use quorate_node::types::id::ClientId;
-use quorate_node::types::time::{Instant, Now};
+use quorate_core::Node;
+use quorate_core::cluster::Change;
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::message::Sender;
+use quorate_core::types::id::ClientId;
+use quorate_core::types::time::{Instant, Now};
 use slab::Slab;
 
 use super::callers::ConnectionId;

@@ -32,13 +32,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use quorate_node::Node;
-use quorate_node::io::effect::{ClientResponse, Outcome, Unavailable};
-use quorate_node::io::input::{Command, Input, Request};
-use quorate_node::io::storage_op::StoreOp;
-use quorate_node::types::id::{CallId, ClientId, NodeId, StoreToken};
-use quorate_node::types::time::{Duration, Instant, Now};
-use quorate_node::types::version::Version;
+use quorate_core::Node;
+use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
+use quorate_core::io::input::{Command, Input, Request};
+use quorate_core::io::storage_op::StoreOp;
+use quorate_core::types::id::{CallId, ClientId, NodeId, StoreToken};
+use quorate_core::types::time::{Duration, Instant, Now};
+use quorate_core::types::version::Version;
 
 use crate::resp::{Endpoint, HostCall, HostRequest, ScriptEffect, ScriptRunner, Scripts, SharedState};
 use crate::security::Security;

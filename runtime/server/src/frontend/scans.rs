@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
-use quorate_node::types::id::{CallId, Key, NodeId, Owner, StoreToken};
-use quorate_node::types::row::{RowKind, RowRange, RowValue};
-use quorate_node::types::time::{Duration, Instant, Now, WallTime};
-use quorate_node::types::version::{Hlc, Record};
-use quorate_node::{IdentityStatus, Node, hint_target};
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::types::id::{CallId, Key, NodeId, Owner, StoreToken};
+use quorate_core::types::row::{RowKind, RowRange, RowValue};
+use quorate_core::types::time::{Duration, Instant, Now, WallTime};
+use quorate_core::types::version::{Hlc, Record};
+use quorate_core::{IdentityStatus, Node, hint_target};
 
 use super::callers::CallOrigin;
 use super::{Action, Frontend, Transport};

@@ -5,10 +5,10 @@ use crate::frontend_limits::FrontendLimits;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::Now;
-use quorate_node::{IdentityStatus, Node};
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::Now;
+use quorate_core::{IdentityStatus, Node};
 
 use super::{ConnectionId, Frontend, Transport};
 use crate::config::Sections;

@@ -1,11 +1,11 @@
 //! `quorate.v1.Kv`: converts each call to an operation of the service, and its result to a response.
 
 use bytes::Bytes;
-use quorate_node::io::scan;
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::id::{Key, OperationId};
-use quorate_node::types::keyspace::{Consistency, Regional};
-use quorate_node::types::time::Duration;
+use quorate_core::io::scan;
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::id::{Key, OperationId};
+use quorate_core::types::keyspace::{Consistency, Regional};
+use quorate_core::types::time::Duration;
 use tonic::{Request, Response, Status};
 
 use super::proto::compare_and_set_request::Condition as Expected;

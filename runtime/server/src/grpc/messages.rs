@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Response;
 use hyper::body::Incoming;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use quorate_node::types::config::Config;
+use quorate_core::types::config::Config;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::{Code, Status};

@@ -10,8 +10,8 @@
 //! membership changes or amendments.
 
 use crate::observe::eviction::eviction_index;
-use quorate_node::cluster::{ClusterState, ReplicaSlot, Replicas, Stage};
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::{ClusterState, ReplicaSlot, Replicas, Stage};
+use quorate_core::types::id::NodeId;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -271,11 +271,11 @@ pub fn is_moving(replicas: Replicas<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::cluster::Metadata;
-    use quorate_node::cluster::{Change, PartitionChange, Step};
-    use quorate_node::types::config::{BootstrapConfig, Member};
-    use quorate_node::types::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};
-    use quorate_node::types::keyspace::{Keyspace, Mode};
+    use quorate_core::cluster::Metadata;
+    use quorate_core::cluster::{Change, PartitionChange, Step};
+    use quorate_core::types::config::{BootstrapConfig, Member};
+    use quorate_core::types::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     const LWW_GROUP: GroupId = GroupId(0);
     const CHAIN_GROUP: GroupId = GroupId(1);

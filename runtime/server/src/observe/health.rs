@@ -6,7 +6,7 @@
 use crate::join_request::JoinRequest;
 use crate::peer::{PeerLinkStats, PeerState};
 use quorate_console::format::format_elapsed;
-use quorate_node::cluster::availability::KeyspaceHealth;
+use quorate_core::cluster::availability::KeyspaceHealth;
 use quorate_storage::alarms::Alarm;
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -269,7 +269,7 @@ mod tests {
              timestamp new writes in lww keyspaces";
         assert_eq!(health.describe_problems().as_deref(), Some(expected));
         let stats = PeerLinkStats {
-            round_trip: Some(quorate_node::types::time::Duration::from_micros(80)),
+            round_trip: Some(quorate_core::types::time::Duration::from_micros(80)),
             ..Default::default()
         };
         let line = MemberHealth { name: "n2".to_owned(), way: stats, since: None }.to_string();

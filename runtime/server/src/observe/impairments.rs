@@ -1,7 +1,7 @@
 //! The members that answer but have a bad disk or a slow link, by name, for the status, the probes and error messages.
 
-use quorate_node::cluster::availability::WriteLimits;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::availability::WriteLimits;
+use quorate_core::types::id::NodeId;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Impairments {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_node::types::id::NodeId;
-use quorate_node::wire::Hello;
+use quorate_core::types::id::NodeId;
+use quorate_core::wire::Hello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;

@@ -1,7 +1,7 @@
 //! The versions, the changed address, the port for cluster clients, the cluster identity and the DNS name that a node
 //! announces in its hello.
 
-use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
 
 use super::dns_name::DnsNameHash;
 use crate::cluster_identity::ClusterIdentity;

@@ -9,8 +9,8 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_node::types::id::NodeId;
-use quorate_node::wire::Hello;
+use quorate_core::types::id::NodeId;
+use quorate_core::wire::Hello;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 

@@ -17,10 +17,10 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use quorate_node::operator::id_to_offer;
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::wire::{Hello, HelloError, Names};
+use quorate_core::operator::id_to_offer;
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::wire::{Hello, HelloError, Names};
 use serde_json::{Value, json};
 
 use super::announcement::Announcement;
@@ -241,8 +241,8 @@ pub(super) fn is_invitation_request(hello: &Hello, bootstrap: &BootstrapConfig) 
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_node::types::config::Member;
-    use quorate_node::types::keyspace::{Keyspace, Mode};
+    use quorate_core::types::config::Member;
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     #[test]
     fn invitation_decodes_only_when_complete_and_valid() {

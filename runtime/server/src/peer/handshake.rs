@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::wire::{FrameError, Hello, Names};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::wire::{FrameError, Hello, Names};
 use tokio::time::{Instant, timeout_at};
 
 use super::announcement::Announcement;

@@ -8,8 +8,8 @@
 //! Time is counted in this node's own ticks, so a node that was itself paused for an hour does not declare all its
 //! peers dead.
 
-use quorate_node::types::time::{Duration, Instant, WallTime};
-use quorate_node::wire::Heartbeat;
+use quorate_core::types::time::{Duration, Instant, WallTime};
+use quorate_core::wire::Heartbeat;
 
 /// Number of one-second heartbeat intervals without a received byte after which a peer is silent.
 pub const SILENT_AFTER: u8 = 3;

@@ -2,7 +2,7 @@
 //!
 //! One connection serves both directions, so TCP acknowledgements piggyback on replies. The dialing side is fixed, so
 //! that two members do not connect to each other simultaneously. Only a node that awaits admission, was removed or has
-//! changed its address may dial a lower id. Each side first sends a [`quorate_node::wire::Hello`]. A peer that
+//! changed its address may dial a lower id. Each side first sends a [`quorate_core::wire::Hello`]. A peer that
 //! fails this handshake is logged by name, counted and disconnected.
 //!
 //! | file           | contents                                                               |

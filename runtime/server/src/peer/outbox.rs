@@ -12,9 +12,9 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_node::io::message::Message;
-use quorate_node::types::id::ClusterId;
-use quorate_node::wire::{self, Batch, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
+use quorate_core::io::message::Message;
+use quorate_core::types::id::ClusterId;
+use quorate_core::wire::{self, Batch, FRAME_BYTES_MAX, Frame, Heartbeat, Priority};
 
 use super::queue_budget::{QueueBudget, QueueShare};
 
@@ -259,13 +259,13 @@ fn append<'a>(buffer: &mut BytesMut, chunks: impl Iterator<Item = &'a Bytes>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::io::message::{
+    use quorate_core::io::message::{
         Body, HintTargets, IdentityMessage, ReplicaRequest, Round, Route, Sender, TimestampRule,
     };
-    use quorate_node::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
-    use quorate_node::types::time::{Duration, Instant, WallTime};
-    use quorate_node::types::version::{Content, Hlc, Record, Version};
-    use quorate_node::wire::{Decoder, Limits};
+    use quorate_core::types::id::{Boot, Epoch, Incarnation, Key, LogPosition, RequestId};
+    use quorate_core::types::time::{Duration, Instant, WallTime};
+    use quorate_core::types::version::{Content, Hlc, Record, Version};
+    use quorate_core::wire::{Decoder, Limits};
 
     const CLUSTER: ClusterId = ClusterId(5);
 

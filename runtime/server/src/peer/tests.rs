@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_node::io::message::{Body, IdentityMessage, Message, Sender};
-use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::{self, WallTime};
-use quorate_node::types::version::Hlc;
-use quorate_node::wire::Hello;
+use quorate_core::io::message::{Body, IdentityMessage, Message, Sender};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::{self, WallTime};
+use quorate_core::types::version::Hlc;
+use quorate_core::wire::Hello;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 

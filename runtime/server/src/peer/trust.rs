@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 
 use super::announcement::Announcement;
 use crate::security::{Remote, Security};

@@ -1,7 +1,7 @@
 //! Compares a node's configuration with the failure domains that it was admitted with. The other members use those,
 //! whatever the configuration says now.
 
-use quorate_node::cluster::MemberRow;
+use quorate_core::cluster::MemberRow;
 
 use crate::join_request::JoinRequest;
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_node::IdentityStatus;
+use quorate_core::IdentityStatus;
 use quorate_storage::disk::DirectoryError;
 use tracing::{info, warn};
 

@@ -14,7 +14,7 @@
 use std::fs::canonicalize;
 use std::path::{Path, PathBuf, absolute};
 
-use quorate_node::io::storage_op::{IdentityRecord, IdentityStage};
+use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
 use quorate_storage::inspect::{Contents, StartupTask, has_store, inspect_with_engine};
 use quorate_storage::{DiskEngine, DiskOptions, StartError, marker};
 

@@ -2,7 +2,7 @@
 //!
 //! A node whose configuration lists no members asks a seed for the bootstrap configuration, the member list and a free
 //! id. If a member has the node's name, the node takes that member's id. On an empty disk it then requests admission
-//! ([`quorate_node::Node::join`]). A free id is not reserved, so the node keeps asking the seeds until it is admitted,
+//! ([`quorate_core::Node::join`]). A free id is not reserved, so the node keeps asking the seeds until it is admitted,
 //! and restarts if another node got its id.
 //!
 //! A member stores the member list in its data directory and starts from it without a seed. The list is needed because
@@ -13,10 +13,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_node::IdentityStatus;
-use quorate_node::operator::id_to_join_with;
-use quorate_node::types::id::NodeId;
-use quorate_node::wire::Names;
+use quorate_core::IdentityStatus;
+use quorate_core::operator::id_to_join_with;
+use quorate_core::types::id::NodeId;
+use quorate_core::wire::Names;
 use quorate_storage::internal::MirroredFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

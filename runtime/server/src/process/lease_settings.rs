@@ -8,8 +8,8 @@
 use std::path::Path;
 
 use quorate_console::format::format_duration;
-use quorate_node::types::config::Config;
-use quorate_node::types::time::Duration;
+use quorate_core::types::config::Config;
+use quorate_core::types::time::Duration;
 use quorate_storage::internal::MirroredFile;
 use tracing::{info, warn};
 

@@ -44,9 +44,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_node::Node;
-use quorate_node::types::id::NodeId;
-use quorate_node::wire::Names;
+use quorate_core::Node;
+use quorate_core::types::id::NodeId;
+use quorate_core::wire::Names;
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryError, FileDisk};
 use quorate_storage::internal::describe_damage;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate_console::format::size;
-use quorate_node::io::storage_op::IdentityRecord;
+use quorate_core::io::storage_op::IdentityRecord;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
 use quorate_storage::inspect::{Contents, StartupTask, inspect_with_engine};
 use quorate_storage::internal::describe_damage;

@@ -1,17 +1,17 @@
 //! Startup recovery: opens the data directory, checks its owner and any data loss, and decides whether the node
 //! bootstraps, recovers or joins.
 
-use quorate_storage::internal::open_store;
+use quorate_storage::DiskStore;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_node::Node;
-use quorate_node::io::storage_op::{IdentityRecord, IdentityStage};
-use quorate_node::storage::store::Opened;
-use quorate_node::storage::wal::Lost;
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{Incarnation, LogPosition, NodeId};
+use quorate_core::Node;
+use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
+use quorate_core::storage::store::Opened;
+use quorate_core::storage::wal::Lost;
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Incarnation, LogPosition, NodeId};
 use quorate_storage::alarms::{AlarmKind, Alarms};
 use quorate_storage::disk::{DirectoryGuard, FileDisk};
 use quorate_storage::migration::Migration;
@@ -112,7 +112,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     let tree = settings.data_dir().join("tree");
     let failed = |source| ServeError::Store { data_dir: settings.data_dir().to_owned(), source };
     let (mut store, opened) =
-        open_store(engine, [disk, second], &tree, options, &wakeup, claim, alarms).map_err(failed)?;
+        DiskStore::open(engine, [disk, second], &tree, options, &wakeup, claim, alarms).map_err(failed)?;
     store.set_scrub_interval(std::time::Duration::from_micros(settings.sections.storage.scrub_interval.0.as_micros()));
     if let Some(threads) = NonZeroUsize::new(settings.sections.storage.read_threads) {
         store.start_read_pool(threads, &wakeup).map_err(failed)?;

@@ -2,7 +2,7 @@
 
 use super::reply::Protocol;
 use super::transaction::TransactionState;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::types::keyspace::Consistency;
 
 /// A connection's default consistency levels, for requests that specify none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

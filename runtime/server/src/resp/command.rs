@@ -2,7 +2,7 @@
 
 use super::decode::Request;
 use super::exchange::{Access, CallContext, Exchange};
-use quorate_node::types::chain_update::parse_integer;
+use quorate_core::types::chain_update::parse_integer;
 
 /// Executes a command and writes its reply, immediately or once the earlier replies have been written.
 pub(super) type Handler = fn(&mut Exchange, &mut CallContext<'_>, &Request<'_>);

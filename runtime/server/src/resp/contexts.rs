@@ -15,8 +15,8 @@ use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use crate::security::{Right, User};
 use crate::service::token::{NotAToken, Tokens};
 use bytes::Bytes;
-use quorate_node::types::id::Key;
-use quorate_node::types::version::CausalContext;
+use quorate_core::types::id::Key;
+use quorate_core::types::version::CausalContext;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -144,7 +144,7 @@ fn take_field<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], NotAToken> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::version::{Summary, Version};
+    use quorate_core::types::version::{Summary, Version};
 
     fn context(at: u64) -> CausalContext {
         CausalContext::of(Summary::of(format!("{at}.n1.i1.{at}").parse::<Version>().unwrap()))

@@ -4,9 +4,9 @@ use super::decode::ARG_BYTES_MAX;
 use crate::secret::Secret;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
-use quorate_node::cluster::Change;
-use quorate_node::types::id::ClientId;
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::Change;
+use quorate_core::types::id::ClientId;
+use quorate_core::types::time::Duration;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

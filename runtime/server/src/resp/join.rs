@@ -10,12 +10,12 @@ use super::reply::{Protocol, Writer};
 use super::shared_version::SharedVersion;
 use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use bytes::Bytes;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::Command;
-use quorate_node::types::id::Key;
-use quorate_node::types::operation::TtlCondition;
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Values;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::Command;
+use quorate_core::types::id::Key;
+use quorate_core::types::operation::TtlCondition;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Values;
 use std::collections::VecDeque;
 use std::ops::Range;
 

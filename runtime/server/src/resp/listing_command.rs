@@ -2,10 +2,10 @@
 
 use crate::service::range::RangeOptions;
 use bytes::Bytes;
-use quorate_node::io::scan::ScanCursor;
-use quorate_node::types::id::PartitionId;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::time::Duration;
+use quorate_core::io::scan::ScanCursor;
+use quorate_core::types::id::PartitionId;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::Duration;
 
 #[derive(Debug)]
 pub(super) enum ListingCommand {

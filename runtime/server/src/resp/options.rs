@@ -6,12 +6,12 @@ use super::step::NOT_AN_INTEGER;
 use crate::cluster_identity::ClusterIdentity;
 use crate::service::token::Tokens;
 use crate::service::{ServiceError, checks, level};
-use quorate_node::types::chain_update::parse_integer;
-use quorate_node::types::id::OperationId;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::operation::Ttl;
-use quorate_node::types::time::{Duration, WallTime};
-use quorate_node::types::version::{CausalContext, Version};
+use quorate_core::types::chain_update::parse_integer;
+use quorate_core::types::id::OperationId;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::operation::Ttl;
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::version::{CausalContext, Version};
 
 /// The options that follow the key and value.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -178,7 +178,7 @@ pub(super) fn number(word: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::resp::decode::{Bounds, Decoder};
-    use quorate_node::types::keyspace::Regional;
+    use quorate_core::types::keyspace::Regional;
 
     fn tokens() -> Tokens {
         Tokens::of("test", None)
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn all_options_parse_in_any_order() {
         let version: Version = "17.n2.i9.4".parse().unwrap();
-        let context = CausalContext::of(quorate_node::types::version::Summary::of(version));
+        let context = CausalContext::of(quorate_core::types::version::Summary::of(version));
         let token = tokens().encode(b"k", &context);
         let name = tokens().retry_token(b"k", version, Some(b"v"));
         let line = format!("q.put k v meta CTX {token} W 2 id me 7 VERSION {name} timeout 250 TTL 1500");

@@ -16,12 +16,12 @@ use crate::observe::metrics::{Api, Op};
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
 use bytes::Bytes;
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::input::Command;
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::input::Command;
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
 
-use quorate_node::types::time::{Now, WallTime};
+use quorate_core::types::time::{Now, WallTime};
 
 use std::collections::VecDeque;
 

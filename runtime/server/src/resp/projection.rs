@@ -3,7 +3,7 @@
 use super::output::Output;
 use super::reply::{Protocol, Writer};
 use bytes::Bytes;
-use quorate_node::types::time::{Duration, WallTime};
+use quorate_core::types::time::{Duration, WallTime};
 use std::ops::RangeInclusive;
 
 /// What a reply shows of a key.

@@ -2,7 +2,7 @@
 //!
 //! Each session keeps its own entry up to date, and removes it when it ends.
 
-use quorate_node::types::time::Instant;
+use quorate_core::types::time::Instant;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

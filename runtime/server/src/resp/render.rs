@@ -8,9 +8,9 @@ use super::reply::{Protocol, Writer};
 use crate::observe::metrics::Op;
 use crate::service::outcome;
 use bytes::Bytes;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::types::time::WallTime;
-use quorate_node::types::version::{ClockAhead, Hlc, Values, Version};
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::version::{ClockAhead, Hlc, Values, Version};
 
 /// Writes the reply of a finished slot.
 pub(super) fn write(slot: Slot, protocol: Protocol, endpoint: &Endpoint, output: &mut Output) {

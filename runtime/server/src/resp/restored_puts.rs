@@ -9,8 +9,8 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::version::Content;
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::version::Content;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::sibling_limits::SiblingLimits;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use quorate_node::types::id::Key;
+use quorate_core::types::id::Key;
 use xxhash_rust::xxh3::Xxh3Builder;
 
 use super::reply::Protocol;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::types::id::Key;
+use quorate_core::types::id::Key;
 
 use super::reply::Protocol;
 use super::script::ScriptCall;

@@ -29,8 +29,8 @@ use crate::security::{Remote, Right, Security, User};
 use crate::service::ServiceError;
 use crate::service::memory::{SLOWEST_BYTES_PER_SECOND, SMALL_BYTES, STALL_TIME_MAX};
 use bytes::{Buf, BytesMut};
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::types::time::{Duration, Instant, Now};
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::types::time::{Duration, Instant, Now};
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -384,7 +384,7 @@ impl Session {
     }
 
     /// Must precede [`Self::on_response`] for a `WATCH` of a missing key to notice writes whose tombstone is purged.
-    pub(crate) fn record_watch_position(&mut self, node: &quorate_node::Node) {
+    pub(crate) fn record_watch_position(&mut self, node: &quorate_core::Node) {
         self.exchange.client.transaction.record_position(node);
     }
 

@@ -5,9 +5,9 @@
 //! with that key, and with a version above it. As for a single put, that second pass is the last.
 
 use bytes::Bytes;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::{Command, Lifetime};
-use quorate_node::types::version::{CausalContext, Version};
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::{Command, Lifetime};
+use quorate_core::types::version::{CausalContext, Version};
 
 #[derive(Debug, Default)]
 pub(super) struct SharedVersion {

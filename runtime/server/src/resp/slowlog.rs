@@ -2,7 +2,7 @@
 //!
 //! An entry has the command's name and its first key. It never has another argument, so no value or password.
 
-use quorate_node::types::time::{Duration, WallTime};
+use quorate_core::types::time::{Duration, WallTime};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 

@@ -1,6 +1,6 @@
 //! The counters of a node's RESP traffic, as reported by `INFO`.
 
-use quorate_node::types::time::Instant;
+use quorate_core::types::time::Instant;
 use std::cell::{Cell, RefCell};
 
 #[derive(Debug, Default)]

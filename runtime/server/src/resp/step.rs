@@ -7,13 +7,13 @@ use super::projection::{Projection, Reading, write_value_or_null};
 use super::reply::{Protocol, Writer};
 use crate::service::checks::NOT_ADDED;
 use bytes::Bytes;
-use quorate_node::io::effect::Outcome;
-use quorate_node::types::chain_position::ChainPosition;
-use quorate_node::types::chain_update::{Condition, Edit, parse_integer};
-use quorate_node::types::operation::{KeyState, Operation, OperationError, Ttl, TtlCondition};
-use quorate_node::types::time::{Duration, WallTime};
-use quorate_node::types::transaction::{OperationResult, Transaction};
-use quorate_node::types::version::{Hlc, Version};
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::chain_position::ChainPosition;
+use quorate_core::types::chain_update::{Condition, Edit, parse_integer};
+use quorate_core::types::operation::{KeyState, Operation, OperationError, Ttl, TtlCondition};
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::transaction::{OperationResult, Transaction};
+use quorate_core::types::version::{Hlc, Version};
 
 /// If the head's time is further than this from the time of its response, replies show the latter.
 const HEAD_SKEW_MAX: Duration = Duration::from_millis(250);

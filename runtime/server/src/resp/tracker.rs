@@ -12,8 +12,8 @@ use super::shared::SharedState;
 use super::slowlog::{SlowCommand, Slowlog};
 use super::stats::add;
 use super::{commands, pipeline};
-use quorate_node::io::effect::Outcome;
-use quorate_node::types::time::{Instant, Now};
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::time::{Instant, Now};
 use std::collections::VecDeque;
 use std::rc::Rc;
 

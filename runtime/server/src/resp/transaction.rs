@@ -9,11 +9,11 @@ use super::script::Eval;
 use super::script_request::ScriptReply;
 use super::step::{Step, Watched};
 use bytes::{Bytes, BytesMut};
-use quorate_node::Node;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::types::chain_position::ChainPosition;
-use quorate_node::types::id::Key;
-use quorate_node::types::operation::Operation;
+use quorate_core::Node;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::types::chain_position::ChainPosition;
+use quorate_core::types::id::Key;
+use quorate_core::types::operation::Operation;
 
 #[derive(Debug, Default)]
 pub(super) struct TransactionState {

@@ -1,9 +1,9 @@
 //! The checks that every request passes before it reaches the node, and the parsing of its typed arguments.
 
 use bytes::Bytes;
-use quorate_node::types::chain_update::parse_integer;
-use quorate_node::types::id::Key;
-use quorate_node::types::version::Version;
+use quorate_core::types::chain_update::parse_integer;
+use quorate_core::types::id::Key;
+use quorate_core::types::version::Version;
 
 use super::error::{ErrorKind, ServiceError};
 use crate::cluster_identity::ClusterIdentity;

@@ -6,15 +6,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::id::{Key, OperationId};
-use quorate_node::types::keyspace::{Consistency, Mode};
-use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::time::Duration;
-use quorate_node::types::transaction::Transaction;
-use quorate_node::types::version::{CausalContext, Version};
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::id::{Key, OperationId};
+use quorate_core::types::keyspace::{Consistency, Mode};
+use quorate_core::types::operation::{Operation, Ttl};
+use quorate_core::types::time::Duration;
+use quorate_core::types::transaction::Transaction;
+use quorate_core::types::version::{CausalContext, Version};
 
 use super::error::{ErrorKind, ServiceError};
 use super::outcome::{self, RequestContext};

@@ -15,8 +15,8 @@
 //! Release 0.2.0 issued unsigned ids, under the node's own incarnation. Any user may use those. They are accepted only
 //! under an incarnation that the cluster has had, because a watermark is kept for good, in every checkpoint of its partition.
 
-use quorate_node::io::effect::RequestRefusal;
-use quorate_node::types::id::{ClientId, Incarnation, OperationId};
+use quorate_core::io::effect::RequestRefusal;
+use quorate_core::types::id::{ClientId, Incarnation, OperationId};
 
 use super::error::ServiceError;
 use super::outcome;
@@ -80,7 +80,7 @@ fn first_bits(hash: &blake3::Hash, bits: u32) -> u64 {
 mod tests {
     use super::*;
     use crate::secret::Secret;
-    use quorate_node::types::id::Boot;
+    use quorate_core::types::id::Boot;
 
     fn tokens() -> Tokens {
         Tokens::of("fruit", Some(&Secret::new("hunter2")))

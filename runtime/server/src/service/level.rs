@@ -1,6 +1,6 @@
 //! The names of consistency levels.
 
-use quorate_node::types::keyspace::{Consistency, Regional};
+use quorate_core::types::keyspace::{Consistency, Regional};
 
 use super::error::{ErrorKind, ServiceError};
 

@@ -9,9 +9,9 @@ use crate::observe::metrics::{Api, Level, Metrics, Op, RequestResult};
 use crate::view::describe_clock_problem;
 use bytes::Bytes;
 use quorate_console::failure_counts::{FailureKind, SIBLINGS_MANY};
-use quorate_node::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::scan::ScanError;
-use quorate_node::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
+use quorate_core::io::effect::{ClientResponse, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::scan::ScanError;
+use quorate_core::types::keyspace::{Consistency, Keyspace, Levels, Mode, Need, Regional, Versions};
 
 /// The consistency level and keyspace of a request, as needed for its reply and its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,7 +228,7 @@ fn unavailable(cause: &Unavailable, mode: Option<Mode>, write_note: &str, metric
             let Health { awaited, disk, .. } = metrics.health();
             let restart = metrics.unconfirmed_restart();
             // A disk alarm is not the cause once the node serves some requests.
-            let is_limited = restart.as_ref().is_some_and(|restart| restart.service != quorate_node::Service::None);
+            let is_limited = restart.as_ref().is_some_and(|restart| restart.service != quorate_core::Service::None);
             let why = match (&awaited[..], disk.first().filter(|_| !is_limited)) {
                 (_, Some(alarm)) => format!("this node cannot start: {alarm}"),
                 ([], None) => match restart {
@@ -377,8 +377,8 @@ pub(super) fn refused(refusal: &RequestRefusal, write_note: &str) -> ServiceErro
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use quorate_node::types::time::Duration;
-    use quorate_node::types::version::Version;
+    use quorate_core::types::time::Duration;
+    use quorate_core::types::version::Version;
 
     fn line(outcome: Outcome, version: &str, is_read: bool) -> String {
         let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [3, 2, 2]);

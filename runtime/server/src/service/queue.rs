@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::input::Request;
-use quorate_node::types::id::ClientId;
-use quorate_node::types::time::Duration;
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::input::Request;
+use quorate_core::types::id::ClientId;
+use quorate_core::types::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 

@@ -4,10 +4,10 @@
 //! is applied here. RESP, HTTP and gRPC all drive a [`RangeRead`], and differ only in how they wait for a page.
 
 use bytes::Bytes;
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanPage, ScanQuery};
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanPage, ScanQuery};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
 
 use super::checks;
 use super::error::{ErrorKind, ServiceError};
@@ -161,7 +161,7 @@ fn keyspace_is_being_added() -> ServiceError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::cluster::placement::slot;
+    use quorate_core::cluster::placement::slot;
 
     #[test]
     fn prefix_has_a_hash_tag_if_it_decides_the_slot() {

@@ -1,10 +1,10 @@
 //! Listing the cluster's keys for one user: joins the node's pages, which cover one partition each, into a reply.
 
 use bytes::Bytes;
-use quorate_node::io::input::Request;
-use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::io::input::Request;
+use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage, ScanQuery};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
 
 use super::client::Client;
 use super::error::{ErrorKind, ServiceError};

@@ -3,8 +3,8 @@
 //! The end of a reply shows in its cursor, so it must not depend on keys that the user may not read. Such keys, and the
 //! pages that end at one, are not counted. They cost little, because the scan skips to the user's next prefix.
 
-use quorate_node::io::scan::{ScanEntry, ScanQuery};
-use quorate_node::types::id::Key;
+use quorate_core::io::scan::{ScanEntry, ScanQuery};
+use quorate_core::types::id::Key;
 
 use crate::security::{Right, User};
 

@@ -7,7 +7,7 @@
 //! accidents but not against forgery.
 
 use crate::secret::Secret;
-use quorate_node::types::version::{CausalContext, Version};
+use quorate_core::types::version::{CausalContext, Version};
 use std::fmt;
 
 const PREFIX: &[u8; 2] = b"q3";
@@ -144,7 +144,7 @@ fn digit(byte: u8) -> Result<u8, NotAToken> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::version::{Summary, Version};
+    use quorate_core::types::version::{Summary, Version};
 
     fn context(text: &str) -> CausalContext {
         CausalContext::of(Summary::of_event(text.parse::<Version>().unwrap()))

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_node::cluster::availability::WriteLimits;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Regional;
+use quorate_core::cluster::availability::WriteLimits;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Regional;
 
 use super::{Cluster, MemberView};
 

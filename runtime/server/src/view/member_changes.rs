@@ -1,11 +1,11 @@
-//! Pending join requests, and the host's side of operator instructions. `quorate_node::operator` decides on them.
+//! Pending join requests, and the host's side of operator instructions. `quorate_core::operator` decides on them.
 
 use std::time::{Duration, Instant};
 
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::{Change, ClusterVersion};
-use quorate_node::operator::{Action, Instruction, Joiner, NodeView, Peer, Refusal};
-use quorate_node::types::id::{Incarnation, NodeId};
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::{Change, ClusterVersion};
+use quorate_core::operator::{Action, Instruction, Joiner, NodeView, Peer, Refusal};
+use quorate_core::types::id::{Incarnation, NodeId};
 
 use super::Cluster;
 use crate::join_request::JoinRequest;

@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::availability::{WriteLimits, keyspace_health};
-use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::types::id::{Key, NodeId};
-use quorate_node::types::keyspace::Versions;
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::availability::{WriteLimits, keyspace_health};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::types::id::{Key, NodeId};
+use quorate_core::types::keyspace::Versions;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster_identity::ClusterIdentity;

@@ -8,9 +8,9 @@
 //! The only way back requires an operator's command: the node abandons its incarnation and asks to be admitted with a
 //! new one.
 
-use quorate_node::IdentityStatus;
-use quorate_node::io::effect::Unavailable;
-use quorate_node::operator::{Condition, Instruction};
+use quorate_core::IdentityStatus;
+use quorate_core::io::effect::Unavailable;
+use quorate_core::operator::{Condition, Instruction};
 
 use super::Cluster;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::join_request::JoinRequest;
-use quorate_node::cluster::DomainKind;
-use quorate_node::operator::{JoinerDomains, host_of, joiner_domains};
-use quorate_node::types::config::Member;
-use quorate_node::types::id::{NodeId, PartitionId};
-use quorate_node::types::keyspace::Levels;
+use quorate_core::cluster::DomainKind;
+use quorate_core::operator::{JoinerDomains, host_of, joiner_domains};
+use quorate_core::types::config::Member;
+use quorate_core::types::id::{NodeId, PartitionId};
+use quorate_core::types::keyspace::Levels;
 
 use super::ClusterView;
 

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::observe::health::Verdict;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Amendment, Change};
-use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
-use quorate_node::types::keyspace::{Keyspace, Mode, Regional};
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Amendment, Change};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};
+use quorate_core::types::keyspace::{Keyspace, Mode, Regional};
 
 fn member(id: u32) -> MemberView {
     let (name, host, peer) = (format!("n{id}"), "127.0.0.1".to_owned(), format!("127.0.0.1:{}", 8000 + id));
@@ -127,7 +127,7 @@ fn rejoin_request_is_dropped_when_its_connection_closes() {
     report_peers(&cluster, &[(2, PeerState::Up), (3, PeerState::Up)]);
     assert!(
         cluster.is_reachable(NodeId(3))
-            && cluster.change_for(&quorate_node::operator::Instruction::Admit("n3".to_owned())).is_err()
+            && cluster.change_for(&quorate_core::operator::Instruction::Admit("n3".to_owned())).is_err()
     );
 }
 
@@ -289,7 +289,7 @@ fn status_rates_each_keyspace_at_its_own_levels() {
 
 #[test]
 fn claims_count_neither_on_faulty_disks_nor_on_chains_below_their_minimum() {
-    use quorate_node::cluster::availability::failures_without;
+    use quorate_core::cluster::availability::failures_without;
     let members = (1..=5).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
     let chain = Keyspace::new("".into(), Mode::Chain, [3, 2, 2]);
     let state =

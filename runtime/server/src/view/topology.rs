@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::cluster::placement::{SLOTS, partition_of_slot, slot};
-use quorate_node::cluster::{ChainMembers, ClusterState, KeyLocation, ReplicaSlot};
-use quorate_node::operator::first_unused_id;
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
-use quorate_node::types::keyspace::{Keyspace, Levels, Rules, Versions};
+use quorate_core::cluster::placement::{SLOTS, partition_of_slot, slot};
+use quorate_core::cluster::{ChainMembers, ClusterState, KeyLocation, ReplicaSlot};
+use quorate_core::operator::first_unused_id;
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Epoch, GroupId, Key, NodeId, PartitionId};
+use quorate_core::types::keyspace::{Keyspace, Levels, Rules, Versions};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::cluster_identity::ClusterIdentity;

@@ -1,7 +1,7 @@
 //! The cluster versions that the connected nodes support, and the operator's request to raise the disk version.
 
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::id::NodeId;
 
 use super::Cluster;
 

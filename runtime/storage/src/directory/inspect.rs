@@ -6,12 +6,12 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_node::io::storage_op::{IdentityRecord, StoreError};
-use quorate_node::storage::store::{MapTree, OpenError, Opened, Piece, Store, Tree, TreeBatch};
-use quorate_node::storage::wal::{Disk, Lost};
-use quorate_node::types::chain_update::row_at;
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::io::storage_op::{IdentityRecord, StoreError};
+use quorate_core::storage::store::{MapTree, OpenError, Opened, Piece, Store, Tree, TreeBatch};
+use quorate_core::storage::wal::{Disk, Lost};
+use quorate_core::types::chain_update::row_at;
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 
 use super::format_1::OldStore;
 use super::marker;

@@ -26,8 +26,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
-use quorate_node::storage::wal;
+use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::storage::wal;
 use rustix::io::Errno;
 
 use crate::atomic_file::{self, Magic, sync_parent_dir};

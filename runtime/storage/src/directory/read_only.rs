@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_node::storage::wal::{Disk, DiskError, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
 use crate::log::disk::{DirectoryError, parse_segment_name};
 use crate::repair::recovery::{StartError, TABLES, is_table, is_tree_file};

@@ -10,14 +10,14 @@ use std::ops::{Bound, RangeInclusive};
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::storage_op::{IdentityRecord, IdentityStage, LostRows, StoreError};
-use quorate_node::storage::store::{Piece, Store, Tree, TreeBatch};
-use quorate_node::storage::wal;
-use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
-use quorate_node::types::id::{GroupId, Key, LogPosition, PartitionId};
-use quorate_node::types::row::{Row, RowRange, RowValue};
-use quorate_node::types::version::Record;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::storage_op::{IdentityRecord, IdentityStage, LostRows, StoreError};
+use quorate_core::storage::store::{Piece, Store, Tree, TreeBatch};
+use quorate_core::storage::wal;
+use quorate_core::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
+use quorate_core::types::id::{GroupId, Key, LogPosition, PartitionId};
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::version::Record;
 
 use super::inspect::{check_last_segment, has_store};
 use super::marker;
@@ -268,8 +268,8 @@ fn lock_shared(log: &Path) -> Result<Option<File>, DirectoryError> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_node::storage::store::MapTree;
-    use quorate_node::types::row::RowKind;
+    use quorate_core::storage::store::MapTree;
+    use quorate_core::types::row::RowKind;
 
     use super::*;
 

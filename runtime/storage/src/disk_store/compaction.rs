@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_node::storage::wal::Disk;
+use quorate_core::storage::wal::Disk;
 
 use super::DiskStore;
 use super::write_stall::{FlushBacklog, compaction_delay};

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_node::io::storage_op::StoreOutcome;
-use quorate_node::storage::wal::Disk;
-use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_core::io::storage_op::StoreOutcome;
+use quorate_core::storage::wal::Disk;
+use quorate_core::types::id::{LogPosition, StoreToken};
 use tracing::{debug, warn};
 
 use super::write_stall::FlushBacklog;

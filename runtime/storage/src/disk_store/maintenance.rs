@@ -1,9 +1,9 @@
 //! The store's periodic maintenance, and its handling of a full disk.
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::time::{Duration, Instant};
 
-use quorate_node::storage::wal::{Disk, SegmentId};
+use quorate_core::storage::wal::{Disk, SegmentId};
 use tracing::warn;
 
 use super::DiskStore;

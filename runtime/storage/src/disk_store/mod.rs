@@ -32,11 +32,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_node::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::{Opened, Piece, Store};
-use quorate_node::storage::wal::{Batch, Disk, DiskError, Prepared};
-use quorate_node::types::id::{LogPosition, StoreToken};
-use quorate_node::types::row::{Row, RowRange};
+use quorate_core::io::storage_op::{SCAN_BYTES_MAX, Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{Opened, Piece, Store};
+use quorate_core::storage::wal::{Batch, Disk, DiskError, Prepared};
+use quorate_core::types::id::{LogPosition, StoreToken};
+use quorate_core::types::row::{Row, RowRange};
 use tracing::warn;
 
 use crate::alarms::{AlarmKind, Alarms};
@@ -190,8 +190,16 @@ struct ScanEnd {
 }
 
 impl<D: Disk + Send + 'static> DiskStore<D> {
-    /// Recovers the store; see [`Self::open`].
-    pub(crate) fn recover(
+    /// Recovers from the log and the tree in `tree_folder`. Call [`DiskEngine::record`] first, so that releases without
+    /// that engine refuse the data directory.
+    ///
+    /// The two disks are handles to the same log. The second creates and deletes segments concurrently with syncs. `wake`
+    /// is called whenever [`Self::collect`] has something to collect. `claim` covers the directories that must not be
+    /// replaced while the node runs. Faults are reported to `alarms`.
+    ///
+    /// # Errors
+    /// Returns a [`StartError`] if the node must not serve.
+    pub fn open(
         engine: DiskEngine,
         [mut disk, second]: [D; 2],
         tree_folder: &Path,

@@ -18,12 +18,12 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::{self, Piece, Tree, TreeBatch};
-use quorate_node::types::id::{LogPosition, StoreToken};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::{Record, RecordMetadata};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{self, Piece, Tree, TreeBatch};
+use quorate_core::types::id::{LogPosition, StoreToken};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::{Record, RecordMetadata};
 
 use crate::tree::lsm::{Detail, LsmTree, Prefetched, TreeSnapshot};
 use crate::worker::{Priority, Wake, Worker};
@@ -367,7 +367,7 @@ impl Tree for Recorder<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::id::{GroupId, Key, Owner, PartitionId};
+    use quorate_core::types::id::{GroupId, Key, Owner, PartitionId};
 
     #[test]
     fn read_joins_a_queued_one_but_not_a_started_one_and_prefetches_go_first() {

@@ -9,9 +9,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_node::io::storage_op::{LostRows, StoreOutcome};
-use quorate_node::storage::wal::Disk;
-use quorate_node::types::id::StoreToken;
+use quorate_core::io::storage_op::{LostRows, StoreOutcome};
+use quorate_core::storage::wal::Disk;
+use quorate_core::types::id::StoreToken;
 
 use super::DiskStore;
 use crate::repair::recovery::is_fully_replicated;

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::storage::wal::{Disk, DiskError, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
 
 use super::last_segment::LastSegmentMarker;
 use crate::alarms::{AlarmKind, Alarms};

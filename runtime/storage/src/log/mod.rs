@@ -1,4 +1,4 @@
-//! The files of the write-ahead log (WAL), and the free space for them. The log's format is in `quorate_node::wal`.
+//! The files of the write-ahead log (WAL), and the free space for them. The log's format is in `quorate_core::wal`.
 //!
 //! | module         | contents                                                                  |
 //! |----------------|---------------------------------------------------------------------------|

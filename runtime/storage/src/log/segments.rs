@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use quorate_node::storage::wal::{Disk, DiskError, Prepare, SegmentId};
+use quorate_core::storage::wal::{Disk, DiskError, Prepare, SegmentId};
 use tracing::warn;
 
 use super::disk::{DirectoryError, DirectoryGuard};

@@ -14,11 +14,11 @@ use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
 
-use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
-use quorate_node::storage::store::{Piece, Tree, TreeBatch, execute};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowRange, RowValue};
-use quorate_node::types::version::{Record, Version};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{Piece, Tree, TreeBatch, execute};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::version::{Record, Version};
 
 use crate::expiring::ExpiringKeys;
 use crate::packed::{PackedKey, PackedValue, encode_in, pack_key};

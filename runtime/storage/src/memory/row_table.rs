@@ -9,7 +9,7 @@ use std::hint::black_box;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
-use quorate_node::types::row::{Row, RowRange};
+use quorate_core::types::row::{Row, RowRange};
 use smallvec::SmallVec;
 
 use crate::packed::{PackedKey, PackedValue};

@@ -20,15 +20,15 @@
 //! The old tree is set aside as `tree.damaged`, and is deleted only when the next damaged tree takes its place. A new
 //! tree is complete on disk before it is renamed into place, so a crash at any point leaves one of the two.
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::fs;
 use std::io;
 use std::path::Path;
 
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::storage_op::{DurableState, Fact, StoreError};
-use quorate_node::storage::store::{OpenError, Opened, Store, Tree};
-use quorate_node::storage::wal::{self, Disk, DiskError};
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::storage_op::{DurableState, Fact, StoreError};
+use quorate_core::storage::store::{OpenError, Opened, Store, Tree};
+use quorate_core::storage::wal::{self, Disk, DiskError};
 use tracing::{error, warn};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -439,12 +439,12 @@ pub(crate) fn check_manifest(folder: &Path) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::cluster::Metadata;
-    use quorate_node::cluster::{Amendment, ClusterVersion};
-    use quorate_node::io::storage_op::{IdentityRecord, IdentityStage};
-    use quorate_node::types::config::{BootstrapConfig, Member};
-    use quorate_node::types::id::{ClusterId, EntryId, Incarnation, NodeId, Term};
-    use quorate_node::types::keyspace::{Keyspace, Mode};
+    use quorate_core::cluster::Metadata;
+    use quorate_core::cluster::{Amendment, ClusterVersion};
+    use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
+    use quorate_core::types::config::{BootstrapConfig, Member};
+    use quorate_core::types::id::{ClusterId, EntryId, Incarnation, NodeId, Term};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     #[test]
     fn replica_count_comes_from_the_current_cluster_state() {
@@ -460,7 +460,7 @@ mod tests {
         ] {
             let entry = EntryId { term: Term(1), epoch: state.epoch().next() };
             let (rows, _) =
-                state.rows_for(entry, state.epoch(), &quorate_node::cluster::Change::amend(amendment, state.epoch()));
+                state.rows_for(entry, state.epoch(), &quorate_core::cluster::Change::amend(amendment, state.epoch()));
             rows.into_iter().for_each(|row| state.merge_row(row));
             let facts = state.snapshot().map(Fact::Cluster).chain([Fact::Identity(identity.clone())]);
             let own = facts.map(|fact| (fact.row().encode(), fact.encode())).collect();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Checksum, Table};
-use quorate_node::storage::store::Tree;
+use quorate_core::storage::store::Tree;
 
 use crate::alarms::Alarms;
 use crate::atomic_file::sync_parent_dir;

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use lsm_tree::{AbstractTree, SeqNo};
-use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
-use quorate_node::storage::store::{Tree, TreeBatch};
-use quorate_node::types::id::{GroupId, LogPosition, PartitionId};
-use quorate_node::types::row::{Row, RowRange, RowValue};
-use quorate_node::types::version::{Content, Hlc, Record, Version};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
+use quorate_core::storage::store::{Tree, TreeBatch};
+use quorate_core::types::id::{GroupId, LogPosition, PartitionId};
+use quorate_core::types::row::{Row, RowRange, RowValue};
+use quorate_core::types::version::{Content, Hlc, Record, Version};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 

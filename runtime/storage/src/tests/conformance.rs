@@ -7,10 +7,10 @@ use crate::alarms::Alarms;
 use crate::log::disk::{DirectoryGuard, FileDisk};
 use crate::*;
 use proptest::prelude::*;
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
-use quorate_node::storage::wal;
-use quorate_node::types::id::Owner;
-use quorate_node::types::id::StoreToken;
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::storage::wal;
+use quorate_core::types::id::Owner;
+use quorate_core::types::id::StoreToken;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -58,7 +58,7 @@ fn open(engine: DiskEngine, folder: &TempDir, read_threads: usize) -> DiskStore<
     let disk = FileDisk::open(&folder.path().join("log")).unwrap();
     let second = disk.clone_handle();
     let wake: Wake = Arc::new(|| {});
-    let (mut store, opened) = DiskStore::recover(
+    let (mut store, opened) = DiskStore::open(
         engine,
         [disk, second],
         &folder.path().join("tree"),

@@ -2,11 +2,11 @@
 
 use crate::alarms::AlarmKind;
 use crate::tests::{TestStore, manual_tree, merge, row};
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
-use quorate_node::types::id::{GroupId, PartitionId};
-use quorate_node::types::row::RowRange;
-use quorate_node::types::version::{Content, Hlc, Record, Version};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_core::types::row::RowRange;
+use quorate_core::types::version::{Content, Hlc, Record, Version};
 use std::assert_matches;
 use std::fs;
 use std::path::Path;

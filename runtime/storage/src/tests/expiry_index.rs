@@ -1,9 +1,9 @@
 //! Tests that keeping the first entries of an expiry index in memory changes no scan.
 
 use bytes::Bytes;
-use quorate_node::storage::store::{MapTree, Tree, TreeBatch};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{RowKind, RowRange, RowValue};
+use quorate_core::storage::store::{MapTree, Tree, TreeBatch};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{RowKind, RowRange, RowValue};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{open_tree, row, test_each_engine};

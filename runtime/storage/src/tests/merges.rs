@@ -5,8 +5,8 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use lsm_tree::{AbstractTree, SeqNo};
-use quorate_node::storage::store::Tree;
-use quorate_node::types::row::RowKind;
+use quorate_core::storage::store::Tree;
+use quorate_core::types::row::RowKind;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::manual_tree::{KEYS, KEYS_PER_PARTITION, LEVEL, ManualTree, RECLAIM, row, table_bytes};

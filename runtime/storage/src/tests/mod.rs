@@ -24,13 +24,13 @@ use super::*;
 use crate::alarms::{AlarmKind, Alarms};
 use crate::log::disk::{DirectoryGuard, FileDisk};
 use bytes::Bytes;
-use quorate_node::io::storage_op::{Step, StoreError};
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
-use quorate_node::storage::wal::{self, DiskError, SegmentId};
-use quorate_node::types::id::StoreToken;
-use quorate_node::types::id::{GroupId, Owner, PartitionId};
-use quorate_node::types::row::{Row, RowRange};
-use quorate_node::types::version::{Content, Hlc, Record, Version};
+use quorate_core::io::storage_op::{Step, StoreError};
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::storage::wal::{self, DiskError, SegmentId};
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::id::{GroupId, Owner, PartitionId};
+use quorate_core::types::row::{Row, RowRange};
+use quorate_core::types::version::{Content, Hlc, Record, Version};
 use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
@@ -123,7 +123,7 @@ impl TestStore {
         let first = FaultyDisk { disk, faults: Arc::clone(&faults) };
         let wake: Wake = Arc::new(|| {});
         let alarms = Alarms::default();
-        let (store, opened) = DiskStore::recover(
+        let (store, opened) = DiskStore::open(
             engine,
             [first, second],
             &folder.join("tree"),

@@ -5,10 +5,10 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_node::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::RowValue;
-use quorate_node::types::version::{Content, Expiry, Hlc, Record, Version, VersionedValue};
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreOp, StoreOutcome};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::RowValue;
+use quorate_core::types::version::{Content, Expiry, Hlc, Record, Version, VersionedValue};
 use tempfile::TempDir;
 
 use crate::Wake;

@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
-use quorate_node::storage::store::Tree;
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::version::Content;
+use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_core::storage::store::Tree;
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::version::Content;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::manual_tree::{

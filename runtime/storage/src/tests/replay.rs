@@ -5,9 +5,9 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use quorate_node::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
-use quorate_node::storage::store::Tree;
-use quorate_node::types::version::{Content, Hlc, Record, Version};
+use quorate_core::io::storage_op::{Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
+use quorate_core::storage::store::Tree;
+use quorate_core::types::version::{Content, Hlc, Record, Version};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 

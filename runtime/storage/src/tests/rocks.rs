@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_node::io::storage_op::{StoreError, StoreOp, StoreOutcome};
+use quorate_core::io::storage_op::{StoreError, StoreOp, StoreOutcome};
 
 use crate::DiskEngine;
 use crate::alarms::AlarmKind;

@@ -5,10 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_node::storage::store::{Tree, TreeBatch};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::RowValue;
-use quorate_node::types::version::{Content, Record, Version};
+use quorate_core::storage::store::{Tree, TreeBatch};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::RowValue;
+use quorate_core::types::version::{Content, Record, Version};
 
 use super::{open_tree, row, test_each_engine};
 use crate::DiskEngine;

@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
-use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
 
 use super::corruption::{fill, manifest_path, read_all};
 use crate::alarms::AlarmKind;

@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::storage::store::{Tree, TreeBatch};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::RowValue;
-use quorate_node::types::version::{Content, Record};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::storage::store::{Tree, TreeBatch};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::RowValue;
+use quorate_core::types::version::{Content, Record};
 
 use super::corruption::largest_table;
 use super::manual_tree::{KEYS, LEVEL, ManualTree, noise, record, row};

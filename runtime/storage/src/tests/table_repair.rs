@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_node::io::storage_op::{Fact, LostRows, Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
-use quorate_node::types::id::{Boot, GroupId, PartitionId};
-use quorate_node::types::version::Content;
+use quorate_core::io::storage_op::{Fact, LostRows, Step, StoreError, StoreOp, StoreOutcome, WrittenOff};
+use quorate_core::types::id::{Boot, GroupId, PartitionId};
+use quorate_core::types::version::Content;
 use tempfile::TempDir;
 
 use super::TestStore;

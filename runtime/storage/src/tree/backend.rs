@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::AnyTree;
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 
 use super::fault::Fault;
 use super::loss::LostRange;

@@ -14,8 +14,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::{Builder, StandardBloomFilterReader};
-use quorate_node::types::id::{GroupId, PartitionId};
-use quorate_node::types::row::{RowKind, RowRange};
+use quorate_core::types::id::{GroupId, PartitionId};
+use quorate_core::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 
 /// A range of lost rows. See the module documentation.
@@ -129,7 +129,7 @@ impl fmt::Display for LostRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::id::{GroupId, PartitionId};
+    use quorate_core::types::id::{GroupId, PartitionId};
 
     fn loss(first: (u8, u16), last: (u8, u16)) -> LostRange {
         let name = |(group, partition), key: &'static [u8]| {

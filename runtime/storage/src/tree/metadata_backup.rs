@@ -5,7 +5,7 @@
 //! with the WAL position that the flush covers. A tree that comes up behind this position has been corrupted or
 //! replaced, even if it looks consistent.
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@
 //! table contained. With the index, such a loss is limited to a range of rows instead of the whole tree. The index
 //! records the version of the tree that it describes, and is invalid for any other.
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

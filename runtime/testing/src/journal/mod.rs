@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_client::internal::connection::Reply;
 use quorate_client::{Cause, Error};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{ApplicationEvent, Attempt, Call, CallEnd, CallOutcome, Seconds};
 
 use crate::traffic::Side;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_node::types::id::Key;
-use quorate_node::types::version::{Hlc, Record, Version};
+use quorate_core::types::id::Key;
+use quorate_core::types::version::{Hlc, Record, Version};
 use quorate_traces::internal::ApplicationEvent;
 
 use super::text;

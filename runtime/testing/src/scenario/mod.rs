@@ -43,7 +43,7 @@ mod updates;
 
 use futures::FutureExt;
 use futures::future::try_join_all;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_server::config::{Config, MemberEntry, Sections, Size};
 use quorate_server::internal::FrontendLimits;
 use quorate_sim::internal::{Findings, Recording, add_cluster_changes, choose_limits};

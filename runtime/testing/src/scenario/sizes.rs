@@ -4,7 +4,7 @@
 //! that grows, the head's too.
 
 use quorate_client::internal::connection::Reply;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::internal::Guarantee::{CommandEffect, CommandService};
 use quorate_traces::internal::PlanSteps;
 

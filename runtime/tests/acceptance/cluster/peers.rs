@@ -4,8 +4,8 @@ use std::fs;
 use std::io::Write;
 use std::time::Duration;
 
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::wire::Hello;
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::wire::Hello;
 use quorate_server::config::Config;
 
 use super::configure;

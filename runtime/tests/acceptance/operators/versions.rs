@@ -3,8 +3,8 @@
 use std::fs;
 use std::io::{Read, Write};
 
-use quorate_node::types::id::ClusterId;
-use quorate_node::wire::{Hello, Names};
+use quorate_core::types::id::ClusterId;
+use quorate_core::wire::{Hello, Names};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{configure, start, start_with};

@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::wire::{Hello, Names};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::wire::{Hello, Names};
 use quorate_server::tls::{Issued, Role};
 
 use super::users::{ALL_KEYS, certificate_user};

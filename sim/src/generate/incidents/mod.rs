@@ -15,8 +15,8 @@ use super::version2::Features;
 use super::{GenerateOptions, operations, realistic, sort_and_renumber_ops};
 
 use crate::rng::Stream;
-use quorate_node::io::message::{ChainKind, HintKind, Kind, ReplicaReplyKind};
-use quorate_node::types::id::NodeId;
+use quorate_core::io::message::{ChainKind, HintKind, Kind, ReplicaReplyKind};
+use quorate_core::types::id::NodeId;
 use quorate_traces::{
     ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, OperatorAction, OperatorStep, Plan, WorkloadStep,
 };

@@ -6,9 +6,9 @@
 use super::{Incident, Series};
 use crate::generate::realistic::put;
 use crate::rng::{Purpose, Stream};
-use quorate_node::io::message::{ChainKind, ConfigLogKind, HintKind, Kind, ReplicaReplyKind};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::io::message::{ChainKind, ConfigLogKind, HintKind, Kind, ReplicaReplyKind};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{Fault, KeyspacePlan, Level, Op, OpKind, OperatorAction, Retry};
 

@@ -4,7 +4,7 @@ use super::{Script, prepare};
 use crate::generate::GenerateOptions;
 use crate::generate::topology::GeneratedShape;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{Level, OperatorAction as Action, Plan, WorkloadStep};
 
 pub(in crate::generate) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> GeneratedShape {

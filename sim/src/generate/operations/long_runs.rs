@@ -5,9 +5,9 @@
 
 use super::Script;
 use crate::generate::sort_and_renumber_ops;
-use quorate_node::io::message::{ConfigLogKind, HintKind, Kind, ReplicaReplyKind};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::io::message::{ConfigLogKind, HintKind, Kind, ReplicaReplyKind};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
     Fault, FaultRecord, KeyspacePlan, Op, OpKind, OperatorAction as Action, Transition, TriggerPlan, TriggeredFault,

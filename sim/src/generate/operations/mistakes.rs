@@ -3,7 +3,7 @@
 //! Each must be refused or change nothing. The oracles for commands and for committed changes see it if not.
 
 use super::Script;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{KeyspacePlan, OperatorAction as Action, OperatorStep};
 
 impl Script<'_> {

@@ -16,9 +16,9 @@ use super::topology::{self, GeneratedShape};
 use super::{GenerateOptions, sort_and_renumber_ops};
 use crate::keys::keyspace_of;
 use crate::rng::Stream;
-use quorate_node::io::message::{HintKind, Kind};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::io::message::{HintKind, Kind};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::names::Blob;
 use quorate_traces::{
     ClockPlan, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, OpKind, OperatorAction as Action,

@@ -10,7 +10,7 @@ use super::frontend::{
 use super::{MS, SECOND};
 use crate::generate::{GenerateOptions, outages, sockets};
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{ConnectionFault, Connections, TaskFault, TaskFaultKind};
 use quorate_traces::{Fault, FaultKind, FaultRecord, Plan, WorkloadStep};
 

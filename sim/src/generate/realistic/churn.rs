@@ -7,8 +7,8 @@ use super::faults::START;
 use super::{MS, REALISTIC, SECOND, Theme, put, shape};
 use crate::generate::{GenerateOptions, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::id::{Key, NodeId};
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::{Key, NodeId};
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
 use quorate_traces::{Cluster, KeyspacePlan, Latency, Op, OpKind, Plan, Ttl, WorkloadStep};
@@ -40,7 +40,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let steps = [
         WorkloadStep::Realistic(RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 }),
         WorkloadStep::Version4 { at: 0 },
-        WorkloadStep::ChainMembersMin(quorate_node::cluster::CHAIN_MEMBERS_MIN_DEFAULT),
+        WorkloadStep::ChainMembersMin(quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT),
         WorkloadStep::Gc { delay: rng.pick(&[100 * MS, 500 * MS]) },
     ];
     let directives = steps.map(Into::into).into();

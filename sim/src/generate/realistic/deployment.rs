@@ -10,10 +10,10 @@ use crate::generate::{GenerateOptions, chains, outages, sockets, sort_and_renumb
 use crate::keys::keyspace_of;
 use crate::oracle::has_documented_timing;
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::config::{BootstrapConfig, Config, Member};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::{Keyspace, Mode, Regional};
-use quorate_node::types::time::Duration;
+use quorate_core::types::config::{BootstrapConfig, Config, Member};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::{Keyspace, Mode, Regional};
+use quorate_core::types::time::Duration;
 use quorate_traces::internal::{ExperimentPlan, FrontendPlan, LayoutPlan, MemberPlan, RealisticPlan};
 use quorate_traces::names::Blob;
 use quorate_traces::{ClockPlan, Cluster, FaultKind, KeyspacePlan, Latency, Level, Plan, WorkloadStep};

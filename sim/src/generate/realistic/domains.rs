@@ -8,7 +8,7 @@ use super::SECOND;
 use super::faults::{START, crash};
 use crate::layout::Layout;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{LayoutPlan, MemberPlan, PlanSteps};
 use quorate_traces::{Fault, FaultRecord, Plan, WorkloadStep};
 

@@ -4,8 +4,8 @@ use super::{MS, REALISTIC, SECOND, Theme};
 use crate::generate::outages::HUNG_DISK_LATENCY;
 use crate::layout::Layout;
 use crate::rng::Stream;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::{PlanSteps, RealisticPlan};
 use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Plan};
 

@@ -7,7 +7,7 @@ use super::faults::{START, bad_disk, crash};
 use super::{MS, SECOND};
 use crate::generate::GenerateOptions;
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_traces::internal::{ConnectionFault, ConnectionFaultKind, Connections, MemberPlan};
 use quorate_traces::{Cluster, CrashPoint, DiskFate, Fault, FaultKind, FaultRecord, Plan, WorkloadStep};
 

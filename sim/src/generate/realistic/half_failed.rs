@@ -10,8 +10,8 @@ use super::{MS, REALISTIC, SECOND, Theme, shape};
 use crate::generate::outages::{self, HUNG_DISK_LATENCY};
 use crate::generate::{GenerateOptions, sockets, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::names::Blob;
 use quorate_traces::{

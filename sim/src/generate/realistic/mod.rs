@@ -24,9 +24,9 @@ use super::GenerateOptions;
 use crate::rng::{Purpose, Stream};
 use churn::has_churn;
 use old_disk::has_old_disk;
-use quorate_node::types::config::{Config, server_defaults};
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::time::Duration;
+use quorate_core::types::config::{Config, server_defaults};
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::time::Duration;
 use quorate_traces::internal::RealisticPlan;
 use quorate_traces::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,

@@ -6,8 +6,8 @@
 use super::faults::{START, crash, survives_lost_disk};
 use super::{MS, SECOND};
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Mode;
 use quorate_traces::{Fault, FaultRecord, KeyspacePlan, Plan};
 
 /// One in this many seeds has a restore.

@@ -7,8 +7,8 @@ use super::workload::without_value;
 use super::{MS, SECOND, default_cluster_plan, put};
 use crate::generate::{GenerateOptions, outages, sort_and_renumber_ops};
 use crate::rng::{Purpose, Stream};
-use quorate_node::types::config::server_defaults;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::config::server_defaults;
+use quorate_core::types::id::NodeId;
 use quorate_traces::names::Blob;
 use quorate_traces::{Fault, FaultKind, FaultRecord, Op, OpKind, Plan};
 

@@ -8,9 +8,9 @@ use crate::exemption::{Exemption, ExemptionSet};
 use crate::keys::{KeyInfo, Keys};
 use crate::oracle::ViolationSink;
 use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::effect::Outcome;
-use quorate_node::types::id::{NodeId, PartitionRef};
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::effect::Outcome;
+use quorate_core::types::id::{NodeId, PartitionRef};
 
 impl ServiceLevelOracle {
     pub(super) fn on_arrived(&mut self, keys: &Keys, (call, mut request): (usize, Request), cluster: &ClusterState) {

@@ -3,7 +3,7 @@
 use super::conditions::{QUORUM_SETTLE_TIME, SECOND, index, members};
 use super::requests::Assessment;
 use crate::exemption::Exemption;
-use quorate_node::Service;
+use quorate_core::Service;
 
 /// The time after a change from which a chain must serve, in one region and in several.
 const SETTLE_TIME: u64 = 5 * SECOND;

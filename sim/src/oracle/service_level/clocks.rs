@@ -4,7 +4,7 @@ use super::clock_history::READING_TTL;
 use super::conditions::members;
 use super::requests::Assessment;
 use crate::exemption::Exemption;
-use quorate_node::Service;
+use quorate_core::Service;
 
 impl Assessment<'_> {
     /// Returns whether neither the clock of `node` nor most others are far off.

@@ -5,10 +5,10 @@
 
 use crate::layout::Layout;
 use crate::oracle::request_time::longest_round_trips;
-use quorate_node::Service;
-use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::types::config::SLOW_WRITE_DEFAULT;
-use quorate_node::types::id::NodeId;
+use quorate_core::Service;
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::types::config::SLOW_WRITE_DEFAULT;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{Fault, FaultRecord, Plan, Timeouts};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -4,9 +4,9 @@ use super::conditions::{Conditions, index};
 use super::requests::{PHASES_MAX, Request};
 use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::message::ChainId;
-use quorate_node::types::id::PartitionRef;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::message::ChainId;
+use quorate_core::types::id::PartitionRef;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 use super::ServiceLevelOracle;
 use super::conditions::{Conditions, LOG_SETTLE_TIME, REGIONAL_VERSION, index, members};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check};
-use quorate_node::cluster::{ClusterState, Metadata};
-use quorate_node::types::id::{NodeId, PartitionRef};
+use quorate_core::cluster::{ClusterState, Metadata};
+use quorate_core::types::id::{NodeId, PartitionRef};
 
 impl ServiceLevelOracle {
     /// Checks that the layout stays as it is while every member is healthy and at most one link is cut.

@@ -2,7 +2,7 @@
 
 use super::conditions::{Conditions, QUORUM_SETTLE_TIME};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::types::id::{Incarnation, LogPosition};
+use quorate_core::types::id::{Incarnation, LogPosition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 

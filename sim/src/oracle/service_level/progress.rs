@@ -7,10 +7,10 @@ use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, REGIONA
 use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
-use quorate_node::Service;
-use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::keyspace::Levels;
+use quorate_core::Service;
+use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::keyspace::Levels;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! Checks that a burst of rumours does not displace a node's own refutation, which no other node can start.
 
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::io::message::MembershipMessage;
-use quorate_node::types::member_state::Rank;
+use quorate_core::io::message::MembershipMessage;
+use quorate_core::types::member_state::Rank;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

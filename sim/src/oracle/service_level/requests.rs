@@ -8,10 +8,10 @@ use super::clock_history::ClockHistory;
 use super::conditions::{Conditions, FAST_SYNC_MAX, QUORUM_SETTLE_TIME, SECOND, index, members};
 use crate::exemption::{Exemption, ExemptionSet};
 use crate::keys::KeyInfo;
-use quorate_node::Service;
-use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas, Stage};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::{Need, Regional, Versions};
+use quorate_core::Service;
+use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas, Stage};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::{Need, Regional, Versions};
 use quorate_traces::Level;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@
 
 use super::conditions::{Conditions, REGIONAL_VERSION, index, members};
 use super::progress::{Progress, Work, leaving_replica};
-use quorate_node::Service;
-use quorate_node::cluster::{ClusterState, Metadata};
+use quorate_core::Service;
+use quorate_core::cluster::{ClusterState, Metadata};
 
 impl Progress {
     /// Returns the work that the members can do only with a slow one among them.

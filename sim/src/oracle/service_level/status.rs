@@ -6,11 +6,11 @@
 use super::conditions::{Conditions, LOG_SETTLE_TIME, QUORUM_SETTLE_TIME, index, members};
 use super::domain_claims::{can_commit, served};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::Service;
-use quorate_node::cluster::availability::{WriteLimits, failures_without, keyspace_health};
-use quorate_node::cluster::{ClusterState, Metadata, Stage};
-use quorate_node::types::id::{Epoch, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
+use quorate_core::Service;
+use quorate_core::cluster::availability::{WriteLimits, failures_without, keyspace_health};
+use quorate_core::cluster::{ClusterState, Metadata, Stage};
+use quorate_core::types::id::{Epoch, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@
 use super::SentMessage;
 use super::conditions::{Conditions, SECOND, index};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_node::io::message::{Body, HintMessage, RepairMessage, Route, StreamMessage};
+use quorate_core::io::message::{Body, HintMessage, RepairMessage, Route, StreamMessage};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

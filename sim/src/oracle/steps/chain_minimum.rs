@@ -3,11 +3,11 @@
 use super::topics::{CHAIN, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::ChainMinimum;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::message::{Body, ChainAnswer, ChainId, ChainMessage};
-use quorate_node::types::chain_update::Edit;
-use quorate_node::types::id::RequestId;
-use quorate_node::types::transaction::ChainWrite;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::message::{Body, ChainAnswer, ChainId, ChainMessage};
+use quorate_core::types::chain_update::Edit;
+use quorate_core::types::id::RequestId;
+use quorate_core::types::transaction::ChainWrite;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

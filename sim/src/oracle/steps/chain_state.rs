@@ -3,16 +3,16 @@
 use super::topics::{CHAIN, CONFIGURATION, SCAN, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{ChainBookkeeping, ScanTerminates};
-use quorate_node::Effect;
-use quorate_node::types::limits::Limit;
+use quorate_core::Effect;
+use quorate_core::types::limits::Limit;
 
-use quorate_node::io::effect::{ChainNotice, Notice};
-use quorate_node::io::message::{Body, ChainId, ChainMessage, JoinBase, ScanMessage};
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::chain_update::update_range;
-use quorate_node::types::dedup::{CLIENT_KEY_BYTES, row_of};
-use quorate_node::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
-use quorate_node::types::row::{Row, RowKind, RowRange};
+use quorate_core::io::effect::{ChainNotice, Notice};
+use quorate_core::io::message::{Body, ChainId, ChainMessage, JoinBase, ScanMessage};
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::chain_update::update_range;
+use quorate_core::types::dedup::{CLIENT_KEY_BYTES, row_of};
+use quorate_core::types::id::{ClientId, Epoch, GroupId, Owner, PartitionRef, RequestId};
+use quorate_core::types::row::{Row, RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,10 +5,10 @@
 use super::topics::{CONFIGURATION, STORAGE_ERROR, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::NoLeftovers;
-use quorate_node::Input;
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::id::Owner;
-use quorate_node::types::row::{RowKind, RowRange};
+use quorate_core::Input;
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::Owner;
+use quorate_core::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

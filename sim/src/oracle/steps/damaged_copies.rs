@@ -2,9 +2,9 @@
 
 use super::Check;
 use crate::oracle::property::Guarantee::ValueRepair;
-use quorate_node::Input;
-use quorate_node::io::storage_op::{StoreError, StoreOutcome};
-use quorate_node::types::coverage::CoveragePoint;
+use quorate_core::Input;
+use quorate_core::io::storage_op::{StoreError, StoreOutcome};
+use quorate_core::types::coverage::CoveragePoint;
 
 const GIVEN_UP: CoveragePoint = CoveragePoint::named("chain: a member gives up its damaged copy");
 

@@ -8,15 +8,15 @@
 use super::topics::{CHAIN, CLIENT, COORDINATOR, RAFT, REPLICA, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{FreshConfirmation, FreshLease, FreshReply};
-use quorate_node::Effect;
-use quorate_node::io::effect::{ChainNotice, CoordinatorNotice, Notice, Outcome, PhaseKind};
-use quorate_node::io::message::scan::RowsReply;
-use quorate_node::io::message::{
+use quorate_core::Effect;
+use quorate_core::io::effect::{ChainNotice, CoordinatorNotice, Notice, Outcome, PhaseKind};
+use quorate_core::io::message::scan::RowsReply;
+use quorate_core::io::message::{
     Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, ForwardMessage, RegionalReply, ReplicaReply, Round,
     ScanMessage,
 };
-use quorate_node::types::id::{CallId, Epoch, NodeId, PartitionRef, RequestId};
-use quorate_node::types::version::Summary;
+use quorate_core::types::id::{CallId, Epoch, NodeId, PartitionRef, RequestId};
+use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

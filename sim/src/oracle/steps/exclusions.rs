@@ -4,10 +4,10 @@ use super::Check;
 
 use crate::oracle::property::Guarantee::JustifiedExclusion;
 
-use quorate_node::cluster::{Change, ClusterVersion, PartitionChange, Step};
+use quorate_core::cluster::{Change, ClusterVersion, PartitionChange, Step};
 
-use quorate_node::io::message::{Body, ChainMessage, ConfigLogMessage};
-use quorate_node::types::id::NodeId;
+use quorate_core::io::message::{Body, ChainMessage, ConfigLogMessage};
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

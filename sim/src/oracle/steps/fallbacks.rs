@@ -5,12 +5,12 @@ use super::topics::{Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::observation::RecordChange;
 use crate::oracle::property::Property::HintsArrive;
-use quorate_node::cluster::ClusterState;
-use quorate_node::io::message::{Body, ReplicaRequest, TimestampRule};
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::row::{Row, RowKind, RowRange};
-use quorate_node::types::version::Summary;
+use quorate_core::cluster::ClusterState;
+use quorate_core::io::message::{Body, ReplicaRequest, TimestampRule};
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::{Row, RowKind, RowRange};
+use quorate_core::types::version::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -6,12 +6,12 @@
 use super::topics::{CONFIGURATION, GC, ROUND_TRIP, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcPace, GcRound};
-use quorate_node::Input;
-use quorate_node::cluster::ReplicaSlot;
-use quorate_node::io::message::Body;
-use quorate_node::io::message::gc::{Action, GcMessage, Request};
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::id::{Epoch, NodeId, PartitionRef, RequestId};
+use quorate_core::Input;
+use quorate_core::cluster::ReplicaSlot;
+use quorate_core::io::message::Body;
+use quorate_core::io::message::gc::{Action, GcMessage, Request};
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::id::{Epoch, NodeId, PartitionRef, RequestId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

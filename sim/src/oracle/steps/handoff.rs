@@ -6,17 +6,17 @@
 
 use super::topics::{CONFIGURATION, COORDINATOR, HINTS, REPAIR, Topics, WRITE};
 use super::{Check, Subscriber, fact_in, is_in_sync};
-use quorate_node::types::id::PartitionRef;
+use quorate_core::types::id::PartitionRef;
 
 use crate::oracle::property::Property::{DurableAck, HintsArrive};
-use quorate_node::Effect;
+use quorate_core::Effect;
 
-use quorate_node::io::effect::{CoordinatorNotice, Notice, PhaseKind, RepairNotice};
-use quorate_node::io::message::{Body, HintMessage, Route};
-use quorate_node::io::storage_op::{Fact, HintBacklog, HintTarget, Step, StoreOp};
-use quorate_node::types::id::NodeId;
-use quorate_node::types::row::{Row, RowKind, RowRange};
-use quorate_node::types::version::{Hlc, Summary};
+use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind, RepairNotice};
+use quorate_core::io::message::{Body, HintMessage, Route};
+use quorate_core::io::storage_op::{Fact, HintBacklog, HintTarget, Step, StoreOp};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::row::{Row, RowKind, RowRange};
+use quorate_core::types::version::{Hlc, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -6,14 +6,14 @@ use super::topics::{CONFIGURATION, CONNECTION, FACT, IDENTITY, MEMBER_STATE, PRO
 use super::{Check, Subscriber, fact_in};
 use crate::oracle::property::Guarantee::{Handshake, PeerCatchUp};
 use crate::oracle::property::Property::ClockForward;
-use quorate_node::cluster::Change;
-use quorate_node::io::effect::{IdentityNotice, MembershipNotice, Notice};
-use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
-use quorate_node::io::storage_op::{Fact, Step};
-use quorate_node::types::id::{Boot, Incarnation, LogPosition, NodeId};
-use quorate_node::types::row::RowKind;
-use quorate_node::types::version::Hlc;
-use quorate_node::{IdentityStatus, Input};
+use quorate_core::cluster::Change;
+use quorate_core::io::effect::{IdentityNotice, MembershipNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage, IdentityRefusal, MembershipMessage, Message};
+use quorate_core::io::storage_op::{Fact, Step};
+use quorate_core::types::id::{Boot, Incarnation, LogPosition, NodeId};
+use quorate_core::types::row::RowKind;
+use quorate_core::types::version::Hlc;
+use quorate_core::{IdentityStatus, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

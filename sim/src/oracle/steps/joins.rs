@@ -5,12 +5,12 @@
 use super::topics::{CHAIN, CONFIGURATION, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcFloor, RecoveryIsolation};
-use quorate_node::cluster::Metadata;
+use quorate_core::cluster::Metadata;
 
-use quorate_node::io::message::{Body, ChainId, ChainMessage};
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::id::{Epoch, NodeId, PartitionRef};
-use quorate_node::types::row::{RowKind, RowRange};
+use quorate_core::io::message::{Body, ChainId, ChainMessage};
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::id::{Epoch, NodeId, PartitionRef};
+use quorate_core::types::row::{RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

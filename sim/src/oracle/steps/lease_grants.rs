@@ -5,11 +5,11 @@
 use super::topics::{FACT, IDENTITY, RAFT, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{ExclusionProgress, LeaseSettings, LeaseWait};
-use quorate_node::cluster::{Change, ClusterState, PartitionChange, Step};
-use quorate_node::io::effect::Notice;
-use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_node::types::id::{Epoch, NodeId};
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
+use quorate_core::io::effect::Notice;
+use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use quorate_core::types::id::{Epoch, NodeId};
+use quorate_core::types::time::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

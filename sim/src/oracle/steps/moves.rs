@@ -6,11 +6,11 @@
 use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::MoveLimit;
-use quorate_node::Input;
-use quorate_node::cluster::{Change, ClusterVersion, Metadata, PartitionChange, Stage, Step, Voter};
-use quorate_node::io::effect::{MembershipNotice, Notice};
-use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_node::types::id::{Epoch, NodeId, Term};
+use quorate_core::Input;
+use quorate_core::cluster::{Change, ClusterVersion, Metadata, PartitionChange, Stage, Step, Voter};
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use quorate_core::types::id::{Epoch, NodeId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

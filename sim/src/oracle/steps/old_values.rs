@@ -1,19 +1,19 @@
 //! GC floor oracle: the rules that keep a value at or below the floor, an *old value*, from returning after a purge.
 //!
-//! `core/node/src/protocol/gc/mod.rs` states them.
+//! `core/src/protocol/gc/mod.rs` states them.
 
 use super::topics::{CONFIGURATION, COORDINATOR, HINTS, REPLICA, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcFloor, OldValues, Screening};
-use quorate_node::cluster::PartitionConfig;
-use quorate_node::io::effect::{CoordinatorNotice, Notice};
-use quorate_node::io::message::{
+use quorate_core::cluster::PartitionConfig;
+use quorate_core::io::effect::{CoordinatorNotice, Notice};
+use quorate_core::io::message::{
     Body, ConfigurationMessage, HintMessage, RegionalReply, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route,
 };
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::id::{Epoch, Owner, PartitionRef, RequestId};
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::{Hlc, Record, Summary, Version};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::{Epoch, Owner, PartitionRef, RequestId};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::{Hlc, Record, Summary, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,11 +3,11 @@
 use super::topics::{COORDINATOR, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::Property::{Available, ReadsRepair};
-use quorate_node::io::effect::{CoordinatorNotice, Notice};
-use quorate_node::io::message::{Body, ReplicaRefusal, ReplicaReply};
-use quorate_node::types::coverage::CoveragePoint;
-use quorate_node::types::id::{CallId, NodeId, RequestId};
-use quorate_node::{Effect, Input};
+use quorate_core::io::effect::{CoordinatorNotice, Notice};
+use quorate_core::io::message::{Body, ReplicaRefusal, ReplicaReply};
+use quorate_core::types::coverage::CoveragePoint;
+use quorate_core::types::id::{CallId, NodeId, RequestId};
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 
 /// The coverage point that announces a partial read.

@@ -5,10 +5,10 @@
 use super::topics::{DISK, MEMBER_STATE, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::DiskReadiness;
-use quorate_node::Input;
-use quorate_node::io::effect::{MembershipNotice, Notice};
-use quorate_node::io::message::{Body, DiskHealth, DiskMessage};
-use quorate_node::types::id::NodeId;
+use quorate_core::Input;
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, DiskHealth, DiskMessage};
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

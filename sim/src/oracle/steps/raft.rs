@@ -5,13 +5,13 @@
 use super::topics::{RAFT, Topics};
 use super::{Check, Subscriber, fact_in};
 use crate::oracle::property::Property::{Liveness, OneOrder};
-use quorate_node::cluster::{Change, ClusterRow, Entry};
-use quorate_node::io::effect::{ConfigLogNotice, Notice};
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::io::storage_op::{Fact, Vote};
-use quorate_node::types::id::{EntryId, Epoch, NodeId, Term};
-use quorate_node::types::row::RowKind;
-use quorate_node::{Effect, Input};
+use quorate_core::cluster::{Change, ClusterRow, Entry};
+use quorate_core::io::effect::{ConfigLogNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::io::storage_op::{Fact, Vote};
+use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
+use quorate_core::types::row::RowKind;
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,11 +4,11 @@
 use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{PeerCatchUp, VoterChange};
-use quorate_node::Input;
-use quorate_node::cluster::{Change, Entry, Voter};
-use quorate_node::io::effect::{MembershipNotice, Notice};
-use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_node::types::id::{Epoch, NodeId, Owner, Term};
+use quorate_core::Input;
+use quorate_core::cluster::{Change, Entry, Voter};
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use quorate_core::types::id::{Epoch, NodeId, Owner, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,10 +4,10 @@ use super::raft::Voters;
 use super::topics::{CONFIGURATION, DISK, IDENTITY, RAFT, ROUND_TRIP, TICK, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::{Liveness, MembersAlone, VotesWait};
-use quorate_node::io::effect::Notice;
-use quorate_node::io::message::{Body, ConfigLogMessage, DiskHealth, DiskMessage};
-use quorate_node::types::id::{EntryId, Epoch, NodeId, Term};
-use quorate_node::{Effect, Input};
+use quorate_core::io::effect::Notice;
+use quorate_core::io::message::{Body, ConfigLogMessage, DiskHealth, DiskMessage};
+use quorate_core::types::id::{EntryId, Epoch, NodeId, Term};
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,12 +4,12 @@
 use super::topics::{COORDINATOR, REPLICA, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::ReadsRepair;
-use quorate_node::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
-use quorate_node::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
-use quorate_node::types::id::{CallId, NodeId, RequestId};
-use quorate_node::types::limits::Limit;
-use quorate_node::types::version::{Hlc, Summary};
-use quorate_node::{Effect, Input};
+use quorate_core::io::effect::{CoordinatorNotice, Notice, Outcome, PhaseKind};
+use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest, Round};
+use quorate_core::types::id::{CallId, NodeId, RequestId};
+use quorate_core::types::limits::Limit;
+use quorate_core::types::version::{Hlc, Summary};
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -4,9 +4,9 @@ use super::restore::RestoreOracle;
 use super::topics::{HINTS, TICK, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::WholeCopies;
-use quorate_node::cluster::{Change, PartitionChange, Step};
-use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage};
-use quorate_node::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef};
+use quorate_core::cluster::{Change, PartitionChange, Step};
+use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage};
+use quorate_core::types::id::{Epoch, GroupId, NodeId, PartitionId, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

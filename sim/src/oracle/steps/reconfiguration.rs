@@ -8,11 +8,11 @@ use super::raft_timing::LeaseOracle;
 use super::topics::{CONFIGURATION, HINTS, REPLICA, Topics};
 use super::{Check, Subscriber, is_in_sync};
 use crate::oracle::property::Property::{OneOrder, QuorumsMeet, WholeCopies};
-use quorate_node::Effect;
-use quorate_node::cluster::{Change, ClusterState, Metadata, PartitionConfig, ReplicaSlot};
-use quorate_node::io::effect::{ConfigurationNotice, Notice};
-use quorate_node::io::message::{Body, HintMessage};
-use quorate_node::types::id::{NodeId, Owner, PartitionRef};
+use quorate_core::Effect;
+use quorate_core::cluster::{Change, ClusterState, Metadata, PartitionConfig, ReplicaSlot};
+use quorate_core::io::effect::{ConfigurationNotice, Notice};
+use quorate_core::io::message::{Body, HintMessage};
+use quorate_core::types::id::{NodeId, Owner, PartitionRef};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

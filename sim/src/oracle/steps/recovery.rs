@@ -7,11 +7,11 @@
 use super::topics::{CONFIGURATION, FACT, PROPOSAL, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::RecoveryIsolation;
-use quorate_node::Input;
-use quorate_node::cluster::{Change, ClusterRow, ClusterState};
-use quorate_node::io::message::{Body, ConfigLogMessage, IdentityMessage};
-use quorate_node::io::storage_op::{Fact, Step};
-use quorate_node::types::id::{Epoch, Incarnation, NodeId};
+use quorate_core::Input;
+use quorate_core::cluster::{Change, ClusterRow, ClusterState};
+use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
+use quorate_core::io::storage_op::{Fact, Step};
+use quorate_core::types::id::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -6,11 +6,11 @@
 use super::topics::{CLIENT, CONNECTION, MEMBER_STATE, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::JustifiedRefusal;
-use quorate_node::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
-use quorate_node::io::input::{Command, Request};
-use quorate_node::io::message::{Body, IdentityMessage};
-use quorate_node::types::id::NodeId;
-use quorate_node::{Effect, Input};
+use quorate_core::io::effect::{MembershipNotice, Notice, Outcome, Unavailable};
+use quorate_core::io::input::{Command, Request};
+use quorate_core::io::message::{Body, IdentityMessage};
+use quorate_core::types::id::NodeId;
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -6,11 +6,11 @@
 use super::topics::{COORDINATOR, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::TimestampRenewal;
-use quorate_node::io::effect::{ClockNotice, CoordinatorNotice, Notice};
-use quorate_node::io::storage_op::{Fact, Step};
-use quorate_node::types::coverage::CoveragePoint;
-use quorate_node::types::id::{CallId, RequestId};
-use quorate_node::{Effect, Input};
+use quorate_core::io::effect::{ClockNotice, CoordinatorNotice, Notice};
+use quorate_core::io::storage_op::{Fact, Step};
+use quorate_core::types::coverage::CoveragePoint;
+use quorate_core::types::id::{CallId, RequestId};
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 
 /// A write waits without any message, so only this coverage point shows it.

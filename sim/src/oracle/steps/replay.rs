@@ -4,13 +4,13 @@ use super::topics::{CONFIGURATION, CONNECTION, HINTS, PROPOSAL, STORAGE_ERROR, T
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::HintReplay;
 use crate::oracle::property::Property::HintBound;
-use quorate_node::Input;
-use quorate_node::cluster::Change;
-use quorate_node::io::message::{Body, ConfigLogMessage, HintMessage, Route, Sender};
-use quorate_node::io::storage_op::{Fact, Step, StoreOp};
-use quorate_node::types::id::{Boot, Incarnation, NodeId, Owner, PartitionRef};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::{Row, RowKind, RowRange};
+use quorate_core::Input;
+use quorate_core::cluster::Change;
+use quorate_core::io::message::{Body, ConfigLogMessage, HintMessage, Route, Sender};
+use quorate_core::io::storage_op::{Fact, Step, StoreOp};
+use quorate_core::types::id::{Boot, Incarnation, NodeId, Owner, PartitionRef};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::{Row, RowKind, RowRange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

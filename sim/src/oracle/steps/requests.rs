@@ -6,15 +6,15 @@ use super::topics::{
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{DelegateChoice, JustifiedFallback, JustifiedRefusal, ScanFresh};
 use crate::oracle::property::Property::BoundedLoad;
-use quorate_node::io::effect::{ClockNotice, MembershipNotice, Notice};
+use quorate_core::io::effect::{ClockNotice, MembershipNotice, Notice};
 
-use quorate_node::io::message::scan::RowsReply;
-use quorate_node::io::message::{
+use quorate_core::io::message::scan::RowsReply;
+use quorate_core::io::message::{
     Body, ForwardMessage, HintTargets, ReplicaRefusal, ReplicaReply, ReplicaRequest, Round, Route, ScanMessage,
 };
-use quorate_node::types::id::{Epoch, NodeId, Owner, RequestId};
+use quorate_core::types::id::{Epoch, NodeId, Owner, RequestId};
 
-use quorate_node::{Effect, Input};
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

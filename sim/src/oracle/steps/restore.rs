@@ -6,11 +6,11 @@
 
 use super::topics::{DISK, MEMBER_STATE, TICK, Topics};
 use super::{Check, Subscriber};
-use quorate_node::Input;
-use quorate_node::cluster::{ClusterState, Metadata, ReplicaSlot};
-use quorate_node::io::effect::{MembershipNotice, Notice};
-use quorate_node::io::message::{Body, DiskHealth, DiskMessage};
-use quorate_node::types::id::{Epoch, NodeId, PartitionRef};
+use quorate_core::Input;
+use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot};
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, DiskHealth, DiskMessage};
+use quorate_core::types::id::{Epoch, NodeId, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

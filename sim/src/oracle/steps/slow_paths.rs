@@ -8,19 +8,19 @@ use super::topics::{
 };
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{JustifiedFailure, JustifiedFallback, JustifiedRefusal};
-use quorate_node::cluster::KeyLocation;
-use quorate_node::io::effect::{ClientResponse, ClockNotice, HintNotice, Notice, Outcome, RequestRefusal, Unavailable};
-use quorate_node::io::input::{Command, KeyRequest, Request};
-use quorate_node::io::message::{
+use quorate_core::cluster::KeyLocation;
+use quorate_core::io::effect::{ClientResponse, ClockNotice, HintNotice, Notice, Outcome, RequestRefusal, Unavailable};
+use quorate_core::io::input::{Command, KeyRequest, Request};
+use quorate_core::io::message::{
     Body, ChainAnswer, ChainMessage, ForwardMessage, ForwardOutcome, RegionalReply, ReplicaRefusal, ReplicaReply,
     ReplicaRequest, Round,
 };
-use quorate_node::io::storage_op::{StoreError, StoreOutcome};
-use quorate_node::types::config::Config;
-use quorate_node::types::id::{CallId, Key, NodeId};
-use quorate_node::types::keyspace::Versions;
-use quorate_node::types::version::Hlc;
-use quorate_node::{Effect, Input};
+use quorate_core::io::storage_op::{StoreError, StoreOutcome};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::{CallId, Key, NodeId};
+use quorate_core::types::keyspace::Versions;
+use quorate_core::types::version::Hlc;
+use quorate_core::{Effect, Input};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -6,12 +6,12 @@ use super::topics::{HINTS, STREAM, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::StreamContents;
 use bytes::Bytes;
-use quorate_node::io::message::stream::{Batch, Pull};
-use quorate_node::io::message::{Body, HintMessage, StreamMessage};
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::id::{Epoch, Key, NodeId, Owner, PartitionRef};
-use quorate_node::types::row::RowValue;
-use quorate_node::types::version::{Record, Summary};
+use quorate_core::io::message::stream::{Batch, Pull};
+use quorate_core::io::message::{Body, HintMessage, StreamMessage};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::{Epoch, Key, NodeId, Owner, PartitionRef};
+use quorate_core::types::row::RowValue;
+use quorate_core::types::version::{Record, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -7,12 +7,12 @@ use super::recovery::may_be_foreign;
 use super::topics::{CONFIGURATION, SWIM, TICK, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Property::{DetectionBound, NoFlapping};
-use quorate_node::Effect;
-use quorate_node::io::effect::{MembershipNotice, Notice};
-use quorate_node::io::message::{Body, MembershipMessage};
-use quorate_node::types::coverage::CoveragePoint;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::member_state::{MemberState, Rank, Rumour};
+use quorate_core::Effect;
+use quorate_core::io::effect::{MembershipNotice, Notice};
+use quorate_core::io::message::{Body, MembershipMessage};
+use quorate_core::types::coverage::CoveragePoint;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::member_state::{MemberState, Rank, Rumour};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -3,11 +3,11 @@
 //! Most steps handle one message or one timer, and concern two or three of the thirty step oracles. A topic of a protocol
 //! covers its messages in both directions, its notices and its storage operations.
 
-use quorate_node::io::effect::Notice;
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::io::storage_op::{Step, StoreOp};
-use quorate_node::types::id::Owner;
-use quorate_node::{Effect, Input};
+use quorate_core::io::effect::Notice;
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::io::storage_op::{Step, StoreOp};
+use quorate_core::types::id::Owner;
+use quorate_core::{Effect, Input};
 
 /// A set of the flags below.
 pub(super) type Topics = u32;

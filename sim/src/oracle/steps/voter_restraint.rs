@@ -5,11 +5,11 @@ use super::peers::Peers;
 use super::topics::{FACT, RAFT, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::VoterRestraint;
-use quorate_node::cluster::{Change, Voter};
-use quorate_node::io::effect::{ConfigLogNotice, Notice};
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::types::coverage::CoveragePoint;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::{Change, Voter};
+use quorate_core::io::effect::{ConfigLogNotice, Notice};
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::types::coverage::CoveragePoint;
+use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -5,12 +5,12 @@
 use super::topics::{CONFIGURATION, COORDINATOR, REPLICA, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::NeedlessWriteBack;
-use quorate_node::Input;
-use quorate_node::io::effect::{CoordinatorNotice, Notice, PhaseKind};
-use quorate_node::io::input::{Command, Request};
-use quorate_node::io::message::{Body, RegionalReply, ReplicaReply, ReplicaRequest};
-use quorate_node::types::id::RequestId;
-use quorate_node::types::version::{Hlc, Summary};
+use quorate_core::Input;
+use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
+use quorate_core::io::input::{Command, Request};
+use quorate_core::io::message::{Body, RegionalReply, ReplicaReply, ReplicaRequest};
+use quorate_core::types::id::RequestId;
+use quorate_core::types::version::{Hlc, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use super::{Client, Clients};
 use crate::rng::SplitMix;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::types::id::PartitionRef;
+use quorate_core::types::id::PartitionRef;
 use quorate_traces::Op;
 use quorate_traces::names::Blob;
 

@@ -4,8 +4,8 @@ use super::Clients;
 use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::types::id::{Boot, ClientId, Incarnation, OperationId};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::id::{Boot, ClientId, Incarnation, OperationId};
 use quorate_traces::{KeyStep, Op, OpKind};
 use serde::{Deserialize, Serialize};
 

@@ -3,11 +3,11 @@
 use super::Clients;
 use crate::world::context::Context;
 use crate::world::machine::clock::WALL_CLOCK_START;
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::types::chain_update::{Attempt, Condition, Edit};
-use quorate_node::types::keyspace::{Consistency, Need, Regional, Versions};
-use quorate_node::types::time::{Duration, WallTime};
-use quorate_node::types::version::{CausalContext, Dot, Hlc, Summary, Version};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit};
+use quorate_core::types::keyspace::{Consistency, Need, Regional, Versions};
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::version::{CausalContext, Dot, Hlc, Summary, Version};
 use quorate_traces::{Level, OpKind, Ttl};
 
 impl Clients {

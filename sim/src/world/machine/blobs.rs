@@ -2,10 +2,10 @@
 //!
 //! A read of metadata leaves them out, and they can be damaged while their record is intact.
 
-use quorate_node::storage::store::{MapTree, TreeBatch};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowKind, RowValue};
-use quorate_node::types::version::{Record, RecordMetadata};
+use quorate_core::storage::store::{MapTree, TreeBatch};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowKind, RowValue};
+use quorate_core::types::version::{Record, RecordMetadata};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

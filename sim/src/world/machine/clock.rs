@@ -5,8 +5,8 @@
 //! either direction, coarse ticks, and freezes during which the monotonic clock keeps running. Both stop while
 //! the machine is suspended.
 
-use quorate_node::types::time::{Instant, Now, WallTime};
-use quorate_node::types::version::Hlc;
+use quorate_core::types::time::{Instant, Now, WallTime};
+use quorate_core::types::version::Hlc;
 use quorate_traces::{ClockPlan, Fault};
 use serde::{Deserialize, Serialize};
 

@@ -6,10 +6,10 @@
 
 use crate::oracle::Observation;
 use crate::world::context::Context;
-use quorate_node::io::storage_op::{Step, StepOutcome, StoreOutcome};
-use quorate_node::types::id::{PartitionRef, StoreToken};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::row::RowKind;
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreOutcome};
+use quorate_core::types::id::{PartitionRef, StoreToken};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::row::RowKind;
 
 /// A deletion of data rows that the store has not applied yet.
 pub(super) struct WaitingDeletion {

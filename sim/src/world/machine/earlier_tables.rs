@@ -4,9 +4,9 @@
 //! the node writes off the loss, the tables below show their rows of the same keys: old versions, and values that were
 //! deleted long ago. The node must take none of them for current.
 
-use quorate_node::storage::store::{MapTree, header_row};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::{Row, RowKind, RowValue};
+use quorate_core::storage::store::{MapTree, header_row};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::row::{Row, RowKind, RowValue};
 use serde::{Deserialize, Serialize};
 
 /// Two earlier states of a tree.

@@ -13,16 +13,16 @@ use crate::pairs::Activities;
 use crate::rng::{Purpose, Stream};
 use crate::world::event::Event;
 use crate::world::machine::votes::RaftPromise;
-use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::io::storage_op::{Step, StoreOp, StoreOutcome};
-use quorate_node::storage::store::{MapTree, OpenError, Store};
-use quorate_node::storage::wal::{self, Batch, DiskError, Prepare};
-use quorate_node::types::config::{BootstrapConfig, Config};
-use quorate_node::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
-use quorate_node::types::limits::Limits;
-use quorate_node::types::row::Row;
-use quorate_node::types::time::Duration;
-use quorate_node::{Effect, IdentityStatus, Node};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::storage_op::{Step, StoreOp, StoreOutcome};
+use quorate_core::storage::store::{MapTree, OpenError, Store};
+use quorate_core::storage::wal::{self, Batch, DiskError, Prepare};
+use quorate_core::types::config::{BootstrapConfig, Config};
+use quorate_core::types::id::{Incarnation, LogPosition, NodeId, StoreToken};
+use quorate_core::types::limits::Limits;
+use quorate_core::types::row::Row;
+use quorate_core::types::time::Duration;
+use quorate_core::{Effect, IdentityStatus, Node};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{CrashPoint, DiskFate, DiskPlan, Shape};
 use serde::{Deserialize, Serialize};
@@ -561,7 +561,7 @@ impl Running {
 
     /// Completes a flush of the tree, and deletes the WAL segments that it made obsolete.
     pub(crate) fn flushed(&mut self, position: LogPosition, disk: &mut SimDisk) {
-        use quorate_node::storage::wal::Disk;
+        use quorate_core::storage::wal::Disk;
         self.flushing = false;
         self.store.tree_mut().flushed(position);
         for segment in self.store.flushed(position) {

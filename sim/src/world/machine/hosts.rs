@@ -12,12 +12,12 @@ use crate::world::event::Event;
 use crate::world::load::Load;
 use crate::world::network::Network;
 use crate::world::rollback_detection::RollbackDetection;
-use quorate_node::types::config::{BootstrapConfig, Config, SLOW_WRITE_DEFAULT};
-use quorate_node::types::id::{Epoch, NodeId, Term};
-use quorate_node::types::row::{Row, RowKind, RowRange};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Hlc;
-use quorate_node::{Effects, IdentityStatus};
+use quorate_core::types::config::{BootstrapConfig, Config, SLOW_WRITE_DEFAULT};
+use quorate_core::types::id::{Epoch, NodeId, Term};
+use quorate_core::types::row::{Row, RowKind, RowRange};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Hlc;
+use quorate_core::{Effects, IdentityStatus};
 use quorate_traces::internal::PlanSteps;
 use quorate_traces::{DiskFate, Fault, FaultKind, FaultRecord, LastReads, Latency, NodeTrace, Shape, TriggerPlan};
 use serde::{Deserialize, Serialize};
@@ -368,7 +368,7 @@ impl Hosts {
     }
 
     /// Completes a flush of a node's tree.
-    pub(crate) fn flushed(&mut self, cx: &mut Context, node: usize, position: quorate_node::types::id::LogPosition) {
+    pub(crate) fn flushed(&mut self, cx: &mut Context, node: usize, position: quorate_core::types::id::LogPosition) {
         let Host { process, disk, generation, .. } = &mut self.all[node];
         if let Process::Up(running) = process {
             if disk.is_full() {

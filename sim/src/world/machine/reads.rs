@@ -12,11 +12,11 @@ use super::storage::on_store_error;
 use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::event::Event;
-use quorate_node::Input;
-use quorate_node::io::storage_op::{StoreError, StoreOp, StoreOutcome};
-use quorate_node::types::id::StoreToken;
-use quorate_node::types::row::{RowKind, RowValue};
-use quorate_node::types::version::{Record, Summary};
+use quorate_core::Input;
+use quorate_core::io::storage_op::{StoreError, StoreOp, StoreOutcome};
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::row::{RowKind, RowValue};
+use quorate_core::types::version::{Record, Summary};
 use quorate_traces::FaultKind;
 
 /// Returns the key of a point read, if the oracles follow its versions.

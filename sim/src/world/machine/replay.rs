@@ -9,10 +9,10 @@ use super::tree::{ReadFault, SimTree};
 use crate::oracle::Observation;
 use crate::rng::{Purpose, Stream};
 use crate::world::context::Context;
-use quorate_node::io::storage_op::{Step, StoreError};
-use quorate_node::storage::store::{MapTree, OpenError, Store};
-use quorate_node::types::chain_update::{ChainCheckpoint, row_at};
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::io::storage_op::{Step, StoreError};
+use quorate_core::storage::store::{MapTree, OpenError, Store};
+use quorate_core::types::chain_update::{ChainCheckpoint, row_at};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use std::collections::BTreeSet;
 
 /// The probe runs at this many restarts of a machine, and this many times at each.

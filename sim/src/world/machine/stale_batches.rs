@@ -12,8 +12,8 @@ use crate::oracle::Observation;
 use crate::rng::{Purpose, Stream};
 use crate::world::context::Context;
 use bytes::Bytes;
-use quorate_node::storage::wal::{Committed, Disk, Log, Lost, Options, Record, SegmentId};
-use quorate_node::types::id::LogPosition;
+use quorate_core::storage::wal::{Committed, Disk, Log, Lost, Options, Record, SegmentId};
+use quorate_core::types::id::LogPosition;
 
 const HIDDEN_SECTORS_MAX: u64 = 12;
 

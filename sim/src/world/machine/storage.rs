@@ -14,16 +14,16 @@ use crate::node_settings;
 use crate::oracle::{KeyWrite, NodeEvent, Observation};
 use crate::world::context::{Context, NodeOutput};
 use crate::world::event::Event;
-use quorate_node::Input;
-use quorate_node::cluster::{ClusterState, ClusterVersion};
-use quorate_node::io::storage_op::{Step, StepOutcome, StoreError, StoreOutcome};
-use quorate_node::storage::store::OpenError;
-use quorate_node::storage::wal::{self, DiskError};
-use quorate_node::types::config::Config;
-use quorate_node::types::id::{LogPosition, NodeId, StoreToken};
-use quorate_node::types::non_empty::NonEmpty;
-use quorate_node::types::scaling::FixedLimit;
-use quorate_node::types::version::{Record, Summary};
+use quorate_core::Input;
+use quorate_core::cluster::{ClusterState, ClusterVersion};
+use quorate_core::io::storage_op::{Step, StepOutcome, StoreError, StoreOutcome};
+use quorate_core::storage::store::OpenError;
+use quorate_core::storage::wal::{self, DiskError};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::{LogPosition, NodeId, StoreToken};
+use quorate_core::types::non_empty::NonEmpty;
+use quorate_core::types::scaling::FixedLimit;
+use quorate_core::types::version::{Record, Summary};
 use quorate_traces::{CrashPoint, DiskFate, FaultKind};
 
 /// The time that the WAL must be idle before a commit marker is written after its newest batch.

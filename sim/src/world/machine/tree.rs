@@ -17,12 +17,12 @@ use super::blobs::{DamagedBlobs, is_blob, metadata_of};
 use super::earlier_tables::EarlierTables;
 use crate::oracle::RecordChange;
 use bytes::Bytes;
-use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
-use quorate_node::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::shared::Shared;
-use quorate_node::types::version::Record;
+use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
+use quorate_core::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::shared::Shared;
+use quorate_core::types::version::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -370,8 +370,8 @@ impl Tree for SimTree {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::id::{GroupId, PartitionId};
-    use quorate_node::types::row::RowKind;
+    use quorate_core::types::id::{GroupId, PartitionId};
+    use quorate_core::types::row::RowKind;
 
     fn row(key: &'static str) -> Row {
         let range = RowRange { kind: RowKind::Expiry, group: GroupId(0), partition: PartitionId(1) };

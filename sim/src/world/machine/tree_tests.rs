@@ -7,10 +7,10 @@ use super::disk::SimDisk;
 use super::tree::SimTree;
 use conformance::{StoreUnderTest, action_sequences, check_actions, scan_with_concurrent_writes};
 use proptest::prelude::*;
-use quorate_node::io::storage_op::{StoreOp, StoreOutcome};
-use quorate_node::storage::store::Store;
-use quorate_node::storage::wal::{self, Disk};
-use quorate_node::types::id::{Owner, StoreToken};
+use quorate_core::io::storage_op::{StoreOp, StoreOutcome};
+use quorate_core::storage::store::Store;
+use quorate_core::storage::wal::{self, Disk};
+use quorate_core::types::id::{Owner, StoreToken};
 
 struct SimulatedStore {
     store: Store<SimTree>,

@@ -1,11 +1,11 @@
 //! Vote probe: checks that a voter's vote or acknowledgement is on its disk at the moment it is sent.
 
 use crate::world::machine::tree::SimTree;
-use quorate_node::io::message::{Body, ConfigLogMessage};
-use quorate_node::io::storage_op::{Fact, Vote};
-use quorate_node::types::id::{Epoch, NodeId, Term};
-use quorate_node::types::row::RowValue;
-use quorate_node::{Effect, Node};
+use quorate_core::io::message::{Body, ConfigLogMessage};
+use quorate_core::io::storage_op::{Fact, Vote};
+use quorate_core::types::id::{Epoch, NodeId, Term};
+use quorate_core::types::row::RowValue;
+use quorate_core::{Effect, Node};
 
 #[derive(Clone, Copy, Debug)]
 pub(in crate::world) enum RaftPromise {

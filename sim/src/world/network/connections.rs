@@ -4,7 +4,7 @@
 //! priority arrive in order. The server's queue holds far more than a run sends, so it overflows only if the plan sets a
 //! lower limit.
 
-use quorate_node::wire::{FRAME_BYTES_MAX, Priority};
+use quorate_core::wire::{FRAME_BYTES_MAX, Priority};
 use serde::{Deserialize, Serialize};
 
 /// The send queue of one direction of a connection. Each array has one entry per priority, the highest first.

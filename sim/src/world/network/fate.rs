@@ -1,6 +1,6 @@
 //! Message identifiers and delivery outcomes.
 
-use quorate_node::io::message::{Body, Kind};
+use quorate_core::io::message::{Body, Kind};
 use quorate_traces::FaultKind;
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +29,8 @@ impl MessageId {
     /// Converts the identifier to the form used in traces.
     pub(crate) fn to_trace_name(self) -> quorate_traces::MessageName {
         quorate_traces::MessageName {
-            from: quorate_node::types::id::NodeId(self.from + 1),
-            to: quorate_node::types::id::NodeId(self.to + 1),
+            from: quorate_core::types::id::NodeId(self.from + 1),
+            to: quorate_core::types::id::NodeId(self.to + 1),
             kind: KINDS[usize::from(self.kind)].to_owned(),
             count: self.count,
         }

@@ -4,13 +4,13 @@ use super::fleet::{Fleet, index};
 use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::IdentityStatus;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Amendment, ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_node::operator::{Command, MemberReport, Survey};
-use quorate_node::types::id::{Epoch, NodeId, PartitionRef};
-use quorate_node::types::keyspace::Keyspace;
-use quorate_node::types::row::{RowKind, RowRange};
+use quorate_core::IdentityStatus;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Amendment, ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_core::operator::{Command, MemberReport, Survey};
+use quorate_core::types::id::{Epoch, NodeId, PartitionRef};
+use quorate_core::types::keyspace::Keyspace;
+use quorate_core::types::row::{RowKind, RowRange};
 
 use std::collections::BTreeSet;
 

@@ -6,14 +6,14 @@ use crate::oracle::{Observation, node_id_at};
 use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
-use quorate_node::cluster::Change;
-use quorate_node::cluster::{ClusterState, ClusterVersion, finalization_up_to};
-use quorate_node::operator::{
+use quorate_core::cluster::Change;
+use quorate_core::cluster::{ClusterState, ClusterVersion, finalization_up_to};
+use quorate_core::operator::{
     Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
     Survey,
 };
-use quorate_node::types::id::NodeId;
-use quorate_node::{IdentityStatus, Input, Node};
+use quorate_core::types::id::NodeId;
+use quorate_core::{IdentityStatus, Input, Node};
 use quorate_traces::{DiskFate, OperatorAction, OperatorStep};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

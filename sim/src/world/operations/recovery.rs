@@ -5,10 +5,10 @@ use crate::exemption::Exemption;
 use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::cluster::ClusterState;
-use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
-use quorate_node::types::id::{NodeId, PartitionRef};
-use quorate_node::types::row::{RowRange, RowValue};
+use quorate_core::cluster::ClusterState;
+use quorate_core::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
+use quorate_core::types::id::{NodeId, PartitionRef};
+use quorate_core::types::row::{RowRange, RowValue};
 
 /// Checks that the new head of each such chain has every acknowledged write that another intact replica has. A
 /// replica that has not finished rejoining falls under `Exemption::UnfinishedJoin`.

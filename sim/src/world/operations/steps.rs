@@ -5,9 +5,9 @@ use crate::bootstrap::{keyspace_of, replicas_by_region};
 use crate::layout::Layout;
 use crate::world::context::Context;
 use bytes::Bytes;
-use quorate_node::cluster::{Amendment, ClusterState, ClusterVersion};
-use quorate_node::operator::Command;
-use quorate_node::types::keyspace::Keyspace;
+use quorate_core::cluster::{Amendment, ClusterState, ClusterVersion};
+use quorate_core::operator::Command;
+use quorate_core::types::keyspace::Keyspace;
 use quorate_traces::{OperatorAction, OperatorStep};
 
 /// Rejects steps that the oracles cannot follow, and lowers the default levels that they assume to the weakest of the

@@ -9,10 +9,10 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
-use quorate_node::cluster::{ClusterVersion, Metadata};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::keyspace::Versions;
-use quorate_node::types::version::Record;
+use quorate_core::cluster::{ClusterVersion, Metadata};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::keyspace::Versions;
+use quorate_core::types::version::Record;
 use quorate_traces::{Level, ScanPlan};
 
 /// The maximum expected number of attempts at a key's closing write.

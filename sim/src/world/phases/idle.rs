@@ -8,7 +8,7 @@ use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::probes::garbage;
 use crate::world::service::ConfigService;
-use quorate_node::types::id::Epoch;
+use quorate_core::types::id::Epoch;
 
 /// One in this many runs measures the traffic of the idle cluster, for `IDLE_DURATION` microseconds.
 const IDLE_CHECK_ONE_IN: u64 = 4;

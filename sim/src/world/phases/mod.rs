@@ -46,7 +46,7 @@ use crate::oracle::{Guarantee, Invariant, MessageCounts, Observation, Property, 
 use closing::start_final_scan;
 use idle::{IDLE_DURATION, await_cleanup, enter_idle, latest_epoch};
 use outages::Outage;
-use quorate_node::types::id::{Epoch, NodeId};
+use quorate_core::types::id::{Epoch, NodeId};
 use quorate_traces::{FaultKind, LastReads};
 use readiness::{describe_pending, is_ready, may_back_off};
 use replicas::{check_final_records, check_hinted_handoff, has_future_version, is_repaired};

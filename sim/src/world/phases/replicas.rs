@@ -6,11 +6,11 @@ use crate::world::machine::clock::WALL_CLOCK_START;
 use crate::world::machine::hosts::Hosts;
 use crate::world::probes::chain_log;
 use crate::world::service::ConfigService;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Versions;
-use quorate_node::types::row::{RowKind, RowRange};
-use quorate_node::types::time::{Duration, WallTime};
-use quorate_node::types::version::{Hlc, Record};
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Versions;
+use quorate_core::types::row::{RowKind, RowRange};
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::types::version::{Hlc, Record};
 use quorate_traces::LastReads;
 
 /// The largest record with siblings that surely has room for a few more.

@@ -6,8 +6,8 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::keyspace::Levels;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::keyspace::Levels;
 use quorate_traces::{LastReads, Latency, Level, Shape};
 
 /// The number of rounds in which a single node reads, at the level that clients use.

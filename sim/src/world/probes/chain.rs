@@ -5,12 +5,12 @@ use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::machine::tree::SimTree;
-use quorate_node::cluster::ClusterState;
-use quorate_node::cluster::Metadata;
-use quorate_node::io::message::ChainId;
-use quorate_node::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::RowValue;
+use quorate_core::cluster::ClusterState;
+use quorate_core::cluster::Metadata;
+use quorate_core::io::message::ChainId;
+use quorate_core::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::row::RowValue;
 
 impl Hosts {
     /// Returns whether a node has lost its disk and does not serve, although a configuration may still list it.

@@ -5,12 +5,12 @@ use crate::oracle::{ChainEvent, Head, Observation, Sequenced};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::io::message::ChainId;
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::chain_update::{Update, row_at};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::RowKind;
-use quorate_node::types::version::Hlc;
+use quorate_core::io::message::ChainId;
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::chain_update::{Update, row_at};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::row::RowKind;
+use quorate_core::types::version::Hlc;
 
 /// A healed run waits for the values that expire within this time, so that few expire during its final checks.
 const EXPIRY_HORIZON: u64 = 300_000;

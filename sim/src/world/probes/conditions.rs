@@ -4,8 +4,8 @@ use crate::oracle::{Machine, Observation, ServiceEvent, StatusView};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use crate::world::machine::hosts::{Hosts, longest_batch};
-use quorate_node::Service;
-use quorate_node::types::id::NodeId;
+use quorate_core::Service;
+use quorate_core::types::id::NodeId;
 use quorate_traces::{Fault, FaultRecord};
 
 impl Hosts {

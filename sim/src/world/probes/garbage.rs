@@ -5,10 +5,10 @@ use crate::oracle::{HintBytes, Leftover, Observation};
 use crate::world::context::Context;
 use crate::world::machine::clock::WALL_CLOCK_START;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::{RowKind, RowRange};
-use quorate_node::types::time::WallTime;
-use quorate_node::types::version::Hlc;
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::row::{RowKind, RowRange};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::version::Hlc;
 use quorate_traces::{FaultKind, Plan};
 
 /// The largest request timeout, in microseconds, for which a run waits for partition cleanup. A node drops one

@@ -4,12 +4,12 @@ use crate::oracle::{Guarantee, KeyWrite, Leftover, Observation};
 use crate::world::context::Context;
 use crate::world::machine::clock::correct_time;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::{RowKind, RowRange};
-use quorate_node::types::time::Duration;
-use quorate_node::types::version::Record;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::row::{RowKind, RowRange};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::Record;
 
 impl Hosts {
     /// Lets the nodes start GC rounds, or keeps them from it. The final checks need a cluster at rest.

@@ -5,10 +5,10 @@ use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::host::Host;
 use bytes::Bytes;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::storage::store::{IndexStatus, check_index};
-use quorate_node::types::id::PartitionRef;
-use quorate_node::types::row::{RowKind, RowRange, RowValue};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::storage::store::{IndexStatus, check_index};
+use quorate_core::types::id::PartitionRef;
+use quorate_core::types::row::{RowKind, RowRange, RowValue};
 use std::collections::BTreeSet;
 
 impl Host {

@@ -4,10 +4,10 @@ use super::chain_log::update_of;
 use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::message::{Body, Message};
-use quorate_node::io::storage_op::Step;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::message::{Body, Message};
+use quorate_core::io::storage_op::Step;
+use quorate_core::types::id::NodeId;
 
 impl Hosts {
     /// Checks that the build of `to` understands a message. Returns false if the handshake would have refused it.

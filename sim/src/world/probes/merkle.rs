@@ -4,14 +4,14 @@ use crate::oracle::Observation;
 use crate::world::context::Context;
 use crate::world::machine::host::{Running, SentHashes};
 use crate::world::machine::hosts::Hosts;
-use quorate_node::Input;
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::Stage;
-use quorate_node::io::effect::RepairNotice;
-use quorate_node::io::message::{Body, RepairMessage};
-use quorate_node::types::id::{NodeId, PartitionRef};
-use quorate_node::types::row::{RowRange, RowValue};
-use quorate_node::types::version::{Record, Summary};
+use quorate_core::Input;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::Stage;
+use quorate_core::io::effect::RepairNotice;
+use quorate_core::io::message::{Body, RepairMessage};
+use quorate_core::types::id::{NodeId, PartitionRef};
+use quorate_core::types::row::{RowRange, RowValue};
+use quorate_core::types::version::{Record, Summary};
 use std::collections::BTreeSet;
 
 /// The number of partitions whose hashes are checked in one scan.

@@ -6,7 +6,7 @@ mod rows;
 
 use std::fmt::Write;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::internal::{FaultPeriod, fault_periods};
 use quorate_sim::{Plan, Report};
 use quorate_traces::internal::{ApplicationEvent, Attempt, Call, CallOutcome, Seconds};

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::str::FromStr;
 
 use clap::Args;
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use quorate_sim::{Change, ChangeOutcome, EVENTS_MAX, Report, Session, TimeTravel, VerdictWord};
 use serde_json::{Value, json};
 

@@ -26,7 +26,7 @@ pub(crate) use with_store::{ClusterModel, NODE_KEYS, NODES_MAX, load, parse};
 mod with_store {
     use std::path::Path;
 
-    use quorate_node::types::id::NodeId;
+    use quorate_core::types::id::NodeId;
     use quorate_server::config::{Config, Origin, Problems, Sections};
     use quorate_server::internal::{Topology, topology};
 

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_node::io::scan::ScanError;
+use quorate_core::io::scan::ScanError;
 use quorate_server::client::{Reply, reply_text};
 use tokio::runtime::Runtime;
 

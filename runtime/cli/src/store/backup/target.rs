@@ -3,8 +3,8 @@
 
 use std::sync::Mutex;
 
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::internal::SiblingLimits;
 
 use super::entry::Entry;

@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::client::{Reply, reply_text};
 use quorate_server::internal::SiblingLimits;
 

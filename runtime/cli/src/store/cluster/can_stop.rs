@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_node::cluster::chain_members_min;
-use quorate_node::operator::{Survey, failures_across_cut_links, host_of};
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::chain_members_min;
+use quorate_core::operator::{Survey, failures_across_cut_links, host_of};
+use quorate_core::types::id::NodeId;
 use quorate_server::internal::status::MemberStatus;
 use quorate_server::observe::metrics::NodeState;
 use serde_json::json;

@@ -1,16 +1,16 @@
 //! The flags and the flow that all online changes share: plan, preview, apply and wait.
 
-use quorate_node::cluster::Change;
+use quorate_core::cluster::Change;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
-use quorate_node::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
-use quorate_node::types::id::{EntryId, Epoch, NodeId};
-use quorate_node::types::time::Instant;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
+use quorate_core::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
+use quorate_core::types::id::{EntryId, Epoch, NodeId};
+use quorate_core::types::time::Instant;
 use serde_json::{Value, json};
 
 use super::procedure::{self, Ending, refused};

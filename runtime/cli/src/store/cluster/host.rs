@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_node::operator::{Command, MemberReport, Survey, host_of};
+use quorate_core::operator::{Command, MemberReport, Survey, host_of};
 use serde_json::json;
 
 use super::procedure::{self, Ending};

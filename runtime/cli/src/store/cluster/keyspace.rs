@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
-use quorate_node::cluster::{Amendment, ClusterState};
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::keyspace::{self, Keyspace, Mode, Regional};
+use quorate_core::cluster::{Amendment, ClusterState};
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::keyspace::{self, Keyspace, Mode, Regional};
 use quorate_server::view::ClusterView;
 
 use super::change::{ChangeArgs, Plan, amended};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::internal::status::{DomainStatus, KeyspaceStatus, MemberStatus, PendingKeyspace, StatusDocument};
 
 use super::replica_status::abbreviate_list;

@@ -5,7 +5,7 @@
 //! | `query` | queries every node's admin endpoint |
 //! | `report` | merges the nodes' reports and renders the status screen |
 //! | `received` | keeps a report as it was sent, for the JSON output |
-//! | `survey` | converts the reports into the types of `quorate_node::operator` |
+//! | `survey` | converts the reports into the types of `quorate_core::operator` |
 //! | `layout` | describes the keyspaces, weights and versions |
 //! | `table` | formats tables |
 //! | `settings` | finds the settings that differ between members |

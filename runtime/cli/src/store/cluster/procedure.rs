@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_node::cluster::{AmendmentError, ClusterVersion, Metadata};
-use quorate_node::operator::{
+use quorate_core::cluster::{AmendmentError, ClusterVersion, Metadata};
+use quorate_core::operator::{
     Command, Condition, Instruction, Link, MemberReport, Obstacle, Outcome, Procedure, Refusal, Reply, Survey, Timeouts,
 };
-use quorate_node::types::time;
+use quorate_core::types::time;
 
 use super::query::ControlArgs;
 use super::report::Report;
@@ -217,11 +217,11 @@ fn encode(instruction: &Instruction, supported: ClusterVersion) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::cluster::ClusterState;
-    use quorate_node::operator::NodeReport;
-    use quorate_node::types::config::{BootstrapConfig, Member};
-    use quorate_node::types::id::{ClusterId, Epoch, NodeId};
-    use quorate_node::types::keyspace::{Keyspace, Mode};
+    use quorate_core::cluster::ClusterState;
+    use quorate_core::operator::NodeReport;
+    use quorate_core::types::config::{BootstrapConfig, Member};
+    use quorate_core::types::id::{ClusterId, Epoch, NodeId};
+    use quorate_core::types::keyspace::{Keyspace, Mode};
 
     use super::*;
 

@@ -11,7 +11,7 @@ use anyhow::Context;
 use clap::Args;
 use clap::builder::ArgPredicate;
 use futures::future::join_all;
-use quorate_node::cluster::ClusterState;
+use quorate_core::cluster::ClusterState;
 use serde_json::Value;
 
 use super::report::{Report, merge};

@@ -1,7 +1,7 @@
 //! `quorate cluster weight`, `drain` and `rebalance`: controls where replicas are placed, and when they move.
 
 use clap::{Args, Subcommand};
-use quorate_node::cluster::Amendment;
+use quorate_core::cluster::Amendment;
 
 use super::change::{ChangeArgs, Plan};
 use super::procedure::refused;

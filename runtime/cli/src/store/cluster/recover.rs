@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_node::operator::{Command, Instruction};
+use quorate_core::operator::{Command, Instruction};
 use serde_json::json;
 
 use super::procedure::{self, Ending};

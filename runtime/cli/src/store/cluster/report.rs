@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_console::format::{format_duration, format_elapsed, grouped, size};
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::operator::{Advice, Survey, advice};
-use quorate_node::types::config::Member;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::operator::{Advice, Survey, advice};
+use quorate_core::types::config::Member;
 use quorate_server::internal::ClusterIdentity;
 use quorate_server::internal::status::{Availability, MemberStatus, NodeDetails, RequestStats, StatusDocument};
 use quorate_server::observe::health::Verdict;

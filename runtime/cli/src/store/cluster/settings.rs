@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::cluster::{ClusterState, chain_members_min};
+use quorate_core::cluster::{ClusterState, chain_members_min};
 use quorate_server::internal::status::{MemberStatus, StatusDocument};
 
 use crate::store::error_reply::printable;

@@ -1,11 +1,11 @@
 //! Converts the documents of the admin endpoint into the core's types. Fields that release 0.1.0 lacks get defaults.
 
-use quorate_node::cluster::Metadata;
-use quorate_node::cluster::{ClusterRow, ClusterState, ClusterVersion};
-use quorate_node::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::{Epoch, NodeId};
-use quorate_node::types::time::Duration;
+use quorate_core::cluster::Metadata;
+use quorate_core::cluster::{ClusterRow, ClusterState, ClusterVersion};
+use quorate_core::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Epoch, NodeId};
+use quorate_core::types::time::Duration;
 use quorate_server::internal::status::{MemberStatus, NodeDetails, StatusDocument};
 use quorate_server::observe::metrics::NodeState;
 use quorate_server::peer::PeerState;

@@ -1,7 +1,7 @@
 //! `quorate cluster upgrade`: finalizes a rolling upgrade.
 
 use clap::Args;
-use quorate_node::cluster::{Amendment, NEWEST_VERSION};
+use quorate_core::cluster::{Amendment, NEWEST_VERSION};
 
 use super::change::{ChangeArgs, Plan};
 use crate::shared::console::Console;

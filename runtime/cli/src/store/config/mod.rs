@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::config::{NewCluster, PASSWORD_FILE, SECRET_FILE, TOKEN_FILE};
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@
 //! Requests sent to the lost node are ignored, as are the errors of its own clients, which retry its unfinished
 //! operations elsewhere.
 
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::client::Verb;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};

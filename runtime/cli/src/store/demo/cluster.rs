@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::try_join_all;
-use quorate_node::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
 use quorate_server::config::SECRET_FILE;
 use quorate_server::internal::status::StatusDocument;
 use rustix::process::{Pid, Signal, kill_process};

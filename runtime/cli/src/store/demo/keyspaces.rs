@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 
 /// The prefix of each mode. `lww:` exists only if another mode is the default.
 const PREFIXES: [(&str, Mode); 4] =

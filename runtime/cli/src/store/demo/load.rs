@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::{JoinHandle, spawn_local};

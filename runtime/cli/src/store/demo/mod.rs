@@ -35,7 +35,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use tokio::sync::watch;
 
 use super::history_writer::Recorder;

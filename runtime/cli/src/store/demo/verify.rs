@@ -15,8 +15,8 @@ use std::path::Path;
 use quorate_checker::{
     History, KeyId, Kind, Operation, Options, Outcome, Time, Value, Verdict, check_history, describe, read_jsonl,
 };
-use quorate_node::types::keyspace::Mode;
-use quorate_node::types::version::Version;
+use quorate_core::types::keyspace::Mode;
+use quorate_core::types::version::Version;
 
 use super::keyspaces::Keyspaces;
 

@@ -11,7 +11,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_node::types::config::Config;
+use quorate_core::types::config::Config;
 use quorate_server::client::{Reply, reply_text};
 
 use super::clock::Clock;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use quorate_node::cluster::placement::{SLOTS, slot};
+use quorate_core::cluster::placement::{SLOTS, slot};
 use quorate_server::client::{Reply, reply_text};
 
 use super::link::Link;

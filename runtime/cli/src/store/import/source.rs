@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
 
-use quorate_node::cluster::placement::SLOTS;
+use quorate_core::cluster::placement::SLOTS;
 use quorate_server::client::{Reply, map_entries, reply_text};
 
 use super::clock::Clock;

@@ -1,7 +1,7 @@
 //! A node's description of its cluster, from `Q.CLUSTER`.
 
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::client::{Reply, reply_text};
 use quorate_server::internal::ClusterIdentity;
 

@@ -3,7 +3,7 @@
 use super::labels::{DirectionLabel, GossipLabels, PeerLabel, ReasonLabel, ResultLabel, ToLabel};
 use super::{Direction, DropReason, MerkleResult, Metrics, PeerChange};
 use prometheus_client::metrics::counter::Counter;
-use quorate_node::io::message::MembershipKind;
+use quorate_core::io::message::MembershipKind;
 
 impl Metrics {
     /// Returns the counter of failure detector (SWIM) messages of one kind and direction.

@@ -5,7 +5,7 @@ use super::{Metrics, NodeState};
 use crate::observe::health::{Health, PartitionHealth, ReplicationStatus, Verdict};
 use crate::observe::impairments::Impairments;
 use crate::peer::{PeerLinkStats, PeerState};
-use quorate_node::cluster::availability::KeyspaceHealth;
+use quorate_core::cluster::availability::KeyspaceHealth;
 use std::sync::PoisonError;
 use std::time::Instant;
 

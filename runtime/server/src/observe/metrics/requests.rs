@@ -8,7 +8,7 @@ use super::request_histogram::RequestHistogram;
 use super::{Api, Level, Metrics, Op, RequestResult};
 use prometheus_client::metrics::counter::Counter;
 use quorate_console::failure_counts::{FailureKind, SLOW_MICROS};
-use quorate_node::types::keyspace::Keyspace;
+use quorate_core::types::keyspace::Keyspace;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// Number of keyspaces with their own series. Any further ones share one series, which bounds the label cardinality.
@@ -96,7 +96,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_node::types::keyspace::Mode;
+    use quorate_core::types::keyspace::Mode;
 
     #[test]
     fn completed_requests_appear_under_their_labels() {

@@ -1,7 +1,7 @@
 //! What a restarted node serves until a majority has confirmed its disk.
 
 use super::{Metrics, NodeState};
-use quorate_node::Service;
+use quorate_core::Service;
 use std::fmt;
 use std::sync::PoisonError;
 

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 
 use super::{Link, Peers};
 use crate::peer::handshake::HandshakeError;

@@ -7,9 +7,9 @@ use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use quorate_node::io::message::Message;
-use quorate_node::types::id::NodeId;
-use quorate_node::wire::{Decoder, FrameError, Limits};
+use quorate_core::io::message::Message;
+use quorate_core::types::id::NodeId;
+use quorate_core::wire::{Decoder, FrameError, Limits};
 use tracing::{info, warn};
 
 use super::{Connection, Link, PeerHost, Peers, authentication};

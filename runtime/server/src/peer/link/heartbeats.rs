@@ -2,10 +2,10 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_node::io::message::Message;
-use quorate_node::types::id::{Incarnation, NodeId};
-use quorate_node::types::time::{Duration, Instant, WallTime};
-use quorate_node::wire::Heartbeat;
+use quorate_core::io::message::Message;
+use quorate_core::types::id::{Incarnation, NodeId};
+use quorate_core::types::time::{Duration, Instant, WallTime};
+use quorate_core::wire::Heartbeat;
 
 use super::Peers;
 use crate::peer::liveness::{PeerLinkStats, PeerState, SILENT_AFTER};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 use tokio::sync::Notify;
 
 use super::{Connection, Link, Peers};

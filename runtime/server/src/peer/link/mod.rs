@@ -23,12 +23,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
-use quorate_node::io::message::{Body, HintMessage, Message};
-use quorate_node::operator::ServingEvidence;
-use quorate_node::types::config::BootstrapConfig;
-use quorate_node::types::id::NodeId;
-use quorate_node::types::time::{Duration, WallTime};
-use quorate_node::wire::Names;
+use quorate_core::io::message::{Body, HintMessage, Message};
+use quorate_core::operator::ServingEvidence;
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::NodeId;
+use quorate_core::types::time::{Duration, WallTime};
+use quorate_core::wire::Names;
 use tokio::sync::Notify;
 
 use super::dns_name::DnsNameHash;

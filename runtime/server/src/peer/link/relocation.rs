@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 
 use super::{Link, Peers};
 use crate::peer::PeerState;

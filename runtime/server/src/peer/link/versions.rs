@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::types::id::NodeId;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::types::id::NodeId;
 use tracing::warn;
 
 use super::Peers;

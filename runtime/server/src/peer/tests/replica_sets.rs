@@ -1,6 +1,6 @@
 //! Tests that keep two sets of identical replicas apart, when a stale DNS record leads from one to the other.
 
-use quorate_node::wire::Names;
+use quorate_core::wire::Names;
 
 use super::*;
 use crate::cluster_identity::ClusterIdentity;

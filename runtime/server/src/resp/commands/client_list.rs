@@ -4,8 +4,8 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::Exchange;
 use crate::resp::registry::Connection;
 use crate::security::Right;
-use quorate_node::types::chain_update::parse_integer;
-use quorate_node::types::time::Instant;
+use quorate_core::types::chain_update::parse_integer;
+use quorate_core::types::time::Instant;
 
 const SYNTAX_ERROR: &str = "ERR syntax error";
 

@@ -10,7 +10,7 @@ use crate::resp::options;
 use crate::resp::reply::{Protocol, REDIS_VERSION};
 use crate::security::{Credentials, LoginError};
 use crate::service::level;
-use quorate_node::types::chain_update::parse_integer;
+use quorate_core::types::chain_update::parse_integer;
 
 /// Handles `HELLO`.
 pub(super) fn hello(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {

@@ -13,14 +13,14 @@ use crate::service::checks::{self, key};
 use crate::view::describe_clock_problem;
 
 use bytes::Bytes;
-use quorate_node::io::input::{Command, Lifetime};
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::time::{ClockStatus, Duration, WallTime};
-use quorate_node::types::transaction::Transaction;
-use quorate_node::types::version::CausalContext;
+use quorate_core::io::input::{Command, Lifetime};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::operation::{Operation, Ttl};
+use quorate_core::types::time::{ClockStatus, Duration, WallTime};
+use quorate_core::types::transaction::Transaction;
+use quorate_core::types::version::CausalContext;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Handles `GET`.

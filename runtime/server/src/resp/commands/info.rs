@@ -5,7 +5,7 @@ use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::reply::REDIS_VERSION;
 use crate::resp::stats::CommandStats;
-use quorate_node::types::time::WallTime;
+use quorate_core::types::time::WallTime;
 use std::fmt::Display;
 
 /// Adds the fields of one section.

@@ -7,10 +7,10 @@ use crate::resp::options::{self, number};
 use crate::service::range::RangeOptions;
 use crate::service::{checks, level};
 use bytes::Bytes;
-use quorate_node::io::scan::{ScanError, ScanQuery};
-use quorate_node::types::chain_update::parse_integer;
-use quorate_node::types::id::PartitionId;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::io::scan::{ScanError, ScanQuery};
+use quorate_core::types::chain_update::parse_integer;
+use quorate_core::types::id::PartitionId;
+use quorate_core::types::keyspace::Consistency;
 
 const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 const SCAN_SYNTAX: &str = "ERR syntax error: SCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [OWN | LOCAL]";

@@ -3,9 +3,9 @@
 use crate::resp::decode::Request;
 use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::options::number;
-use quorate_node::cluster::{Amendment, ClusterVersion};
-use quorate_node::operator::Instruction;
-use quorate_node::types::id::Epoch;
+use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_core::operator::Instruction;
+use quorate_core::types::id::Epoch;
 
 /// Maximum size of an amendment as JSON; enough for a prefix as long as the longest key.
 const AMENDMENT_BYTES_MAX: usize = 32 << 10;

@@ -9,7 +9,7 @@ use crate::resp::reply::Writer;
 use crate::security::Right;
 use crate::service::level;
 use crate::view::{ClusterView, MemberView};
-use quorate_node::types::keyspace::Keyspace;
+use quorate_core::types::keyspace::Keyspace;
 use std::rc::Rc;
 
 /// Handles `Q.CLUSTER`.

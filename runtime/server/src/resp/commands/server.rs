@@ -7,7 +7,7 @@ use crate::resp::glob::matches;
 use crate::resp::step::write_time;
 use crate::security::{CLIENT_KEEPALIVE, Right};
 use crate::service::{ServiceError, checks, client_ids};
-use quorate_node::cluster::Change;
+use quorate_core::cluster::Change;
 
 /// Handles `PING`.
 pub(super) fn ping(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {

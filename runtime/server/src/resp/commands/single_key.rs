@@ -9,8 +9,8 @@ use crate::resp::projection::Projection;
 use crate::service::checks::key;
 use crate::service::outcome::RequestContext;
 use crate::service::{ServiceError, client_ids};
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::types::id::{Key, OperationId};
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::types::id::{Key, OperationId};
 
 /// A command on one key.
 pub(super) struct SingleKeyCommand {

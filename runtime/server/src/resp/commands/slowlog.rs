@@ -5,7 +5,7 @@ use crate::resp::exchange::{CallContext, Exchange};
 use crate::resp::reply::Writer;
 use crate::resp::slowlog::SlowCommand;
 use crate::security::Right;
-use quorate_node::types::chain_update::parse_integer;
+use quorate_core::types::chain_update::parse_integer;
 use std::rc::Rc;
 
 /// Handles `SLOWLOG`.

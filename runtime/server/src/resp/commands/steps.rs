@@ -6,9 +6,9 @@ use crate::resp::options::integer;
 use crate::resp::projection::{Projection, Span};
 use crate::resp::step::{Step, StepReply};
 use crate::service::checks::version;
-use quorate_node::types::chain_update::{Condition, Edit, parse_integer};
-use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::time::WallTime;
+use quorate_core::types::chain_update::{Condition, Edit, parse_integer};
+use quorate_core::types::operation::{Operation, Ttl};
+use quorate_core::types::time::WallTime;
 
 const SYNTAX_ERROR: &str = "ERR syntax error";
 

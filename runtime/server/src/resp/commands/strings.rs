@@ -16,11 +16,11 @@ use crate::resp::step::{Plan, Step, StepReply};
 use crate::security::Right;
 use crate::service::checks::{key, version};
 use bytes::Bytes;
-use quorate_node::io::input::{Command, Lifetime};
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::id::Key;
-use quorate_node::types::operation::{Operation, Ttl, TtlCondition};
-use quorate_node::types::time::Duration;
+use quorate_core::io::input::{Command, Lifetime};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::id::Key;
+use quorate_core::types::operation::{Operation, Ttl, TtlCondition};
+use quorate_core::types::time::Duration;
 
 const NEEDS_CHAIN: &str = "it needs a key in a keyspace with mode \"chain\"; see config new --default-mode";
 

@@ -7,9 +7,9 @@ use crate::resp::options::integer;
 use crate::resp::projection::Projection;
 use crate::resp::step::{Step, StepReply};
 use bytes::Bytes;
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::operation::{Operation, Ttl, TtlCondition};
-use quorate_node::types::time::{Duration, WallTime};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::operation::{Operation, Ttl, TtlCondition};
+use quorate_core::types::time::{Duration, WallTime};
 
 /// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use crate::resp::decode::Request;
 use crate::resp::pipeline::ReplyShape;
 use crate::resp::shared::SharedState;
 use crate::resp::step::{Plan, Step, StepReply};
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::io::input::{self, Command, KeyRequest, Lifetime};
-use quorate_node::types::chain_update::{Condition, Edit};
-use quorate_node::types::operation::{Operation, Ttl};
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::io::input::{self, Command, KeyRequest, Lifetime};
+use quorate_core::types::chain_update::{Condition, Edit};
+use quorate_core::types::operation::{Operation, Ttl};
 
 /// The writes that share one call and one slot.
 #[derive(Debug, Default)]

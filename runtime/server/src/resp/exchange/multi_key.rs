@@ -14,9 +14,9 @@ use crate::service::checks;
 use crate::service::memory::SMALL_BYTES;
 use crate::service::outcome::RequestContext;
 use bytes::Bytes;
-use quorate_node::io::input::{Command, KeyRequest, Lifetime};
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::{Consistency, Mode};
+use quorate_core::io::input::{Command, KeyRequest, Lifetime};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::{Consistency, Mode};
 
 const MIXED_MSET: &str = "ERR MSET of several keys needs keyspaces with mode lww, because elsewhere two commands could leave \
     a mixture of their values; nothing was written: use SET for each key, or set redis.non_atomic_multi = true";

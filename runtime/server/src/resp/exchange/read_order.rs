@@ -7,7 +7,7 @@
 //!
 //! Keys are compared by a 32-bit hash. A collision only delays a read.
 
-use quorate_node::io::input::KeyRequest;
+use quorate_core::io::input::KeyRequest;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A read with the sequence number of its call.

@@ -7,10 +7,10 @@ use crate::resp::exchange::{Exchange, HostRequest};
 use crate::security::{Right, User};
 use crate::service::outcome::{self, RequestContext};
 use bytes::Bytes;
-use quorate_node::io::input::Request;
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::{Consistency, Levels};
+use quorate_core::io::input::Request;
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::{Consistency, Levels};
 use std::mem;
 
 /// Maximum number of keys that are read or deleted at once.

@@ -8,11 +8,11 @@ use crate::resp::exchange::{Exchange, HostRequest};
 use crate::resp::glob;
 use crate::security::{Right, User};
 use bytes::Bytes;
-use quorate_node::cluster::placement;
-use quorate_node::io::input::Request;
-use quorate_node::io::scan::{ScanCursor, ScanQuery};
-use quorate_node::types::id::Key;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::cluster::placement;
+use quorate_core::io::input::Request;
+use quorate_core::io::scan::{ScanCursor, ScanQuery};
+use quorate_core::types::id::Key;
+use quorate_core::types::keyspace::Consistency;
 use std::mem;
 
 /// Maximum size of the reply to `KEYS`.

@@ -34,7 +34,7 @@ use flush::Flush;
 use full::{FullPass, Tally};
 use local::{LocalPage, LocalPass};
 use page::{CursorForm, Page};
-use quorate_node::io::scan::ScanError;
+use quorate_core::io::scan::ScanError;
 use range::Range;
 use round::{Job, Reply, Step};
 use scope::{Partitions, Source};

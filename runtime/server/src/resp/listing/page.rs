@@ -13,8 +13,8 @@ use crate::resp::glob;
 use crate::resp::listing_command::PageOptions;
 use crate::security::{Right, User};
 use crate::service::scan_budget::{EXAMINED_KEYS_MAX, ScanBudget};
-use quorate_node::io::input::Request;
-use quorate_node::io::scan::{ScanPage, ScanQuery};
+use quorate_core::io::input::Request;
+use quorate_core::io::scan::{ScanPage, ScanQuery};
 use std::{iter, mem};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use super::round::{Answer, Entries, Job, Reply, Step};
 use crate::resp::exchange::{Exchange, HostRequest};
 use crate::security::{Right, User};
 use crate::service::range::{RangeOptions, RangeRead};
-use quorate_node::io::input::Request;
-use quorate_node::types::time::Duration;
+use quorate_core::io::input::Request;
+use quorate_core::types::time::Duration;
 use std::mem;
 
 #[derive(Debug)]

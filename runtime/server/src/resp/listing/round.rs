@@ -5,9 +5,9 @@ use crate::resp::reply::{Protocol, Writer};
 use crate::security::User;
 use crate::service::outcome::{self, RequestContext};
 use bytes::{Bytes, BytesMut};
-use quorate_node::io::effect::ClientResponse;
-use quorate_node::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage};
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::io::effect::ClientResponse;
+use quorate_core::io::scan::{ScanCursor, ScanEntry, ScanError, ScanPage};
+use quorate_core::types::keyspace::Consistency;
 use std::fmt::Debug;
 
 /// The work of one command.

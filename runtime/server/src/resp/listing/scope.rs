@@ -8,13 +8,13 @@ use crate::resp::bookmarks::Position;
 use crate::resp::exchange::Exchange;
 use crate::service::outcome::{self, RequestContext};
 use crate::view::Cluster;
-use quorate_node::cluster::ClusterVersion;
-use quorate_node::cluster::placement::partition_of_slot;
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::scan::{ScanCursor, ScanError};
-use quorate_node::types::id::{GroupId, Key, PartitionId};
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::version::Version;
+use quorate_core::cluster::ClusterVersion;
+use quorate_core::cluster::placement::partition_of_slot;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::scan::{ScanCursor, ScanError};
+use quorate_core::types::id::{GroupId, Key, PartitionId};
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::version::Version;
 
 #[derive(Debug)]
 pub(super) enum Source {

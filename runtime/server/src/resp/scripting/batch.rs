@@ -4,8 +4,8 @@ use crate::frontend_limits::{FrontendLimit, FrontendLimits};
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_node::types::key_view::KeyView;
-use quorate_node::types::time::{ClockStatus, Instant};
+use quorate_core::types::key_view::KeyView;
+use quorate_core::types::time::{ClockStatus, Instant};
 
 use super::interpreter::{Execution, Interpreter, TIME_MAX};
 use super::transaction;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_node::types::time::Instant;
+use quorate_core::types::time::Instant;
 
 use super::batch::{Batch, FinishedBatch, ScriptRunner, Ticket};
 use super::interpreter::Interpreter;

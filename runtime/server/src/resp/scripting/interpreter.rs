@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic, VmState};
-use quorate_node::types::key_view::KeyView;
-use quorate_node::types::time::ClockStatus;
+use quorate_core::types::key_view::KeyView;
+use quorate_core::types::time::ClockStatus;
 
 use super::random::{Entropy, Random};
 use super::redis_call::{self, CallState, Refusal};

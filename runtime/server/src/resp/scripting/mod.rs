@@ -44,15 +44,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::io::effect::{ClientResponse, Outcome};
-use quorate_node::io::input::{Command, KeyRequest};
-use quorate_node::types::config::Config;
-use quorate_node::types::id::{CallId, Key};
-use quorate_node::types::key_view::KeyView;
-use quorate_node::types::keyspace::Consistency;
-use quorate_node::types::time::{Duration, Instant, Now};
-use quorate_node::types::transaction::Transaction;
-use quorate_node::types::version::Version;
+use quorate_core::io::effect::{ClientResponse, Outcome};
+use quorate_core::io::input::{Command, KeyRequest};
+use quorate_core::types::config::Config;
+use quorate_core::types::id::{CallId, Key};
+use quorate_core::types::key_view::KeyView;
+use quorate_core::types::keyspace::Consistency;
+use quorate_core::types::time::{Duration, Instant, Now};
+use quorate_core::types::transaction::Transaction;
+use quorate_core::types::version::Version;
 
 use super::reply::{Protocol, Writer};
 use super::script_request::{ScriptReply, ScriptRequest};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use mlua::LuaString;
-use quorate_node::types::key_view::KeyView;
-use quorate_node::types::time::ClockStatus;
+use quorate_core::types::key_view::KeyView;
+use quorate_core::types::time::ClockStatus;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 

@@ -4,9 +4,9 @@ use std::assert_matches;
 use std::sync::{Arc, LazyLock};
 
 use proptest::prelude::*;
-use quorate_node::io::effect::Unavailable;
-use quorate_node::types::operation::{Operation, Ttl};
-use quorate_node::types::time::{ClockStatus, WallTime};
+use quorate_core::io::effect::Unavailable;
+use quorate_core::types::operation::{Operation, Ttl};
+use quorate_core::types::time::{ClockStatus, WallTime};
 
 use super::*;
 use crate::resp::script::{Script, ScriptCall, ScriptMode};
@@ -386,7 +386,7 @@ impl Host {
 }
 
 fn value(text: &'static str) -> Outcome {
-    Outcome::Values(quorate_node::types::version::Values::one(Bytes::from(text)))
+    Outcome::Values(quorate_core::types::version::Values::one(Bytes::from(text)))
 }
 
 #[test]

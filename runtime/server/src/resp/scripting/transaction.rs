@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Buf;
-use quorate_node::types::key_view::KeyView;
-use quorate_node::types::time::ClockStatus;
+use quorate_core::types::key_view::KeyView;
+use quorate_core::types::time::ClockStatus;
 
 use super::interpreter::{Execution, Interpreter};
 use super::redis_call::{Refusal, check_clock};

@@ -6,14 +6,14 @@ use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_node::cluster::Change;
-use quorate_node::io::effect::{Outcome, Unavailable};
-use quorate_node::io::input::{Command as NodeCommand, KeyRequest, Lifetime};
-use quorate_node::types::config::{BootstrapConfig, Member};
-use quorate_node::types::id::{ClusterId, NodeId};
-use quorate_node::types::keyspace::{Keyspace, Mode};
-use quorate_node::types::time::WallTime;
-use quorate_node::types::version::{CausalContext, Content, Summary, Values, Version};
+use quorate_core::cluster::Change;
+use quorate_core::io::effect::{Outcome, Unavailable};
+use quorate_core::io::input::{Command as NodeCommand, KeyRequest, Lifetime};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::id::{ClusterId, NodeId};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::time::WallTime;
+use quorate_core::types::version::{CausalContext, Content, Summary, Values, Version};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -240,7 +240,7 @@ fn basic_key_commands_reply_like_redis() {
 #[test]
 fn listing_without_a_quorum_scan_is_refused_if_there_are_other_replicas() {
     let mut test = TestSession::new();
-    test.session.exchange.endpoint.cluster.set_standing(quorate_node::IdentityStatus::Member);
+    test.session.exchange.endpoint.cluster.set_standing(quorate_core::IdentityStatus::Member);
     for line in ["scan 0", "keys *", "dbsize"] {
         test.feed(format!("{line}\r\n").as_bytes());
         let reply = test.written();
@@ -430,14 +430,14 @@ fn options_reach_the_node() {
     let KeyRequest { id, timeout, consistency, command, .. } = test.in_flight[0].node_request();
     assert_eq!(id.as_ref().unwrap().sequence, 7);
     assert_eq!(*timeout, Some(Duration::from_millis(250)));
-    assert_eq!(*consistency, quorate_node::types::keyspace::Consistency::Homes(2));
+    assert_eq!(*consistency, quorate_core::types::keyspace::Consistency::Homes(2));
     let value = Bytes::from_static(b"v");
     assert_eq!(*command, NodeCommand::Put { value, ttl: Lifetime::Forever, context: None, presented: Some(version()) });
 }
 
 #[test]
 fn connection_levels_apply_only_to_keyspaces_with_levels() {
-    use quorate_node::types::keyspace::{Consistency, Regional};
+    use quorate_core::types::keyspace::{Consistency, Regional};
     let mut test = TestSession::new();
     for (line, expected) in [
         ("", "*4 $4 read $8 keyspace $5 write $8 keyspace"),
@@ -589,7 +589,7 @@ fn del_reports_partial_progress() {
 #[test]
 fn absolute_expiry_time_needs_a_confirmed_clock() {
     let mut test = TestSession::new();
-    test.session.exchange.shared.clock.set(quorate_node::types::time::ClockStatus::Unconfirmed);
+    test.session.exchange.shared.clock.set(quorate_core::types::time::ClockStatus::Unconfirmed);
     for line in ["set k v exat 4000000000", "set k v exat 1", "expireat k 1"] {
         assert!(test.run(line).starts_with("-TRYAGAIN no majority has confirmed"), "{line}");
     }

@@ -9,8 +9,8 @@
 //! ```
 
 use bytes::{Buf, Bytes};
-use quorate_node::types::id::{Incarnation, Key, NodeId};
-use quorate_node::types::version::{Actor, Content, Dot, Hlc, Record, Version};
+use quorate_core::types::id::{Incarnation, Key, NodeId};
+use quorate_core::types::version::{Actor, Content, Dot, Hlc, Record, Version};
 
 use super::facts::Fact;
 

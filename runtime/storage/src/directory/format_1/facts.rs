@@ -2,16 +2,16 @@
 //!
 //! The types here mirror the postcard encoding of release 303aaef. Never reorder their fields or variants.
 
-use quorate_node::types::version::Hlc;
+use quorate_core::types::version::Hlc;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_node::cluster::placement::Placement;
-use quorate_node::cluster::{ClusterRow, ClusterState, PartitionConfig, ReplicaSlot};
-use quorate_node::io::storage_op::{self, IdentityRecord, IdentityStage, KnownPeer, Leases};
-use quorate_node::types::config::{self, ConfigError};
-use quorate_node::types::id::{Boot, ClusterId, EntryId, Incarnation, NodeId, PartitionId, Term};
-use quorate_node::types::keyspace;
+use quorate_core::cluster::placement::Placement;
+use quorate_core::cluster::{ClusterRow, ClusterState, PartitionConfig, ReplicaSlot};
+use quorate_core::io::storage_op::{self, IdentityRecord, IdentityStage, KnownPeer, Leases};
+use quorate_core::types::config::{self, ConfigError};
+use quorate_core::types::id::{Boot, ClusterId, EntryId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::types::keyspace;
 use serde::Deserialize;
 
 /// All facts, as the tree stores them in one row.

@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
-use quorate_node::storage::store::OpenError;
-use quorate_node::storage::wal::{self, Lost};
-use quorate_node::types::id::{Key, LogPosition};
-use quorate_node::types::version::Record;
+use quorate_core::storage::store::OpenError;
+use quorate_core::storage::wal::{self, Lost};
+use quorate_core::types::id::{Key, LogPosition};
+use quorate_core::types::version::Record;
 
 use super::read_only::LogView;
 use crate::repair::recovery::{StartError, check_manifest, start_error};

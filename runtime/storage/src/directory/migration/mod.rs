@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use quorate_console::format::{format_duration, grouped, size};
-use quorate_node::io::storage_op::IdentityRecord;
-use quorate_node::storage::store::OpenError;
-use quorate_node::storage::wal::{self, Lost};
+use quorate_core::io::storage_op::IdentityRecord;
+use quorate_core::storage::store::OpenError;
+use quorate_core::storage::wal::{self, Lost};
 use tracing::info;
 
 use super::format_1::{OldStore, Summary};

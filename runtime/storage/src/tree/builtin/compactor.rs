@@ -3,7 +3,7 @@
 //! Data is never discarded after a failure. A flush that runs out of disk space keeps the memtable and is retried. A corrupt
 //! table stops all other compaction until it is repaired. Any other failure of a step is reported until one succeeds.
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -7,8 +7,8 @@ use std::iter::from_fn;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{RowKind, RowRange};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{RowKind, RowRange};
 
 /// A log that reaches this size moves to the B-tree, which bounds the cost of reading it.
 const LOG_BYTES_MAX: usize = 100 << 10;

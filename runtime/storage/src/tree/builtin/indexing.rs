@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use lsm_tree::{Slice, TableId};
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 
 use super::block_index::last_key_within;
 use super::table::Table;

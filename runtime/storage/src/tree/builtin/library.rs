@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, AnyTree, Config, SeqNo};
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 
 use super::blobs::{BlobFiles, is_blob_fault};
 use super::levels::Levels;

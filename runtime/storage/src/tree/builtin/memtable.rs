@@ -10,7 +10,7 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::index_log::IndexLogs;

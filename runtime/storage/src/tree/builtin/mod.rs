@@ -75,7 +75,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::{Config, SeqNo};
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 
 use super::backend::{Backend, CompactionJob, MetadataRows, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};
 use super::fault::{Fault, catch_faults};

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use lsm_tree::{AbstractTree, AnyTree, Guard, Result, SeqNo, Slice, TableId};
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use tracing::debug;
 
 use super::gradual_deletion::GradualDeletion;

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use lsm_tree::{InternalValue, Result, SeqNo, ValueType};
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 
 use super::index_log::IndexLog;
 use super::memtable::{Memtable, RowVersion, SortKey};
@@ -174,7 +174,7 @@ mod tests {
     use lsm_tree::{Config, SequenceNumberCounter};
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use quorate_node::types::row::RowKind;
+    use quorate_core::types::row::RowKind;
     use std::collections::BTreeMap;
 
     fn open(folder: &std::path::Path) -> (TableFormat, LiveTables) {

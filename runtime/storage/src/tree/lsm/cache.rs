@@ -12,10 +12,10 @@ use foldhash::HashMap;
 use foldhash::quality::RandomState;
 use quick_cache::Weighter;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
-use quorate_node::storage::store::Piece;
-use quorate_node::types::id::StoreToken;
-use quorate_node::types::row::{RowRange, RowValue};
-use quorate_node::types::version::{Record, RecordMetadata};
+use quorate_core::storage::store::Piece;
+use quorate_core::types::id::StoreToken;
+use quorate_core::types::row::{RowRange, RowValue};
+use quorate_core::types::version::{Record, RecordMetadata};
 
 use crate::packed::{PackedKey, PackedValue};
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 
 /// The keys of one front. It is somewhat more than a sweep reads when it keeps up.
 const BYTES_MAX: usize = 5 << 10;

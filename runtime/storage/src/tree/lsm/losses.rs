@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_node::io::storage_op::LostRows;
-use quorate_node::storage::store::Tree;
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowValue};
+use quorate_core::io::storage_op::LostRows;
+use quorate_core::storage::store::Tree;
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowValue};
 
 use super::recount::{CountJob, CountResult, Recount};
 use super::{LsmTree, format_row, lost_row};

@@ -32,7 +32,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use quorate_node::types::id::{LogPosition, StoreToken};
+use quorate_core::types::id::{LogPosition, StoreToken};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
@@ -44,10 +44,10 @@ use lsm_tree::config::{
     BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
 };
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
-use quorate_node::io::storage_op::{LostRows, StoreError, WrittenOff};
-use quorate_node::storage::store::{HashUpdate, Piece, Tree, TreeBatch};
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_node::types::version::Record;
+use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
+use quorate_core::storage::store::{HashUpdate, Piece, Tree, TreeBatch};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::types::version::Record;
 
 use super::backend::{Backend, RowSink, Rows};
 use super::builtin::{Builtin, LibraryTree};

@@ -7,9 +7,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_node::types::id::LogPosition;
-use quorate_node::types::row::{Row, RowKind, RowRange};
-use quorate_node::types::version::Record;
+use quorate_core::types::id::LogPosition;
+use quorate_core::types::row::{Row, RowKind, RowRange};
+use quorate_core::types::version::Record;
 
 use crate::expiring::ExpiringKeys;
 use crate::tree::backend::{Backend, MetadataRows};

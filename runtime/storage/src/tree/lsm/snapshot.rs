@@ -1,13 +1,13 @@
 //! Snapshots of the LSM tree for reads on other threads, and the handling of read failures.
 
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::io::storage_op::StoreError;
-use quorate_node::storage::store::{MetadataPage, Piece};
-use quorate_node::types::row::{Row, RowKind, RowRange, RowValue};
+use quorate_core::io::storage_op::StoreError;
+use quorate_core::storage::store::{MetadataPage, Piece};
+use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 
 use super::expiry_front::Front;
 use super::{Detail, Prefetched, decode, end_of_prefix};

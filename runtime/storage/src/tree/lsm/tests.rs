@@ -3,9 +3,9 @@
 use std::assert_matches;
 
 use super::*;
-use quorate_node::io::storage_op::Fact;
-use quorate_node::types::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
-use quorate_node::types::version::{Actor, Content, Dot, Hlc, Version};
+use quorate_core::io::storage_op::Fact;
+use quorate_core::types::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
+use quorate_core::types::version::{Actor, Content, Dot, Hlc, Version};
 
 const OPTIONS: LsmOptions =
     LsmOptions { record_cache_bytes: 4_096, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
@@ -142,7 +142,7 @@ fn cursor_keeps_its_rows_through_a_flush_and_a_compaction() {
 
 #[test]
 fn late_read_does_not_replace_a_newer_row_in_the_cache() {
-    let token = |number| StoreToken { owner: quorate_node::types::id::Owner::Replica, number };
+    let token = |number| StoreToken { owner: quorate_core::types::id::Owner::Replica, number };
     let (old, new) = (record(1, Some("old")), record(2, Some("new")));
     for newer in [Some(new.clone()), None] {
         let folder = tempfile::tempdir().unwrap();

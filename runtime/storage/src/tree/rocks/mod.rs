@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::types::id::LogPosition;
+use quorate_core::types::id::LogPosition;
 use rocksdb::{DB, DBRawIterator, ReadOptions, WriteBatch};
 
 use super::backend::{Backend, CompactionJob, OVERLAPPING_TABLES_MAX, Progress, RowSink, Rows};

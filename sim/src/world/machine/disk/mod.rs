@@ -31,8 +31,8 @@
 mod segment;
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::storage::wal::{Disk, DiskError, SegmentId};
-use quorate_node::types::shared::Shared;
+use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
+use quorate_core::types::shared::Shared;
 use segment::{Cache, Segment, ZEROS, persist};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::SECTOR_BYTES;
 use bytes::{Bytes, BytesMut};
-use quorate_node::storage::wal::SegmentId;
+use quorate_core::storage::wal::SegmentId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Computes the metrics of one run from its history.
 
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_sim::internal::Measurement;

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_node::cluster::ClusterState;
-use quorate_node::types::id::{Key, NodeId};
-use quorate_node::types::keyspace::{Levels, Mode};
+use quorate_core::cluster::ClusterState;
+use quorate_core::types::id::{Key, NodeId};
+use quorate_core::types::keyspace::{Levels, Mode};
 use quorate_traces::internal::ExperimentPlan;
 use quorate_traces::names::Blob;
 use quorate_traces::{CrashPoint, DiskFate, Fault, FaultRecord, KeyspacePlan, Level, Op, OpKind, Plan};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use quorate_node::types::id::{Key, NodeId};
+use quorate_core::types::id::{Key, NodeId};
 use quorate_sim::internal::{Deployment, Hardware};
 use quorate_traces::Level;
 use quorate_traces::internal::{MessageDelays, Quantiles};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_node::types::id::NodeId;
+use quorate_core::types::id::NodeId;
 
 use crate::lab::sim::own_cluster::ClusterModel;
 

@@ -99,7 +99,7 @@ fn find_unwritten_value(operations: &[&Operation], key: &str, history: &History)
 #[cfg(test)]
 mod tests {
     use quorate_checker::read_jsonl;
-    use quorate_node::types::keyspace::Mode;
+    use quorate_core::types::keyspace::Mode;
 
     use super::super::super::regions::RegionsFlag;
     use super::*;

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_checker::History;
-use quorate_node::types::keyspace::Mode;
+use quorate_core::types::keyspace::Mode;
 use quorate_server::client::{Answer, KeyRequest, KeyResponse, Verb};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

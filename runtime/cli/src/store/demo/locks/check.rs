@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_node::types::version::Version;
+use quorate_core::types::version::Version;
 
 /// One acknowledged acquisition. Times are relative to the start of the workload.
 #[derive(Clone, Debug)]

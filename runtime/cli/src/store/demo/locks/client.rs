@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_node::types::version::Version;
+use quorate_core::types::version::Version;
 use quorate_server::client::{Answer, KeyRequest, KeyResponse, Verb};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

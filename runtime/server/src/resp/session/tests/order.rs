@@ -1,7 +1,7 @@
 //! Tests of when the next command of a pipeline starts.
 
 use super::TestSession;
-use quorate_node::types::keyspace::Consistency;
+use quorate_core::types::keyspace::Consistency;
 
 fn ordered() -> TestSession {
     let test = TestSession::new();

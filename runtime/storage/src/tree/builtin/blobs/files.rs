@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use lsm_tree::SeqNo;
-use quorate_node::types::row::RowKind;
+use quorate_core::types::row::RowKind;
 use tracing::debug;
 
 use super::damage::BlobDamage;

@@ -26,7 +26,7 @@ mod reclaim;
 mod verify;
 mod writer;
 
-use quorate_node::cluster::ClusterVersion;
+use quorate_core::cluster::ClusterVersion;
 
 pub(crate) use files::{BlobFiles, LIST, is_blob_fault};
 pub(crate) use format::{FOLDER, path_in};

@@ -65,7 +65,7 @@ pub struct Dot {
 /// The position of a write in its key's order. Also the *tag* of the linearizable register.
 ///
 /// ```
-/// use quorate_node::types::version::Version;
+/// use quorate_core::types::version::Version;
 /// let version: Version = "17.n2.i9.4".parse().unwrap();
 /// assert_eq!(version.to_string(), "17.n2.i9.4");
 /// assert!(version > Version::ABSENT);

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// The writes of a key that a record has seen.
 ///
 /// ```
-/// use quorate_node::types::version::{Summary, Version};
+/// use quorate_core::types::version::{Summary, Version};
 /// let older = Summary::of("17.n2.i9.4".parse::<Version>().unwrap());
 /// let mut known = Summary::ABSENT;
 /// assert!(!known.covers(&older));

@@ -2,7 +2,7 @@
 //! their coverage points, in `coverage_points.rs` and `storage_point_count.rs` of the output directory.
 //!
 //! Each crate reads its own sources, so the results are the same in a checkout and in a package. `sim/build.rs` and
-//! `traces/build.rs` are symbolic links to `core/node/build.rs`.
+//! `traces/build.rs` are symbolic links to `core/build.rs`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};

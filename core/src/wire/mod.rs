@@ -28,10 +28,10 @@
 //! any allocation.
 //!
 //! ```
-//! use quorate_node::io::message::{Body, IdentityMessage, Message, Sender};
-//! use quorate_node::wire;
-//! use quorate_node::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition};
-//! use quorate_node::types::version::Hlc;
+//! use quorate_core::io::message::{Body, IdentityMessage, Message, Sender};
+//! use quorate_core::wire;
+//! use quorate_core::types::id::{Boot, ClusterId, Epoch, Incarnation, LogPosition};
+//! use quorate_core::types::version::Hlc;
 //!
 //! let cluster = ClusterId(7);
 //! let sender = Sender { incarnation: Incarnation(9), boot: Boot(1), position: LogPosition(0) };
