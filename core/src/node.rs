@@ -110,7 +110,7 @@ impl Node {
     pub fn bootstrap(me: NodeId, bootstrap: BootstrapConfig, config: Config, seed: u64) -> Self {
         let incarnation = Incarnation(rng_stream(seed, 0, 0).next_u64().max(1));
         Self::on_empty_disk(
-            IdentityRecord { me, incarnation, founding: bootstrap, stage: IdentityStage::Founding },
+            IdentityRecord { me, incarnation, bootstrap, stage: IdentityStage::Bootstrapping },
             config,
             seed,
         )
@@ -121,11 +121,7 @@ impl Node {
     /// `seed` must differ from that of every earlier incarnation.
     pub fn join(me: NodeId, bootstrap: BootstrapConfig, config: Config, seed: u64) -> Self {
         let incarnation = Incarnation(rng_stream(seed, u64::MAX, 0).next_u64().max(1));
-        Self::on_empty_disk(
-            IdentityRecord { me, incarnation, founding: bootstrap, stage: IdentityStage::Joining },
-            config,
-            seed,
-        )
+        Self::on_empty_disk(IdentityRecord { me, incarnation, bootstrap, stage: IdentityStage::Joining }, config, seed)
     }
 
     fn on_empty_disk(identity: IdentityRecord, config: Config, seed: u64) -> Self {
@@ -153,9 +149,9 @@ impl Node {
 
     fn from_durable(config: Config, seed: u64, durable: &DurableState, recovered: LogPosition) -> Self {
         let record = durable.identity.as_ref().expect("the durable state must contain an identity");
-        let bootstrap = record.founding.clone();
+        let bootstrap = record.bootstrap.clone();
         assert!(
-            record.stage != IdentityStage::Founding || bootstrap.has_member(record.me),
+            record.stage != IdentityStage::Bootstrapping || bootstrap.has_member(record.me),
             "a bootstrap member must be listed in the bootstrap configuration"
         );
         let (boot, counters_from) = (Boot(durable.boot.0 + 1), config.counters_from);

@@ -67,7 +67,7 @@ fn simulator_runs_and_steps_through_a_plan() {
 async fn program_hosts_a_node() {
     let flags = ["storage.engine=memory", "cluster.partitions=16"].map(String::from);
     let settings = Config::load(None, [], &flags).unwrap().check().unwrap();
-    let new_node = || Node::bootstrap(settings.me, settings.founding.clone(), settings.node.clone(), 1);
+    let new_node = || Node::bootstrap(settings.me, settings.bootstrap.clone(), settings.node.clone(), 1);
 
     let mut node = new_node();
     let mut effects = Effects::default();
@@ -76,7 +76,7 @@ async fn program_hosts_a_node() {
     assert!(node.next_deadline().is_some());
 
     let cluster = Rc::new(Cluster::new(settings.view(), Arc::new(Metrics::new("test", "none", "0"))));
-    let peers = Peers::new(settings.me, settings.founding.clone(), 1 << 20);
+    let peers = Peers::new(settings.me, settings.bootstrap.clone(), 1 << 20);
     let engine = Engine::Memory(MemoryStore::default());
     let host = Host::new(new_node(), engine, peers, Rc::new(settings.endpoint(cluster)), Arc::default());
     assert_eq!(host.watch_cluster().borrow().members().len(), 1);

@@ -97,7 +97,7 @@ fn plan(nodes: u32, ops: Vec<Op>, faults: Vec<FaultRecord>, end: u64) -> Plan {
     let shape = Shape {
         seed: 7,
         cluster: Cluster { nodes, rf: 3, partitions: 256, racks: 1, regions: 1, keyspaces, joins: Vec::new() },
-        patience: timeout,
+        timeouts: timeout,
         net,
         disk,
         clocks: vec![ClockPlan { skew: 0, drift_ppm: 0, tick: 1 }; nodes as usize],

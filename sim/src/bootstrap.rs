@@ -48,7 +48,7 @@ pub(crate) const MOVES_MAX: u16 = 4;
 
 /// Returns the node configuration for a plan's shape.
 pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, String> {
-    let Shape { patience: timeout, disk, counters_from, epochs_from, .. } = shape;
+    let Shape { timeouts: timeout, disk, counters_from, epochs_from, .. } = shape;
     let micros = Duration::from_micros;
     let config = Config {
         request_timeout: micros(timeout.request),

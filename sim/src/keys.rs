@@ -65,7 +65,7 @@ impl KeyInfo {
     pub(crate) fn summary_of(&self, version: Version) -> Summary {
         match self.versions {
             Versions::Clock | Versions::Quorum | Versions::Head => Summary::of(version),
-            Versions::Home => Summary::of_event(version),
+            Versions::Replica => Summary::of_event(version),
         }
     }
     /// Returns whether the key uses chain replication.

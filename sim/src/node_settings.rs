@@ -21,7 +21,7 @@ pub(crate) fn shortest_lease(timeout: &Timeouts) -> u64 {
 
 /// Generates the configuration of the process that starts on machine `node` after `generation` earlier starts.
 pub(crate) fn generate(shape: &Shape, shared: &Config, node: usize, generation: u32) -> Config {
-    if shape.patience.lease != Timeouts::LEASE_PER_NODE {
+    if shape.timeouts.lease != Timeouts::LEASE_PER_NODE {
         return shared.clone();
     }
     let common = &mut Stream::new(shape.seed, Purpose::NodeSettings, 0);
@@ -34,6 +34,6 @@ pub(crate) fn generate(shape: &Shape, shared: &Config, node: usize, generation: 
         _ => {}
     }
     let scaled =
-        |sixths: u64| Duration::from_micros(shape.patience.election * sixths / 6).min(Config::REQUEST_TIMEOUT_LIMIT);
+        |sixths: u64| Duration::from_micros(shape.timeouts.election * sixths / 6).min(Config::REQUEST_TIMEOUT_LIMIT);
     Config { lease: scaled(lease_sixths), election_timeout: scaled(6 * elections), ..shared.clone() }
 }

@@ -29,7 +29,7 @@ fn operations_do_not_fail_or_stall_without_leader() {
     let (mut operations, mut dropped) = (0, 0);
     for seed in 0..300 {
         let mut plan = generate(seed, &GenerateOptions::of(Scenario::Quiet));
-        let timeout = &mut plan.shape.patience;
+        let timeout = &mut plan.shape.timeouts;
         (timeout.election, timeout.probe) = (4 * timeout.request, timeout.request);
         // Short timeouts and low request limits cause occasional failures even without faults, so raise them.
         timeout.request *= 4;

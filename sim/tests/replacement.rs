@@ -39,7 +39,7 @@ fn single_replica_plan(copies_data: bool) -> Plan {
     plan.shape.cluster.joins = vec![1];
     plan.shape.clocks = vec![ClockPlan { skew: 0, drift_ppm: 0, tick: 1 }; 4];
     plan.shape.phases.heal_at = end;
-    plan.shape.patience.election = 0;
+    plan.shape.timeouts.election = 0;
     let notification_delays = vec![1_000; 4];
     plan.shape.service =
         Some(ServicePlan { at: begin, told_after: notification_delays, copies: copies_data, ..ServicePlan::default() });

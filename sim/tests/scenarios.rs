@@ -51,7 +51,7 @@ fn election_timeout_below_the_round_trip_is_reported() {
     let quiet = plans.filter(|plan| plan.faults.is_empty() && plan.shape.cluster.joins.is_empty());
     let distant = quiet.filter(|plan| plan.shape.net.region_penalty > 90_000);
     let violations = distant.take(4).filter_map(|mut plan| {
-        plan.shape.patience.election = 50_000;
+        plan.shape.timeouts.election = 50_000;
         run(&plan).violations.into_iter().next()
     });
     let violations = Vec::from_iter(violations);
@@ -164,7 +164,7 @@ fn flood_on_slow_node_takes_bounded_events_per_input() {
     let template = Op { at: 1_000_000, what: OpKind::Get, value: None, lasts: None, ..plan.ops[0].clone() };
     plan.ops = (0..CLIENTS).map(|client| Op { op: client + 1, client, ..template.clone() }).collect();
     // Nearly all requests are rejected, so each is a single input.
-    (plan.shape.patience.in_flight_max, plan.shape.patience.client) = (2, 10_000_000);
+    (plan.shape.timeouts.in_flight_max, plan.shape.timeouts.client) = (2, 10_000_000);
     (plan.shape.net.client_latency, plan.shape.phases.heal_at) = (Latency::Uniform { min: 1, max: 1 }, 3_000_000);
     plan.faults =
         vec![FaultRecord { at: 900_000, fault: Fault::SlowNode { n: template.via, by: 100, until: 2_000_000 } }];

@@ -106,7 +106,8 @@ pub enum Level {
     /// All replicas.
     All,
     /// The given number of replicas.
-    Homes(u8),
+    #[serde(rename = "homes")]
+    Replicas(u8),
     /// One replica in the coordinator's region.
     LocalOne,
     /// A majority of the replicas in the coordinator's region.
@@ -123,7 +124,7 @@ impl Level {
         Self::Two,
         Self::Quorum,
         Self::All,
-        Self::Homes(1),
+        Self::Replicas(1),
         Self::LocalOne,
         Self::LocalQuorum,
         Self::EachQuorum,

@@ -39,7 +39,8 @@ pub struct Shape {
     /// The members and keyspaces.
     pub cluster: Cluster,
     /// The timeouts and limits of nodes and clients.
-    pub patience: Timeouts,
+    #[serde(rename = "patience")]
+    pub timeouts: Timeouts,
     /// Network latency and ordering.
     pub net: NetworkPlan,
     /// Disk latencies and log sizes.

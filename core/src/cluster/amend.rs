@@ -88,7 +88,7 @@ impl ClusterState {
         if self.version() == ClusterVersion::INITIAL && !matches!(amendment, Amendment::Finalize { .. }) {
             return Err(AmendmentError::NeedsUpgrade);
         }
-        if self.layout().changed_at > planned_at || self.member_rows().any(|row| row.life.admitted > planned_at) {
+        if self.layout().changed_at > planned_at || self.member_rows().any(|row| row.admission.admitted > planned_at) {
             return Err(AmendmentError::Stale);
         }
         let mut layout = Layout { changed_at: epoch, ..self.layout().clone() };

@@ -33,7 +33,7 @@ pub(crate) struct Impaired {
 pub(crate) fn sources_needed(keyspace: &Keyspace, replica_count: usize, in_sync_count: usize) -> usize {
     match keyspace.rules().versions {
         Versions::Quorum => replica_count - replica_count / 2,
-        Versions::Clock | Versions::Home => in_sync_count.max(1),
+        Versions::Clock | Versions::Replica => in_sync_count.max(1),
         Versions::Head => 1,
     }
 }

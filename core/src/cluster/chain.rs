@@ -143,17 +143,18 @@ pub(super) fn apply_step(
             // excluded.
             let is_new = |node: &NodeId| config.old.iter().all(|replica| replica.node != *node);
             let joiner = replicas.iter().find(|node| is_new(node)).or(replicas.last()).copied();
-            let joiner = joiner.filter(|node| !serves(&config, *node)).ok_or(ChangeError::Homes { partition })?;
+            let joiner =
+                joiner.filter(|node| !serves(&config, *node)).ok_or(ChangeError::InvalidReplicas { partition })?;
             let remaining = |counted| {
                 let stays = move |replica: &&ReplicaSlot| replica.counted == counted && replica.node != joiner;
                 config.old.iter().filter(stays).filter(|replica| replicas.contains(&replica.node)).copied()
             };
             let generation =
-                config.old.iter().find(|replica| replica.node == joiner).map_or(epoch, |replica| replica.life);
-            let last = ReplicaSlot { node: joiner, life: generation, counted: true };
+                config.old.iter().find(|replica| replica.node == joiner).map_or(epoch, |replica| replica.generation);
+            let last = ReplicaSlot { node: joiner, generation, counted: true };
             config.new = remaining(true).chain(remaining(false)).chain([last]).collect();
             if replicas.len() != config.old.len() || !config.is_valid(config.old.len() as u8) {
-                return Err(ChangeError::Homes { partition });
+                return Err(ChangeError::InvalidReplicas { partition });
             }
         }
         (Step::UseNew, Stage::WriteBoth) => config.old = core::mem::take(&mut config.new),
@@ -161,20 +162,20 @@ pub(super) fn apply_step(
         (Step::Out { node }, _) => {
             let others = config.old.iter().filter(|replica| replica.counted && replica.node != *node).count();
             if !serves(&config, *node) {
-                return Err(ChangeError::NoSuchCopy { node: *node, life: epoch });
+                return Err(ChangeError::NoSuchCopy { node: *node, generation: epoch });
             }
             if others == 0 {
                 return Err(ChangeError::LastCopy { partition });
             }
             for replica in config.old.iter_mut().filter(|replica| replica.node == *node) {
-                *replica = ReplicaSlot { node: *node, life: epoch, counted: false };
+                *replica = ReplicaSlot { node: *node, generation: epoch, counted: false };
             }
             config.new.clear();
         }
         // An operator accepts data loss: no replica is serving.
         (Step::Count { node, generation }, Stage::Settled) if config.old.iter().all(|replica| !replica.counted) => {
-            let slot = config.old.iter_mut().find(|replica| replica.node == *node && replica.life == *generation);
-            slot.ok_or(ChangeError::NoSuchCopy { node: *node, life: *generation })?.counted = true;
+            let slot = config.old.iter_mut().find(|replica| replica.node == *node && replica.generation == *generation);
+            slot.ok_or(ChangeError::NoSuchCopy { node: *node, generation: *generation })?.counted = true;
         }
         _ => return Err(ChangeError::Stage { partition, stage }),
     }
@@ -190,7 +191,7 @@ mod tests {
         numbers.iter().copied().map(NodeId).collect()
     }
     fn bootstrapped() -> PartitionConfig {
-        let replica = |node| ReplicaSlot { node, life: Epoch(1), counted: true };
+        let replica = |node| ReplicaSlot { node, generation: Epoch(1), counted: true };
         let old = nodes(&[1, 2, 3]).into_iter().map(replica).collect();
         PartitionConfig {
             group: GroupId(0),
@@ -231,7 +232,10 @@ mod tests {
         let last = apply_step(config.clone(), Epoch(90), &Step::Out { node: NodeId(4) });
         assert_eq!(last, Err(ChangeError::LastCopy { partition: PartitionId(0) }));
         let serves = Step::WriteBoth { replicas: nodes(&[1, 2, 4]) };
-        assert_eq!(apply_step(config, Epoch(90), &serves), Err(ChangeError::Homes { partition: PartitionId(0) }));
+        assert_eq!(
+            apply_step(config, Epoch(90), &serves),
+            Err(ChangeError::InvalidReplicas { partition: PartitionId(0) })
+        );
     }
 
     fn vec_of(numbers: &[u32]) -> Vec<u32> {

@@ -174,7 +174,8 @@ pub enum ChangeError {
     /// Too few members would remain for the configured replica counts.
     TooFewMembers,
     /// The member still holds replicas and cannot be removed.
-    StillAHome {
+    #[serde(rename = "StillAHome")]
+    StillAReplica {
         /// The node.
         node: NodeId,
     },
@@ -193,7 +194,8 @@ pub enum ChangeError {
         stage: Stage,
     },
     /// The new replica set has the wrong size, contains duplicates, or equals the current one.
-    Homes {
+    #[serde(rename = "Homes")]
+    InvalidReplicas {
         /// The partition.
         partition: PartitionId,
     },
@@ -202,7 +204,8 @@ pub enum ChangeError {
         /// The replica's node.
         node: NodeId,
         /// The replica generation.
-        life: Epoch,
+        #[serde(rename = "life")]
+        generation: Epoch,
     },
     /// No other replica is in sync.
     LastCopy {
@@ -336,7 +339,7 @@ impl ClusterState {
         let row = MemberRow {
             member: member.clone(),
             address: address.into(),
-            life: admitted_incarnation,
+            admission: admitted_incarnation,
             stage: MemberStage::Here,
         };
         let replaced = self.admitted_incarnation(node).map(|before| ClusterRow::Replaced(node, before.incarnation));
@@ -382,7 +385,7 @@ impl ClusterState {
                 member: bootstrap_member().expect("a member without a row is a bootstrap member").clone(),
                 address: String::new(),
                 // No change records a bootstrap member's incarnation. This placeholder sorts before any later one.
-                life: AdmittedIncarnation { admitted: Self::BOOTSTRAP_EPOCH, incarnation: Incarnation(0) },
+                admission: AdmittedIncarnation { admitted: Self::BOOTSTRAP_EPOCH, incarnation: Incarnation(0) },
                 stage,
             },
         }
@@ -393,7 +396,7 @@ impl ClusterState {
             return Err(ChangeError::NotAMember { node });
         }
         if self.partitions_of(node).next().is_some() {
-            return Err(ChangeError::StillAHome { node });
+            return Err(ChangeError::StillAReplica { node });
         }
         // A keyspace that is being added needs its members too.
         if self.reservation().is_some() && self.check_capacity(self.layout(), Some(node)).is_err() {
@@ -425,13 +428,13 @@ impl ClusterState {
             (Step::WriteBoth { replicas }, Stage::Settled) => {
                 let slot_for = |&node: &NodeId| {
                     let existing = config.old.iter().find(|replica| replica.node == node).copied();
-                    existing.unwrap_or(ReplicaSlot { node, life: epoch, counted: true })
+                    existing.unwrap_or(ReplicaSlot { node, generation: epoch, counted: true })
                 };
                 let new: Vec<ReplicaSlot> = replicas.iter().map(slot_for).collect();
                 let is_change = !new.iter().all(|replica| config.old.contains(replica));
                 config.new = new;
                 if !is_change || !config.is_valid(config.old.len() as u8) {
-                    return Err(ChangeError::Homes { partition });
+                    return Err(ChangeError::InvalidReplicas { partition });
                 }
             }
             (Step::UseNew, _) if config.replicas().is_shrinking() => config.finish_shrinking(),
@@ -445,17 +448,17 @@ impl ClusterState {
             (Step::Count { node, generation }, _) => {
                 let mut found = false;
                 for replica in config.old.iter_mut().chain(&mut config.new) {
-                    if replica.node == *node && replica.life == *generation {
+                    if replica.node == *node && replica.generation == *generation {
                         (replica.counted, found) = (true, true);
                     }
                 }
                 if !found {
-                    return Err(ChangeError::NoSuchCopy { node: *node, life: *generation });
+                    return Err(ChangeError::NoSuchCopy { node: *node, generation: *generation });
                 }
             }
             (Step::Out { node }, _) => {
                 if config.replicas().replica_on(*node).is_none() {
-                    return Err(ChangeError::NoSuchCopy { node: *node, life: epoch });
+                    return Err(ChangeError::NoSuchCopy { node: *node, generation: epoch });
                 }
                 if !config.old.iter().any(|replica| replica.counted && replica.node != *node) {
                     return Err(ChangeError::LastCopy { partition });
@@ -486,14 +489,14 @@ impl fmt::Display for ChangeError {
             Self::NotAMember { node } => write!(f, "{node} is not a member"),
             Self::Leaving { node } => write!(f, "{node} is already leaving"),
             Self::TooFewMembers => f.write_str("too few members would remain for the configured number of replicas"),
-            Self::StillAHome { node } => write!(f, "{node} still holds replicas"),
+            Self::StillAReplica { node } => write!(f, "{node} still holds replicas"),
             Self::Partition { group, partition } => {
                 write!(f, "partition {partition} of group {group} does not exist or appears twice in the change")
             }
             Self::Stage { partition, stage } => {
                 write!(f, "the step is not allowed while partition {partition} is in stage {stage:?}")
             }
-            Self::Homes { partition } => {
+            Self::InvalidReplicas { partition } => {
                 write!(
                     f,
                     "the new replica set of partition {partition} has the wrong size, contains duplicates or is \
@@ -507,7 +510,7 @@ impl fmt::Display for ChangeError {
                 "a change must add or remove exactly one voter, and the voters must be 1 to {} current members",
                 Voters::LIMIT
             ),
-            Self::NoSuchCopy { node, life: generation } => {
+            Self::NoSuchCopy { node, generation } => {
                 write!(f, "{node} no longer has a replica of generation {generation}")
             }
         }

@@ -166,7 +166,7 @@ impl<'a> Survivors<'a> {
 
         let fallbacks = if keyspace.sloppy { self.nodes.len() - up().count() } else { 0 };
         match keyspace.need(Consistency::Keyspace, is_read).expect("a keyspace supports its default level") {
-            Need::Homes(count) => {
+            Need::Replicas(count) => {
                 let scaling = cluster.scaling_of(at, Consistency::Keyspace, (is_read, !is_read));
                 in_sync.min(serving + fallbacks) >= usize::from(scaling.needed(count, replicas.size()))
             }

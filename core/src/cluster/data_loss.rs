@@ -22,7 +22,7 @@ impl ClusterState {
                 }
                 Stage::WriteBoth => Step::Abort,
                 Stage::Settled => {
-                    let ReplicaSlot { node, life: generation, .. } = self.replica_to_continue_from(replicas, &is_up)?;
+                    let ReplicaSlot { node, generation, .. } = self.replica_to_continue_from(replicas, &is_up)?;
                     Step::Count { node, generation }
                 }
             };
@@ -63,15 +63,15 @@ impl ClusterState {
     /// Returns the replica that went out of sync last, among those that have kept their data and are not declared lost.
     fn newest_copy(&self, replicas: Replicas<'_>) -> Option<ReplicaSlot> {
         let remaining = replicas.old_replicas().filter(|replica| !replica.counted && !self.is_lost(replica.node));
-        remaining.filter(|replica| self.in_sync_until(*replica).is_some()).max_by_key(|replica| replica.life)
+        remaining.filter(|replica| self.in_sync_until(*replica).is_some()).max_by_key(|replica| replica.generation)
     }
 
     /// Returns the epoch at which a replica went out of sync, if it still has its data from then. Returns `None` if the
     /// node has rejoined with an empty disk.
     fn in_sync_until(&self, replica: ReplicaSlot) -> Option<Epoch> {
         self.admitted_incarnation(replica.node)
-            .is_none_or(|admitted| admitted.admitted < replica.life)
-            .then_some(replica.life)
+            .is_none_or(|admitted| admitted.admitted < replica.generation)
+            .then_some(replica.generation)
     }
 
     /// Returns whether a move takes a replica from a lost member to one that is up.

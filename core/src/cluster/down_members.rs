@@ -114,7 +114,7 @@ fn is_written_twice(keyspace: &Keyspace, local_count: usize) -> bool {
     match keyspace.need(Consistency::Keyspace, false) {
         // The second copy may be on a fallback replica, which no target reads.
         _ if keyspace.sloppy => false,
-        Ok(Need::Homes(count)) => count > 1,
+        Ok(Need::Replicas(count)) => count > 1,
         Ok(Need::Regional(Regional::LocalQuorum)) => local_count > 1,
         Ok(Need::Regional(Regional::EachQuorum)) => true,
         Ok(Need::Regional(Regional::LocalOne)) | Err(_) => false,

@@ -29,8 +29,8 @@ impl ForwardedLevel {
             Self::Default => Consistency::Keyspace,
             Self::Majority => Consistency::Quorum,
             Self::All => Consistency::All,
-            Self::Fixed(Need::Homes(replicas)) if is_sloppy => Consistency::Nodes(replicas),
-            Self::Fixed(Need::Homes(replicas)) => Consistency::Homes(replicas),
+            Self::Fixed(Need::Replicas(replicas)) if is_sloppy => Consistency::Nodes(replicas),
+            Self::Fixed(Need::Replicas(replicas)) => Consistency::Replicas(replicas),
             Self::Fixed(Need::Regional(level)) => Consistency::Regional(level),
         }
     }
@@ -93,7 +93,7 @@ impl Scaling {
     /// Returns the need in a set of `size` replicas.
     pub(crate) fn resolve(self, need: Need, size: u8) -> Need {
         match need {
-            Need::Homes(count) => Need::Homes(self.needed(count, size)),
+            Need::Replicas(count) => Need::Replicas(self.needed(count, size)),
             Need::Regional(_) => need,
         }
     }

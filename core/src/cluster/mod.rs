@@ -160,7 +160,8 @@ pub struct MemberRow {
     /// The member's peer address, in the host's format. Empty if the host's configuration supplies it.
     pub address: String,
     /// The most recently admitted incarnation, and the epoch that admitted it.
-    pub life: AdmittedIncarnation,
+    #[serde(rename = "life")]
+    pub admission: AdmittedIncarnation,
     /// The member's lifecycle stage.
     pub stage: MemberStage,
 }
@@ -187,13 +188,13 @@ impl MemberRow {
             MemberStage::Lost => 2,
             MemberStage::Left => 3,
         };
-        (self.life, stage)
+        (self.admission, stage)
     }
 
     /// Returns whether a change can have produced this row. None admits the reserved id with incarnation 0.
     pub(crate) fn is_valid(&self) -> bool {
-        (self.member.id, self.life.incarnation) != (ClusterState::RESERVED_NODE, Incarnation(0))
-            || self.life.admitted <= ClusterState::BOOTSTRAP_EPOCH
+        (self.member.id, self.admission.incarnation) != (ClusterState::RESERVED_NODE, Incarnation(0))
+            || self.admission.admitted <= ClusterState::BOOTSTRAP_EPOCH
     }
 
     /// Returns whether the node is a member, even a leaving one.
@@ -492,7 +493,11 @@ impl ClusterState {
     /// Returns the incarnation of a member that a change last admitted, or `None` if it still has its bootstrap
     /// incarnation.
     pub fn admitted_incarnation(&self, node: NodeId) -> Option<AdmittedIncarnation> {
-        self.rows.members.get(&node).map(|row| row.life).filter(|admitted| admitted.admitted > Self::BOOTSTRAP_EPOCH)
+        self.rows
+            .members
+            .get(&node)
+            .map(|row| row.admission)
+            .filter(|admitted| admitted.admitted > Self::BOOTSTRAP_EPOCH)
     }
 
     /// Returns whether a change has admitted this incarnation of a node, even if it has since been replaced.

@@ -15,7 +15,8 @@ pub struct ReplicaSlot {
     pub node: NodeId,
     /// The replica's generation: the epoch of the change that created this copy. A copy that was lost and rebuilt has a
     /// new one.
-    pub life: Epoch,
+    #[serde(rename = "life")]
+    pub generation: Epoch,
     /// Whether the replica is in sync, so that its responses count toward quorums. N and majorities are still computed
     /// from all replicas.
     pub counted: bool,
@@ -72,7 +73,7 @@ impl PartitionConfig {
             self.new.clear();
         }
         for replica in self.old.iter_mut().chain(&mut self.new).filter(|replica| replica.node == node) {
-            *replica = ReplicaSlot { node, life: generation, counted: false };
+            *replica = ReplicaSlot { node, generation, counted: false };
         }
     }
 
@@ -89,7 +90,7 @@ impl PartitionConfig {
                 replicas.iter().enumerate().all(|(at, replica)| replicas[..at].iter().all(|h| h.node != replica.node));
             (1..=usize::from(BootstrapConfig::RF_LIMIT)).contains(&replicas.len())
                 && distinct
-                && replicas.iter().all(|replica| replica.life <= self.epoch)
+                && replicas.iter().all(|replica| replica.generation <= self.epoch)
         };
         self.epoch > ClusterState::BOOTSTRAP_EPOCH && side(&self.old) && (self.new.is_empty() || side(&self.new))
     }
@@ -124,7 +125,7 @@ impl<'a> ReplicaList<'a> {
     fn get(self, at: usize) -> ReplicaSlot {
         match self {
             Self::Bootstrap(nodes) => {
-                ReplicaSlot { node: nodes[at], life: ClusterState::BOOTSTRAP_EPOCH, counted: true }
+                ReplicaSlot { node: nodes[at], generation: ClusterState::BOOTSTRAP_EPOCH, counted: true }
             }
             Self::Rows(replicas) => replicas[at],
         }

@@ -60,7 +60,7 @@ impl ClusterState {
             for PartitionChange { group, partition, step } in steps {
                 let Step::WriteBoth { replicas } = step else { unreachable!("the rebalancer plans only moves") };
                 let mut config = self.config_of(group, partition);
-                let slot = |node| ReplicaSlot { node, life: config.epoch, counted: !self.is_lost(node) };
+                let slot = |node| ReplicaSlot { node, generation: config.epoch, counted: !self.is_lost(node) };
                 config.old = replicas.into_iter().map(slot).collect();
                 self.rows.make_mut().partitions.insert(PartitionRef::new(group, partition), config);
             }

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 impl ClusterState {
     /// Returns whether a replica counts toward regional levels.
     pub(crate) fn counts_in_region(&self, partition: PartitionRef, replica: ReplicaSlot) -> bool {
-        replica.counted || self.layout().region_synced.get(&(partition, replica.node)) == Some(&replica.life)
+        replica.counted || self.layout().region_synced.get(&(partition, replica.node)) == Some(&replica.generation)
     }
 
     /// Returns whether a node's replica is out of sync, but in sync for its region.
@@ -62,7 +62,7 @@ impl ClusterState {
         let (mut layout, mut rows) = (self.layout().clone(), Vec::new());
         layout.region_synced.retain(|&(partition, node), generation| {
             let replica = self.applied_replicas(partition.group, partition.id).replica_on(node);
-            replica.is_some_and(|replica| replica.life == *generation && !replica.counted)
+            replica.is_some_and(|replica| replica.generation == *generation && !replica.counted)
         });
         for &(partition @ PartitionRef { group, id }, generation) in generations {
             if !self.has_partition(group, id) {
@@ -73,7 +73,7 @@ impl ClusterState {
             if vacant.and_then(|vacant| self.regional_sources(partition, replicas, vacant)).is_none()
                 || replicas.pending_transfer(node) != Some(generation)
             {
-                return Err(ChangeError::NoSuchCopy { node, life: generation });
+                return Err(ChangeError::NoSuchCopy { node, generation });
             }
             if replicas.stage() == Stage::WriteBoth {
                 let slot = |slot: ReplicaSlot| ReplicaSlot { counted: slot.counted && slot.node != node, ..slot };

@@ -61,7 +61,7 @@ impl ClusterState {
     ) -> Option<Tally> {
         let replicas = self.replicas(partition.group, partition.id);
         match need {
-            Need::Homes(count) => Some(replicas.tally_by_size(|size| scaling.needed(count, size))),
+            Need::Replicas(count) => Some(replicas.tally_by_size(|size| scaling.needed(count, size))),
             Need::Regional(regional) => self.regional_tally(partition, replicas, regional, coordinator, is_read),
         }
     }

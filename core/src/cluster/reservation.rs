@@ -69,7 +69,7 @@ impl ClusterState {
     pub(crate) fn is_record_of(&self, partition: PartitionRef, key: &Key, record: &Record) -> bool {
         self.locate_served(key).is_some_and(|location| {
             PartitionRef::new(location.group, location.partition) == partition
-                && matches!(record, Record::Siblings(_)) == (location.keyspace.rules().versions == Versions::Home)
+                && matches!(record, Record::Siblings(_)) == (location.keyspace.rules().versions == Versions::Replica)
         })
     }
 
@@ -128,7 +128,7 @@ impl ClusterState {
         let floor = self.highest_floor(is_chain);
         layout.initial_floors.extend(is_chain.then_some((group, floor)));
         let partitions = self.partitions_in(group).map(|PartitionRef { id: partition, .. }| {
-            let slot = |&node: &NodeId| ReplicaSlot { node, life: epoch, counted: true };
+            let slot = |&node: &NodeId| ReplicaSlot { node, generation: epoch, counted: true };
             let old = placement.replicas(partition).iter().map(slot).collect();
             ClusterRow::Partition(PartitionConfig {
                 group,

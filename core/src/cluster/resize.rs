@@ -22,7 +22,7 @@ impl PartitionConfig {
             && kept.len() == nodes.len().min(self.old.len())
             && kept.len() + usize::from(added.is_some()) == nodes.len();
         if !is_one_step || !(1..=usize::from(BootstrapConfig::RF_LIMIT)).contains(&nodes.len()) {
-            return Err(ChangeError::Homes { partition });
+            return Err(ChangeError::InvalidReplicas { partition });
         }
         let has_data = |slots: &[ReplicaSlot]| slots.iter().any(|slot| slot.counted);
         if has_data(&self.old) && !has_data(&kept) {
@@ -31,12 +31,12 @@ impl PartitionConfig {
         self.epoch = epoch;
         match added {
             Some(node) => {
-                self.new = kept.into_iter().chain([ReplicaSlot { node, life: epoch, counted: true }]).collect()
+                self.new = kept.into_iter().chain([ReplicaSlot { node, generation: epoch, counted: true }]).collect()
             }
             None if is_chain || !has_data(&kept) => self.old = kept,
             None => {
                 let unreconciled =
-                    |slot: ReplicaSlot| if slot.counted { ReplicaSlot { life: epoch, ..slot } } else { slot };
+                    |slot: ReplicaSlot| if slot.counted { ReplicaSlot { generation: epoch, ..slot } } else { slot };
                 self.new = kept.into_iter().map(unreconciled).collect();
             }
         }
@@ -62,13 +62,13 @@ impl Replicas<'_> {
     /// Returns the epoch since which a remaining replica of a shrinking partition has to reconcile.
     pub(crate) fn reconciling_since(self, node: NodeId) -> Option<Epoch> {
         let slot = self.new_replicas().find(|slot| slot.node == node).filter(|_| self.is_shrinking())?;
-        (self.replica_on(node)?.life != slot.life).then_some(slot.life)
+        (self.replica_on(node)?.generation != slot.generation).then_some(slot.generation)
     }
 
     /// Returns the epoch that identifies the transfer of the whole partition to a node, if it needs one.
     pub(crate) fn pending_transfer(self, node: NodeId) -> Option<Epoch> {
         match self.needs_rebuild(node) {
-            true => self.replica_on(node).map(|slot| slot.life),
+            true => self.replica_on(node).map(|slot| slot.generation),
             false => self.reconciling_since(node),
         }
     }

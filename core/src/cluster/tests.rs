@@ -52,7 +52,10 @@ fn move_takes_two_steps_and_bumps_only_its_partition_epoch() {
     let replicas = state.replicas(G, P);
     assert_eq!((replicas.epoch, replicas.stage()), (Epoch(2), Stage::WriteBoth));
     assert_eq!(nodes(replicas.replicas()), [1, 2, 3, 4]);
-    assert_eq!(replicas.replica_on(NodeId(4)), Some(ReplicaSlot { node: NodeId(4), life: Epoch(2), counted: true }));
+    assert_eq!(
+        replicas.replica_on(NodeId(4)),
+        Some(ReplicaSlot { node: NodeId(4), generation: Epoch(2), counted: true })
+    );
     let mut tally = replicas.tally(2);
     assert_eq!(tally.ack(NodeId(1)), Verdict::Pending);
     assert_eq!(tally.ack(NodeId(3)), Verdict::Pending, "the new set has only one ack");
@@ -86,11 +89,14 @@ fn invalid_change_only_advances_the_epoch() {
         (step(Step::UseNew), Stage { partition, stage: super::Stage::Settled }),
         (step(Step::Abort), Stage { partition, stage: super::Stage::Settled }),
         (write_both([1, 2, 9]), NotAMember { node: NodeId(9) }),
-        (write_both([1, 1, 2]), Homes { partition }),
-        (write_both([3, 2, 1]), Homes { partition }),
-        (step(Step::WriteBoth { replicas: vec![NodeId(1), NodeId(4)] }), Homes { partition }),
-        (step(Step::Count { node: NodeId(1), generation: Epoch(9) }), NoSuchCopy { node: NodeId(1), life: Epoch(9) }),
-        (Change::Remove { node: NodeId(1) }, StillAHome { node: NodeId(1) }),
+        (write_both([1, 1, 2]), InvalidReplicas { partition }),
+        (write_both([3, 2, 1]), InvalidReplicas { partition }),
+        (step(Step::WriteBoth { replicas: vec![NodeId(1), NodeId(4)] }), InvalidReplicas { partition }),
+        (
+            step(Step::Count { node: NodeId(1), generation: Epoch(9) }),
+            NoSuchCopy { node: NodeId(1), generation: Epoch(9) },
+        ),
+        (Change::Remove { node: NodeId(1) }, StillAReplica { node: NodeId(1) }),
         (Change::Remove { node: NodeId(9) }, NotAMember { node: NodeId(9) }),
     ] {
         let before = state.replicas(G, P).epoch;
@@ -120,7 +126,10 @@ fn new_incarnation_starts_with_out_of_sync_replicas() {
     let admitted = AdmittedIncarnation { admitted: Epoch(2), incarnation: Incarnation(77) };
     assert_eq!(state.admitted_incarnation(NodeId(2)), Some(admitted));
     let replicas = state.replicas(G, P);
-    assert_eq!(replicas.replica_on(NodeId(2)), Some(ReplicaSlot { node: NodeId(2), life: Epoch(2), counted: false }));
+    assert_eq!(
+        replicas.replica_on(NodeId(2)),
+        Some(ReplicaSlot { node: NodeId(2), generation: Epoch(2), counted: false })
+    );
     let mut tally = replicas.tally(2);
     assert_eq!(tally.unanswered().count(), 3, "an out-of-sync replica is still a target");
     tally.ack(NodeId(2));
@@ -146,7 +155,7 @@ fn replica_can_be_marked_out_only_while_another_is_in_sync() {
         // An out-of-sync replica gets a new generation too, because the others' records of its contents are no longer
         // valid.
         apply(&mut state, &out(2)).unwrap();
-        let copy = ReplicaSlot { node: NodeId(2), life: Epoch(generation), counted: false };
+        let copy = ReplicaSlot { node: NodeId(2), generation: Epoch(generation), counted: false };
         assert_eq!(state.replicas(G, P).replica_on(NodeId(2)), Some(copy));
     }
     assert_matches!(apply(&mut state, &out(4)), Err(ChangeError::NoSuchCopy { .. }));
@@ -217,7 +226,7 @@ fn learned_config_takes_effect_without_affecting_applied_changes() {
         n(|config| config.partition = PartitionId(99)),
         n(|config| config.old.truncate(2)),
         n(|config| config.old[0] = config.old[1]),
-        n(|config| config.old[0].life = Epoch(900)),
+        n(|config| config.old[0].generation = Epoch(900)),
         n(|config| config.epoch = ClusterState::BOOTSTRAP_EPOCH),
     ] {
         assert!(!ahead.accepts_config(&forged), "{forged:?}");

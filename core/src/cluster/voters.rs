@@ -22,7 +22,8 @@ pub struct Voter {
     /// The node.
     pub node: NodeId,
     /// The epoch at which the incarnation was admitted; the bootstrap epoch for a bootstrap member's first incarnation.
-    pub life: Epoch,
+    #[serde(rename = "life")]
+    pub admitted: Epoch,
 }
 
 /// The voter set and the epoch from which it applies.
@@ -47,7 +48,7 @@ impl Voters {
             chosen.push(next_voter(members.iter(), &chosen).expect("there are at least as many members as voters"));
         }
         let mut all: Vec<Voter> =
-            chosen.iter().map(|member| Voter { node: member.id, life: ClusterState::BOOTSTRAP_EPOCH }).collect();
+            chosen.iter().map(|member| Voter { node: member.id, admitted: ClusterState::BOOTSTRAP_EPOCH }).collect();
         all.sort_unstable();
         Self { epoch: ClusterState::BOOTSTRAP_EPOCH, all }
     }
@@ -87,7 +88,7 @@ impl ClusterState {
     /// Returns the voter identity of a member's current incarnation, or `None` for a non-member.
     pub fn as_voter(&self, node: NodeId) -> Option<Voter> {
         let admitted = self.admitted_incarnation(node).map_or(Self::BOOTSTRAP_EPOCH, |admitted| admitted.admitted);
-        self.is_member(node).then_some(Voter { node, life: admitted })
+        self.is_member(node).then_some(Voter { node, admitted })
     }
 
     /// Returns the next single-voter step toward a set of at most `voters_max` current members, or `None` if none is
@@ -292,7 +293,7 @@ mod tests {
         // A new incarnation must be added as a new voter.
         assert_eq!(apply(&mut state, &admit(2, 77)), None);
         assert_eq!(settle(&mut state), [vec![1, 3], vec![1, 2, 3]]);
-        assert_eq!(state.voters()[1], Voter { node: NodeId(2), life: Epoch(2) });
+        assert_eq!(state.voters()[1], Voter { node: NodeId(2), admitted: Epoch(2) });
         // Four voters tolerate no more failures than three.
         assert_eq!(apply(&mut state, &admit(4, 78)), None);
         assert_eq!(settle(&mut state), Vec::<Vec<u32>>::new());
@@ -371,7 +372,7 @@ mod tests {
     #[test]
     fn voter_change_must_be_single_step_and_name_members() {
         let mut state = single_rack(5);
-        let voter = |id| Voter { node: NodeId(id), life: ClusterState::BOOTSTRAP_EPOCH };
+        let voter = |id| Voter { node: NodeId(id), admitted: ClusterState::BOOTSTRAP_EPOCH };
         for all in [
             vec![],
             vec![voter(1), voter(2), voter(3)],

@@ -436,7 +436,8 @@ pub struct HintBacklog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HintTarget {
     /// The target replica.
-    pub home: NodeId,
+    #[serde(rename = "home")]
+    pub replica: NodeId,
     /// The partition's placement group.
     pub group: GroupId,
     /// The partition.
@@ -446,7 +447,7 @@ pub struct HintTarget {
 impl HintTarget {
     /// Returns the row key of a fact about this target.
     fn fact_key(self, prefix: &[u8]) -> Bytes {
-        let (replica, partition) = (self.home.0.to_be_bytes(), self.partition.0.to_be_bytes());
+        let (replica, partition) = (self.replica.0.to_be_bytes(), self.partition.0.to_be_bytes());
         [prefix, &replica, &[self.group.0], &partition].concat().into()
     }
 }
@@ -531,7 +532,8 @@ pub struct IdentityRecord {
     /// The node's incarnation.
     pub incarnation: Incarnation,
     /// The cluster's bootstrap configuration.
-    pub founding: BootstrapConfig,
+    #[serde(rename = "founding")]
+    pub bootstrap: BootstrapConfig,
     /// The membership stage of this incarnation. The node does not serve or count toward quorums until it is a member.
     pub stage: IdentityStage,
 }
@@ -540,7 +542,8 @@ pub struct IdentityRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityStage {
     /// A bootstrap member that has not yet been durably recorded by every other bootstrap member.
-    Founding,
+    #[serde(rename = "Founding")]
+    Bootstrapping,
     /// Waiting to be admitted: no configuration change names this incarnation yet.
     Joining,
     /// A full member.
@@ -603,8 +606,8 @@ pub struct DurableState {
 impl DurableState {
     /// Returns whether a node can start from these facts. A valid checksum does not show that a node has written them.
     pub fn is_well_formed(&self) -> bool {
-        let is_valid = |IdentityRecord { me, founding, stage, .. }: &IdentityRecord| {
-            founding.is_well_formed() && (*stage != IdentityStage::Founding || founding.has_member(*me))
+        let is_valid = |IdentityRecord { me, bootstrap, stage, .. }: &IdentityRecord| {
+            bootstrap.is_well_formed() && (*stage != IdentityStage::Bootstrapping || bootstrap.has_member(*me))
         };
         self.identity.iter().all(is_valid) && self.cluster.has_valid_members()
     }

@@ -406,7 +406,7 @@ impl Newcomer {
 impl From<IdentityStatus> for Condition {
     fn from(status: IdentityStatus) -> Self {
         match status {
-            IdentityStatus::Founding => Self::Bootstrapping,
+            IdentityStatus::Bootstrapping => Self::Bootstrapping,
             IdentityStatus::Starting | IdentityStatus::Returning => Self::Starting,
             IdentityStatus::Member => Self::Serving,
             IdentityStatus::Joining => Self::Joining,

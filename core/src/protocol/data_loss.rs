@@ -81,7 +81,7 @@ impl DataLoss {
 
         for &partition in &partitions {
             let replica = shared.cluster.replicas(partition.group, partition.id).replica_on(shared.me);
-            shared.damaged_partitions.insert(partition, replica.map_or(Epoch(0), |replica| replica.life));
+            shared.damaged_partitions.insert(partition, replica.map_or(Epoch(0), |replica| replica.generation));
         }
         partitions
     }
@@ -123,7 +123,7 @@ impl DataLoss {
         let (lost, me) = (&cx.shared.damaged_partitions, cx.shared.me);
         let can_write_off = |PartitionRef { group, id: partition }: PartitionRef, generation: Epoch| {
             let replicas = cx.shared.cluster.replicas(group, partition);
-            let is_new = |replica: ReplicaSlot| replica.life != generation || cx.shared.cluster.is_chain(group);
+            let is_new = |replica: ReplicaSlot| replica.generation != generation || cx.shared.cluster.is_chain(group);
             replicas.replica_on(me).is_none_or(|replica| is_new(replica) && replicas.needs_rebuild(me))
         };
         let ready = lost
@@ -203,13 +203,13 @@ pub(crate) fn yield_to_move(cx: &Context<'_>, partition: PartitionRef) -> Option
     let local_count = replicas.old_replicas().filter(|replica| cx.shared.is_in_region(replica.node)).count();
     let has_spare = |keyspace: &Keyspace| {
         [true, false].into_iter().all(|is_read| match keyspace.need(Consistency::Keyspace, is_read) {
-            Ok(Need::Homes(count)) => keyspace.n == replicas.size() && count < keyspace.n,
+            Ok(Need::Replicas(count)) => keyspace.n == replicas.size() && count < keyspace.n,
             Ok(Need::Regional(_)) => local_count >= 3,
             Err(_) => false,
         })
     };
     let is_dispensable =
-        cluster.keyspaces_of(partition.group).all(has_spare) && should_abandon_copy(cx, partition, own.life);
+        cluster.keyspaces_of(partition.group).all(has_spare) && should_abandon_copy(cx, partition, own.generation);
 
     let step = PartitionChange { group: partition.group, partition: partition.id, step: ClusterStep::Out { node } };
     is_dispensable.then(|| Change::Partitions(Vec::from([step])))
@@ -226,7 +226,7 @@ fn should_abandon_copy(
     let is_available =
         |replica: ReplicaSlot| replica.node == me || replica.counted && shared.reachability.is_reachable(replica.node);
     !shared.cluster.is_chain(group)
-        && replicas.replica_on(me).is_some_and(|replica| replica.life == generation)
+        && replicas.replica_on(me).is_some_and(|replica| replica.generation == generation)
         && (replicas.needs_rebuild(me) || replicas.old_replicas().all(is_available))
         && rebuild::has_sources(shared, group, replicas)
 }

@@ -350,7 +350,7 @@ fn admit(
         return Err(ReplicaRefusal::NotAReplica);
     };
     if let ReplicaRequest::Store { record, .. } = request
-        && matches!(record, Record::Siblings(_)) != (keyspace.rules().versions == Versions::Home)
+        && matches!(record, Record::Siblings(_)) != (keyspace.rules().versions == Versions::Replica)
     {
         // The record type does not match the keyspace's mode; a correct peer never sends this.
         return Err(ReplicaRefusal::NotAReplica);

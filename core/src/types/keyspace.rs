@@ -62,7 +62,7 @@ pub enum Versions {
     Quorum,
     /// A replica of the key, which writes to its own storage first because it knows its earlier writes to the key.
     /// Other nodes forward the write to a replica.
-    Home,
+    Replica,
     /// The head of the partition's chain, which totally orders the partition's writes.
     Head,
 }
@@ -105,7 +105,7 @@ impl Mode {
             },
             Self::Siblings => Rules {
                 name: "siblings",
-                versions: Versions::Home,
+                versions: Versions::Replica,
                 levels: Levels::PerRequest,
                 repair: Repair::FromMajority,
                 expires: true,
@@ -143,7 +143,7 @@ pub struct Keyspace {
     pub w: u8,
     /// Enables sloppy quorums. While too few replicas are reachable, other members act as fallbacks: they hold a write
     /// until its replicas have it, and reads find it there. Allowed only with per-request levels. [`Consistency::All`]
-    /// and [`Consistency::Homes`] still count only true replicas.
+    /// and [`Consistency::Replicas`] still count only true replicas.
     pub sloppy: bool,
     /// The number of replicas in each region; unlisted regions have none. If the map is empty, replicas are spread over
     /// all regions.
@@ -187,7 +187,8 @@ impl Regional {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Need {
     /// This many replicas, in any region.
-    Homes(u8),
+    #[serde(rename = "Homes")]
+    Replicas(u8),
     /// Replicas counted per region.
     Regional(Regional),
 }
@@ -195,7 +196,7 @@ pub enum Need {
 impl Default for Need {
     /// Returns the weakest requirement: one replica.
     fn default() -> Self {
-        Self::Homes(1)
+        Self::Replicas(1)
     }
 }
 
@@ -208,7 +209,7 @@ impl Need {
     /// Returns a lower bound on the number of responses needed.
     pub const fn at_least(self) -> u8 {
         match self {
-            Self::Homes(replicas) => replicas,
+            Self::Replicas(replicas) => replicas,
             Self::Regional(_) => 1,
         }
     }
@@ -217,7 +218,7 @@ impl Need {
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         match (self, other) {
-            (Self::Homes(left), Self::Homes(right)) => Self::Homes(left.max(right)),
+            (Self::Replicas(left), Self::Replicas(right)) => Self::Replicas(left.max(right)),
             // A request has a single level, and regional levels are the same for reads and writes.
             (Self::Regional(_), _) => self,
             (_, Self::Regional(_)) => other,
@@ -240,7 +241,8 @@ pub enum Consistency {
     /// All replicas.
     All,
     /// This many replicas, not counting fallbacks: R for a read, W for a write.
-    Homes(u8),
+    #[serde(rename = "Homes")]
+    Replicas(u8),
     /// This many nodes: replicas or, in a sloppy keyspace, fallbacks.
     Nodes(u8),
     /// Replicas counted per region.
@@ -256,7 +258,7 @@ pub enum Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoSuchLevel {
     /// The number of replicas requested is zero or greater than N.
-    HomesOutOfRange {
+    ReplicasOutOfRange {
         /// The number requested.
         asked: u8,
         /// The keyspace's N.
@@ -298,11 +300,11 @@ impl Keyspace {
     pub fn need(&self, consistency: Consistency, is_read: bool) -> Result<Need, NoSuchLevel> {
         match (self.rules().levels, consistency, self.level) {
             // A chain member never serves its local copy unchecked.
-            (_, Consistency::Own, _) if is_read && self.rules().versions != Versions::Head => Ok(Need::Homes(1)),
+            (_, Consistency::Own, _) if is_read && self.rules().versions != Versions::Head => Ok(Need::Replicas(1)),
             (Levels::Majority, Consistency::Regional(_), _) => Err(NoSuchLevel::LevelFixed),
             (Levels::PerRequest, Consistency::Regional(level), _)
             | (Levels::PerRequest, Consistency::Keyspace, Some(level)) => Ok(Need::Regional(level)),
-            _ => self.required_replicas(consistency, is_read).map(Need::Homes),
+            _ => self.required_replicas(consistency, is_read).map(Need::Replicas),
         }
     }
 
@@ -313,7 +315,7 @@ impl Keyspace {
             (Levels::Majority, Consistency::Keyspace | Consistency::Linearizable | Consistency::Quorum) => {
                 self.majority()
             }
-            (Levels::Majority, Consistency::Homes(replicas) | Consistency::Nodes(replicas))
+            (Levels::Majority, Consistency::Replicas(replicas) | Consistency::Nodes(replicas))
                 if replicas == self.majority() =>
             {
                 replicas
@@ -328,10 +330,10 @@ impl Keyspace {
             (Levels::PerRequest, Consistency::Two) => 2,
             (Levels::PerRequest, Consistency::Quorum) => self.majority(),
             (Levels::PerRequest, Consistency::All) => n,
-            (Levels::PerRequest, Consistency::Homes(replicas) | Consistency::Nodes(replicas)) => replicas,
+            (Levels::PerRequest, Consistency::Replicas(replicas) | Consistency::Nodes(replicas)) => replicas,
         };
         if replicas == 0 || replicas > n {
-            return Err(NoSuchLevel::HomesOutOfRange { asked: replicas, n });
+            return Err(NoSuchLevel::ReplicasOutOfRange { asked: replicas, n });
         }
         Ok(replicas)
     }
@@ -351,7 +353,7 @@ impl Keyspace {
     pub fn read_blocks_on_repair(&self, need: Need) -> bool {
         match (self.rules().repair, need) {
             (Repair::Always, _) => true,
-            (Repair::FromMajority, Need::Homes(replicas)) => replicas >= self.majority(),
+            (Repair::FromMajority, Need::Replicas(replicas)) => replicas >= self.majority(),
             (Repair::FromMajority, Need::Regional(regional)) => regional != Regional::LocalOne,
         }
     }
@@ -376,20 +378,20 @@ mod tests {
             (lww(5, 1, 2), Consistency::Quorum, false, Ok(3)),
             (lww(4, 1, 2), Consistency::Quorum, false, Ok(3)),
             (lww(3, 1, 2), Consistency::All, true, Ok(3)),
-            (lww(1, 1, 1), Consistency::Two, true, Err(NoSuchLevel::HomesOutOfRange { asked: 2, n: 1 })),
-            (lww(3, 1, 2), Consistency::Homes(0), true, Err(NoSuchLevel::HomesOutOfRange { asked: 0, n: 3 })),
-            (lww(3, 1, 2), Consistency::Homes(4), true, Err(NoSuchLevel::HomesOutOfRange { asked: 4, n: 3 })),
+            (lww(1, 1, 1), Consistency::Two, true, Err(NoSuchLevel::ReplicasOutOfRange { asked: 2, n: 1 })),
+            (lww(3, 1, 2), Consistency::Replicas(0), true, Err(NoSuchLevel::ReplicasOutOfRange { asked: 0, n: 3 })),
+            (lww(3, 1, 2), Consistency::Replicas(4), true, Err(NoSuchLevel::ReplicasOutOfRange { asked: 4, n: 3 })),
             (lww(3, 1, 2), Consistency::Linearizable, true, Err(NoSuchLevel::NotLinearizable)),
             // A register's quorum sizes follow from N; r and w are ignored.
             (register(3), Consistency::Keyspace, true, Ok(2)),
             (register(5), Consistency::Linearizable, false, Ok(3)),
-            (register(3), Consistency::Homes(2), false, Ok(2)),
+            (register(3), Consistency::Replicas(2), false, Ok(2)),
             (register(3), Consistency::One, true, Err(NoSuchLevel::LevelFixed)),
             (register(3), Consistency::All, false, Err(NoSuchLevel::LevelFixed)),
         ] {
             assert_eq!(
                 keyspace.need(consistency, is_read),
-                expected.map(Need::Homes),
+                expected.map(Need::Replicas),
                 "{keyspace:?} {consistency:?} {is_read}"
             );
         }
@@ -400,7 +402,7 @@ mod tests {
         for (n, needed, lww_blocks) in
             [(1, 1, true), (3, 1, false), (3, 2, true), (4, 2, false), (4, 3, true), (5, 5, true)]
         {
-            let needed = Need::Homes(needed);
+            let needed = Need::Replicas(needed);
             assert_eq!(keyspace(Mode::Lww, n, 1, 1).read_blocks_on_repair(needed), lww_blocks, "{needed:?} of {n}");
             assert!(keyspace(Mode::Register, n, 1, 1).read_blocks_on_repair(needed));
         }
@@ -416,7 +418,7 @@ mod tests {
         }
         lww.level = Some(Regional::LocalQuorum);
         assert_eq!(lww.need(Consistency::Keyspace, false), Ok(Need::Regional(Regional::LocalQuorum)));
-        assert_eq!(lww.need(Consistency::One, false), Ok(Need::Homes(1)));
+        assert_eq!(lww.need(Consistency::One, false), Ok(Need::Replicas(1)));
         lww.sloppy = true;
         assert!(lww.is_sloppy(Consistency::Keyspace) && !lww.is_sloppy(Consistency::Regional(Regional::EachQuorum)));
     }

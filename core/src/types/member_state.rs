@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank {
     /// The epoch at which the member's incarnation was admitted.
-    pub life: Epoch,
+    #[serde(rename = "life")]
+    pub admitted: Epoch,
     /// The member's boot.
     pub boot: Boot,
     /// The number of times that this boot has refuted a claim that it has failed.

@@ -277,9 +277,9 @@ impl PartitionConfig {
 /// Splits off the last slot if it is an envelope with this `counted` flag. Returns the others, and its value or zero.
 fn split_envelope(slots: &[ReplicaSlot], counted: bool) -> (&[ReplicaSlot], u64) {
     let split = slots.split_last().filter(|(last, _)| {
-        last.node == ClusterState::RESERVED_NODE && last.life.0 >= ENVELOPE_BIT && last.counted == counted
+        last.node == ClusterState::RESERVED_NODE && last.generation.0 >= ENVELOPE_BIT && last.counted == counted
     });
-    split.map_or((slots, 0), |(last, others)| (others, last.life.0 ^ ENVELOPE_BIT))
+    split.map_or((slots, 0), |(last, others)| (others, last.generation.0 ^ ENVELOPE_BIT))
 }
 
 impl From<PartitionConfig> for new::PartitionConfig {
@@ -296,7 +296,8 @@ impl From<new::PartitionConfig> for PartitionConfig {
     fn from(config: new::PartitionConfig) -> Self {
         let new::PartitionConfig { group, partition, epoch, mut old, new, gc_floor, recovered_at } = config;
         for (value, counted) in [(recovered_at.map_or(0, |epoch| epoch.0), true), (gc_floor.as_ticks(), false)] {
-            let slot = ReplicaSlot { node: ClusterState::RESERVED_NODE, life: Epoch(value | ENVELOPE_BIT), counted };
+            let slot =
+                ReplicaSlot { node: ClusterState::RESERVED_NODE, generation: Epoch(value | ENVELOPE_BIT), counted };
             old.extend((value > 0).then_some(slot));
         }
         Self { group, partition, epoch, old, new }
@@ -361,14 +362,14 @@ fn open_layout(row: &MemberRow) -> Option<LayoutRow> {
     let (pairs, _) = is_layout(row).then_some(row.address.as_bytes().as_chunks::<2>())?;
     let bytes: Option<Vec<u8>> =
         pairs.iter().map(|&[high, low]| Some((digit(high)? << 4 | digit(low)?) as u8)).collect();
-    LayoutRow::decode(row.life.admitted, &bytes?)
+    LayoutRow::decode(row.admission.admitted, &bytes?)
 }
 
 fn seal_layout(row: &LayoutRow) -> MemberRow {
     MemberRow {
         member: Member::new(ClusterState::RESERVED_NODE, "", ""),
         address: alloc::format!("{:x}", row.layout.encode()),
-        life: AdmittedIncarnation { admitted: row.epoch, incarnation: Incarnation(0) },
+        admission: AdmittedIncarnation { admitted: row.epoch, incarnation: Incarnation(0) },
         stage: MemberStage::Left,
     }
 }

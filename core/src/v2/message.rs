@@ -454,10 +454,10 @@ kinds! {
 impl From<Need> for ForwardedLevel {
     fn from(need: Need) -> Self {
         match need {
-            Need::Homes(FORWARDED_DEFAULT) => Self::Default,
-            Need::Homes(FORWARDED_MAJORITY) => Self::Majority,
-            Need::Homes(FORWARDED_ALL) => Self::All,
-            Need::Homes(_) | Need::Regional(_) => Self::Fixed(need),
+            Need::Replicas(FORWARDED_DEFAULT) => Self::Default,
+            Need::Replicas(FORWARDED_MAJORITY) => Self::Majority,
+            Need::Replicas(FORWARDED_ALL) => Self::All,
+            Need::Replicas(_) | Need::Regional(_) => Self::Fixed(need),
         }
     }
 }
@@ -466,9 +466,9 @@ impl From<ForwardedLevel> for Need {
     fn from(level: ForwardedLevel) -> Self {
         match level {
             ForwardedLevel::Fixed(need) => need,
-            ForwardedLevel::Default => Self::Homes(FORWARDED_DEFAULT),
-            ForwardedLevel::Majority => Self::Homes(FORWARDED_MAJORITY),
-            ForwardedLevel::All => Self::Homes(FORWARDED_ALL),
+            ForwardedLevel::Default => Self::Replicas(FORWARDED_DEFAULT),
+            ForwardedLevel::Majority => Self::Replicas(FORWARDED_MAJORITY),
+            ForwardedLevel::All => Self::Replicas(FORWARDED_ALL),
         }
     }
 }

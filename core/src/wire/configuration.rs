@@ -47,7 +47,7 @@ pub(super) fn encode_partition_config(config: &PartitionConfig) -> Partition {
     let replicas = |replicas: &[ReplicaSlot]| {
         let meta = |replica: &ReplicaSlot| meta::ReplicaSlot {
             node: replica.node.0,
-            generation: replica.life.0,
+            generation: replica.generation.0,
             is_in_sync: replica.counted,
         };
         replicas.iter().map(meta).collect()
@@ -67,7 +67,7 @@ pub(super) fn decode_partition_config(meta: Partition) -> Result<PartitionConfig
     let replicas = |replicas: Vec<meta::ReplicaSlot>| {
         let replica = |replica: meta::ReplicaSlot| ReplicaSlot {
             node: NodeId(replica.node),
-            life: Epoch(replica.generation),
+            generation: Epoch(replica.generation),
             counted: replica.is_in_sync,
         };
         replicas.into_iter().map(replica).collect()

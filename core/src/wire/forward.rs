@@ -156,7 +156,7 @@ const REGIONAL_LEVEL_BASE: u32 = 0x100;
 
 fn encode_need(need: Need) -> u32 {
     match need {
-        Need::Homes(replicas) => replicas.into(),
+        Need::Replicas(replicas) => replicas.into(),
         Need::Regional(level) => {
             REGIONAL_LEVEL_BASE
                 + Regional::ALL
@@ -169,7 +169,7 @@ fn encode_need(need: Need) -> u32 {
 
 fn decode_need(number: u32) -> Result<Need, FrameError> {
     match number.checked_sub(REGIONAL_LEVEL_BASE) {
-        None => Ok(Need::Homes(number as u8)),
+        None => Ok(Need::Replicas(number as u8)),
         Some(index) => {
             let level = Regional::ALL.get(index as usize).ok_or(malformed("need", Fault::OutOfRange))?;
             Ok(Need::Regional(*level))

@@ -70,7 +70,7 @@ pub struct Hello {
     pub to: NodeId,
     /// The [`BootstrapConfig::fingerprint`] of the sender's bootstrap configuration, whose members and keyspaces must be the
     /// same on all nodes.
-    pub founding: u64,
+    pub bootstrap: u64,
 }
 
 /// The peer's hello is incompatible with this node. The connection must be closed.
@@ -84,7 +84,7 @@ pub enum HelloError {
         theirs: ClusterId,
     },
     /// The cluster ID matches, but the bootstrap members or keyspaces differ.
-    OtherFounding {
+    OtherBootstrap {
         /// This node's fingerprint.
         ours: u64,
         /// The peer's value.
@@ -114,7 +114,7 @@ pub enum HelloError {
 impl Hello {
     /// Returns the hello of a peer that has no node ID yet and wants to discover the cluster's members.
     pub fn anonymous(cluster: ClusterId) -> Self {
-        Self { cluster, from: NodeId(0), to: NodeId(0), founding: 0 }
+        Self { cluster, from: NodeId(0), to: NodeId(0), bootstrap: 0 }
     }
 
     /// Returns whether this hello was created by [`Self::anonymous`].
@@ -124,7 +124,7 @@ impl Hello {
 
     /// Creates the hello that node `from` sends to node `to`.
     pub fn new(bootstrap: &BootstrapConfig, from: NodeId, to: NodeId) -> Self {
-        Self { cluster: bootstrap.cluster(), from, to, founding: bootstrap.fingerprint() }
+        Self { cluster: bootstrap.cluster(), from, to, bootstrap: bootstrap.fingerprint() }
     }
 
     /// Encodes the hello as one frame.
@@ -139,7 +139,7 @@ impl Hello {
 
     /// Like [`Self::encode_with`], with an extension in a format that the host defines. Release 0.1.0 ignores it.
     pub fn encode_with_extension(&self, names: &Names, extension: Vec<u8>) -> Bytes {
-        let Self { from, to, founding: bootstrap, .. } = *self;
+        let Self { from, to, bootstrap, .. } = *self;
         let (cluster_name, node_name) = (truncate_name(&names.cluster), truncate_name(&names.node));
         let join_request = names.applicant.clone();
         let meta = Meta { from: from.0, to: to.0, bootstrap, cluster_name, node_name, join_request, extension };
@@ -178,7 +178,7 @@ impl Hello {
         payload.advance(HEADER_BYTES);
         let meta: Meta = Payload { meta_bytes: header.meta_bytes, bytes: payload }.read_without_tail()?;
         let Meta { from, to, bootstrap, cluster_name, node_name, join_request, extension } = meta;
-        let hello = Self { cluster: header.cluster(), from: NodeId(from), to: NodeId(to), founding: bootstrap };
+        let hello = Self { cluster: header.cluster(), from: NodeId(from), to: NodeId(to), bootstrap };
         Ok(Some((hello, Names { cluster: cluster_name, node: node_name, applicant: join_request }, extension)))
     }
 
@@ -199,8 +199,8 @@ impl Hello {
         if self.cluster != bootstrap.cluster() {
             return Err(HelloError::OtherCluster { ours: bootstrap.cluster(), theirs: self.cluster });
         }
-        if self.founding != bootstrap.fingerprint() {
-            return Err(HelloError::OtherFounding { ours: bootstrap.fingerprint(), theirs: self.founding });
+        if self.bootstrap != bootstrap.fingerprint() {
+            return Err(HelloError::OtherBootstrap { ours: bootstrap.fingerprint(), theirs: self.bootstrap });
         }
         if self.to != me {
             return Err(HelloError::NotForUs { ours: me, wanted: self.to });
@@ -238,7 +238,7 @@ impl fmt::Display for HelloError {
             Self::OtherCluster { ours, theirs } => {
                 write!(f, "the peer belongs to {theirs}, but this node belongs to {ours}")
             }
-            Self::OtherFounding { .. } => write!(
+            Self::OtherBootstrap { .. } => write!(
                 f,
                 "the peer has a different bootstrap configuration: its members, partitions or keyspaces differ from \
                  this node's"

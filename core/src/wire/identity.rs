@@ -22,7 +22,7 @@ pub(super) fn encode(outgoing: &Outgoing, message: &IdentityMessage) -> Encoded 
                 IdentityRefusal::StateLost { heard: observed_position } => {
                     (meta::Reason::StateLost, None, Some(observed_position.0))
                 }
-                IdentityRefusal::OtherFounding => (meta::Reason::OtherBootstrap, None, None),
+                IdentityRefusal::OtherBootstrap => (meta::Reason::OtherBootstrap, None, None),
             };
             let reason = Some(reason.into());
             outgoing
@@ -74,7 +74,7 @@ fn decode_refusal(meta: &meta::Refused) -> Result<IdentityRefusal, FrameError> {
         meta::Reason::OtherIncarnation => IdentityRefusal::OtherIncarnation { known },
         meta::Reason::SeenTwice => IdentityRefusal::SeenTwice,
         meta::Reason::StateLost => IdentityRefusal::StateLost { heard: observed_position },
-        meta::Reason::OtherBootstrap => IdentityRefusal::OtherFounding,
+        meta::Reason::OtherBootstrap => IdentityRefusal::OtherBootstrap,
     })
 }
 

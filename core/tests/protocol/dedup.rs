@@ -363,7 +363,7 @@ fn quorum_write_that_reuses_an_id_does_not_get_the_other_version() {
         let version = cluster.execute(1, with_request_id(put(k, "v"), sequence)).unwrap().version;
         let mut send = |request| cluster.execute(1, with_request_id(request, sequence)).unwrap();
         assert_eq!(send(with_ttl(put(k, "v"), Lifetime::For(Duration::from_secs(9)))).outcome, REUSED);
-        let invalid = |value| KeyRequest { consistency: Consistency::Homes(9), ..put(k, value) };
+        let invalid = |value| KeyRequest { consistency: Consistency::Replicas(9), ..put(k, value) };
         let (retry, reuse) = (send(invalid("v")), send(invalid("w")));
         assert_eq!((retry.outcome, retry.version), (Outcome::Unknown, version));
         assert!(matches!(reuse.outcome, Outcome::Refused(_)) && reuse.version.is_absent(), "{reuse:?}");

@@ -322,7 +322,7 @@ fn fallbacks_accept_writes_and_hand_them_off() {
         assert_eq!((written.outcome, written.acks, written.hints), (Outcome::Stored, 0, 2), "{k}");
         let read = cluster.get(others[1], k);
         assert_eq!((value(&read), read.hints), ("v".to_owned(), 2), "a read from the fallback replicas sees the write");
-        let strict = KeyRequest { consistency: Consistency::Homes(2), ..get(k) };
+        let strict = KeyRequest { consistency: Consistency::Replicas(2), ..get(k) };
         let strict = cluster.execute(others[1], strict).unwrap().outcome;
         assert_matches!(strict, Outcome::Unavailable(Unavailable::Silent { .. }));
         let other_side = cluster.get(replicas[0], k);

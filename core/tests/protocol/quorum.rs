@@ -423,7 +423,7 @@ fn bootstrap_waits_for_all_members() {
     let mut cluster = TestCluster::starting(3);
     cluster.crash(3);
     cluster.run_for(SECOND);
-    assert_eq!(cluster.hosts[&1].node.standing(), IdentityStatus::Founding);
+    assert_eq!(cluster.hosts[&1].node.standing(), IdentityStatus::Bootstrapping);
     assert_eq!(cluster.get(1, "k").outcome, Outcome::Unavailable(Unavailable::Starting));
     cluster.bootstrap_again(3);
     cluster.run_for(Duration::from_secs(10));

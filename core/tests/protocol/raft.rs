@@ -262,7 +262,7 @@ fn wiped_node_votes_again_after_readmission() {
     assert_eq!(cluster.hosts[&wiped_node].node.standing(), IdentityStatus::Member);
     let voters = state(&cluster, rest[0]).voters();
     let voter = voters.iter().find(|voter| voter.node.0 == wiped_node).expect("the node is a voter again");
-    assert!(voter.life > Epoch(1));
+    assert!(voter.admitted > Epoch(1));
     // The cluster now tolerates the failure of another voter.
     cluster.crash(rest[0]);
     cluster.run_for(SECOND);

@@ -400,7 +400,7 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
     cluster.handle(lost, Input::DiskVersionRaised(ClusterVersion(2)));
     // `recover` would wait for `ahead`, but a survivor of release 0.5.0 does not.
     let replicas = node(cluster, behind).cluster().unwrap().replicas(GroupId(0), PartitionId(0));
-    let generation = replicas.replica_on(NodeId(behind)).unwrap().life;
+    let generation = replicas.replica_on(NodeId(behind)).unwrap().generation;
     cluster.change_partition(behind, Step::Count { node: NodeId(behind), generation });
     cluster.run_for(SECOND);
     (0..writes).for_each(|_| write(cluster, overwritten, "new"));

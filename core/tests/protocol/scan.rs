@@ -333,7 +333,7 @@ fn bad_requests_are_refused() {
         assert_eq!(error(&mut cluster, query), Some(ScanError::InvalidCursor));
     }
     let too_many = Outcome::Refused(RequestRefusal::ReplicasOutOfRange { asked: 4, n: 3 });
-    assert_eq!(page(&mut cluster, 1, &ALL_KEYS, Consistency::Homes(4)), Err(too_many));
+    assert_eq!(page(&mut cluster, 1, &ALL_KEYS, Consistency::Replicas(4)), Err(too_many));
     let long = format!("0-0-{}", "61".repeat(4_097));
     for text in ["", "1", "0-0", "-1", "00", "0-1-", "0-1-6", "0-1-+6", "0-1-aé1", "0-1-6A", "256-0", "0-65536", &long]
     {

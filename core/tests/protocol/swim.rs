@@ -125,7 +125,7 @@ fn briefly_unreachable_node_refutes_suspicion() {
 #[test]
 fn refutation_is_sent_ahead_of_a_burst_of_other_rumours() {
     let mut cluster = cluster(20);
-    let rank = Rank { life: Epoch(1), boot: Boot(9), denials: 0 };
+    let rank = Rank { admitted: Epoch(1), boot: Boot(9), denials: 0 };
     let suspicion = |id| Rumour { of: NodeId(id), rank, presence: MemberState::Suspect, by: NodeId(1) };
     cluster.hold(|to, body| to == 1 && matches!(body, Body::Membership(MembershipMessage::Ack { number: 77, .. })));
     let rumours = (2..=20).map(suspicion).collect();

@@ -11,9 +11,9 @@ use quorate_core::types::keyspace::{Keyspace, Mode};
 fn identity_with_any_wrong_byte_is_refused_or_starts_a_node() {
     let members = (1..=3).map(|id| Member::new(NodeId(id), "z", "r")).collect();
     let keyspaces = vec![Keyspace::new("".into(), Mode::Lww, [3, 2, 2])];
-    let founding = BootstrapConfig::checked(ClusterId(1), members, 4, 3, keyspaces).unwrap();
+    let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 4, 3, keyspaces).unwrap();
     let identity =
-        IdentityRecord { me: NodeId(1), incarnation: Incarnation(7), founding, stage: IdentityStage::Founding };
+        IdentityRecord { me: NodeId(1), incarnation: Incarnation(7), bootstrap, stage: IdentityStage::Bootstrapping };
     let intact = Fact::Identity(identity).encode();
 
     let (mut started, mut refused) = (0, 0);

@@ -29,7 +29,7 @@ fn entry_id() -> impl Strategy<Value = EntryId> {
     (term(), epoch()).prop_map(|(term, epoch)| EntryId { term, epoch })
 }
 fn voters() -> impl Strategy<Value = Vec<Voter>> {
-    vec((node(), epoch()).prop_map(|(node, incarnation)| Voter { node, life: incarnation }), 0..9)
+    vec((node(), epoch()).prop_map(|(node, incarnation)| Voter { node, admitted: incarnation }), 0..9)
 }
 fn member() -> impl Strategy<Value = Member> {
     (node(), "[a-z]{0,9}", "[a-z]{0,9}", "[a-z]{0,9}").prop_map(|(id, region, zone, rack)| Member {
@@ -65,7 +65,7 @@ fn change() -> impl Strategy<Value = Change> {
         vec(partition, 0..5).prop_map(Change::Partitions),
         voters().prop_map(Change::Voters),
         (node(), any::<bool>()).prop_map(|(node, is_lost)| Change::Leave { node, is_lost }),
-        (node(), epoch()).prop_map(|(node, admitted)| Change::Alone(Voter { node, life: admitted })),
+        (node(), epoch()).prop_map(|(node, admitted)| Change::Alone(Voter { node, admitted: admitted })),
     ]
 }
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
@@ -83,7 +83,7 @@ fn row(config: impl Strategy<Value = PartitionConfig>) -> impl Strategy<Value = 
             false => ClusterRow::Partition(config),
         }),
         member.prop_map(|(member, address, incarnation, stage)| {
-            ClusterRow::Member(MemberRow { member, address, life: incarnation, stage })
+            ClusterRow::Member(MemberRow { member, address, admission: incarnation, stage })
         }),
         any::<(u32, u64)>().prop_map(|(node, raw)| ClusterRow::Replaced(NodeId(node), Incarnation(raw))),
         entry_id().prop_map(ClusterRow::Read),
@@ -142,7 +142,7 @@ pub(crate) fn config_log(
 pub(crate) fn membership() -> impl Strategy<Value = MembershipMessage> {
     let rank = || {
         (epoch(), any::<u64>(), any::<u32>()).prop_map(|(incarnation, boot, denials)| Rank {
-            life: incarnation,
+            admitted: incarnation,
             boot: Boot(boot),
             denials,
         })
@@ -162,7 +162,7 @@ pub(crate) fn membership() -> impl Strategy<Value = MembershipMessage> {
 pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     use ConfigLogMessage as Say;
     let (term, known, before) = (Term(4), Epoch(8), EntryId { term: Term(3), epoch: Epoch(8) });
-    let voter = |node, incarnation| Voter { node: NodeId(node), life: Epoch(incarnation) };
+    let voter = |node, incarnation| Voter { node: NodeId(node), admitted: Epoch(incarnation) };
     let voters = vec![voter(1, 1), voter(300, 6)];
     let member = Member { id: NodeId(300), region: "eu".into(), zone: "a".into(), rack: "r1".into() };
     let incarnation = AdmittedIncarnation { admitted: Epoch(6), incarnation: Incarnation(0x2222) };
@@ -178,11 +178,11 @@ pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     let entries: Vec<Entry> = changes.map(|change| Entry { term, known, change }).collect();
     let rows = vec![
         ClusterRow::Partition(config),
-        ClusterRow::Member(MemberRow { member, address, life: incarnation, stage: MemberStage::Here }),
+        ClusterRow::Member(MemberRow { member, address, admission: incarnation, stage: MemberStage::Here }),
         ClusterRow::Read(before),
         ClusterRow::Voters(Voters { epoch: Epoch(7), all: voters }),
     ];
-    let rank = Rank { life: Epoch(6), boot: Boot(3), denials: 2 };
+    let rank = Rank { admitted: Epoch(6), boot: Boot(3), denials: 2 };
     let rumours = vec![Rumour { of: NodeId(300), rank, presence: MemberState::Suspect, by: NodeId(1) }];
     let sent = Instant::ZERO + Duration::from_millis(70);
     let config_log = [

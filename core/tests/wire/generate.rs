@@ -48,7 +48,7 @@ fn identity() -> impl Strategy<Value = IdentityMessage> {
         any::<u64>().prop_map(|known| IdentityRefusal::OtherIncarnation { known: Incarnation(known) }),
         Just(IdentityRefusal::SeenTwice),
         any::<u64>().prop_map(|observed| IdentityRefusal::StateLost { heard: LogPosition(observed) }),
-        Just(IdentityRefusal::OtherFounding),
+        Just(IdentityRefusal::OtherBootstrap),
     ];
     prop_oneof![
         any::<[u64; 4]>().prop_map(|[nonce, lineage, recovered, bootstrap]| IdentityMessage::Introduce {
@@ -80,7 +80,7 @@ fn partition() -> impl Strategy<Value = PartitionConfig> {
     let replica = (any::<u32>(), any::<u64>(), any::<bool>());
     let replica = replica.prop_map(|(node, generation, counted)| ReplicaSlot {
         node: NodeId(node),
-        life: Epoch(generation),
+        generation: Epoch(generation),
         counted,
     });
     let replicas = || prop::collection::vec(replica.clone(), 0..=usize::from(BootstrapConfig::RF_LIMIT));
@@ -121,7 +121,7 @@ fn route() -> impl Strategy<Value = Route> {
 }
 fn need() -> impl Strategy<Value = Need> {
     let regional = (0..Regional::ALL.len()).prop_map(|at| Need::Regional(Regional::ALL[at]));
-    prop_oneof![any::<u8>().prop_map(Need::Homes), regional]
+    prop_oneof![any::<u8>().prop_map(Need::Replicas), regional]
 }
 /// Generates a version whose dot a replica could have assigned: sequence numbers start at 1.
 fn assigned_version() -> impl Strategy<Value = Version> {

@@ -28,7 +28,7 @@ fn hello_round_trips_and_leaves_following_bytes() {
 
 #[test]
 fn hello_encoding_matches_golden_bytes() {
-    let hello = Hello { cluster: CLUSTER, from: NodeId(2), to: ME, founding: 0x3333 };
+    let hello = Hello { cluster: CLUSTER, from: NodeId(2), to: ME, bootstrap: 0x3333 };
     let golden = concat!(
         "5152546d03010001efcdab8967452301000000000d0000000d000000000000000d000000771e0a5c",
         "08021001193333000000000000",
@@ -66,7 +66,7 @@ fn incompatible_hello_is_rejected_with_specific_error() {
         ),
         (
             Hello::new(&other, NodeId(2), ME),
-            HelloError::OtherFounding { ours: ours.fingerprint(), theirs: other.fingerprint() },
+            HelloError::OtherBootstrap { ours: ours.fingerprint(), theirs: other.fingerprint() },
         ),
         (Hello { to: NodeId(3), ..hello }, HelloError::NotForUs { ours: ME, wanted: NodeId(3) }),
         (Hello { from: NodeId(9), ..hello }, HelloError::NotAMember { theirs: NodeId(9) }),

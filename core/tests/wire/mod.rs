@@ -47,7 +47,7 @@ fn round() -> Round {
     Round { request, phase: 1, epoch: Epoch(4) }
 }
 fn partition() -> PartitionConfig {
-    let replica = |id| ReplicaSlot { node: NodeId(id), life: Epoch(id.into()), counted: id != 2 };
+    let replica = |id| ReplicaSlot { node: NodeId(id), generation: Epoch(id.into()), counted: id != 2 };
     let (old, new) = ([1, 2, 3].map(replica).into(), [2, 3, 4].map(replica).into());
     PartitionConfig { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9), old, new }
 }
@@ -92,7 +92,7 @@ fn forward(content: Content, ttl: Option<Duration>) -> Message {
         content,
         lasts: ttl,
         seen: Summary::of(version()),
-        need: Need::Homes(2),
+        need: Need::Replicas(2),
         is_sloppy: false,
     }))
 }

@@ -123,7 +123,7 @@ fn start_node() -> Node {
     let settings = Config::load(None, [], &flags).unwrap().check().unwrap();
     let (metrics, (sender, receiver)) = (Arc::new(Metrics::new("0", "0", "0")), mpsc::channel());
     let (status, bootstrap) =
-        (Arc::new(Status::new(Arc::clone(&metrics), settings.view(), None, || 0)), settings.founding.clone());
+        (Arc::new(Status::new(Arc::clone(&metrics), settings.view(), None, || 0)), settings.bootstrap.clone());
     let started = move |serving: &Serving| {
         status.open_data(&serving.host);
         let admin = admin::spawn(admin::bind("127.0.0.1:0").unwrap(), status).unwrap();
@@ -161,7 +161,7 @@ fn add_seeds(seeds: &seeds::Seeds) {
     // An offer with a nonce, then two empty steps.
     [0, 9].into_iter().for_each(|from| seeds.add(PEER_HANDSHAKE, &[from, 3, 0x0a, 1, 7, 0, 0, 0, 0]));
     let invitation =
-        Invitation { founding: NODE.bootstrap.clone(), members: vec![(1, "n1 a:1 a:2 -".to_owned())], free: 2 };
+        Invitation { bootstrap: NODE.bootstrap.clone(), members: vec![(1, "n1 a:1 a:2 -".to_owned())], free: 2 };
     seeds.add(INVITATION, &invitation.encode()[4..]);
     seeds.add(RESP_REPLY, b"+OK\r\n*2\r\n$1\r\na\r\n:7\r\n$-1\r\n-ERR no\r\n");
 }

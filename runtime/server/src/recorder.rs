@@ -115,7 +115,7 @@ mod tests {
     /// Returns a recorder whose output is a pipe that blocks until it is read.
     fn stalled_recorder() -> (Recorder, PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
-        (Recorder::with_writer(writer, Path::new("life"), u64::MAX).unwrap(), reader)
+        (Recorder::with_writer(writer, Path::new("recording"), u64::MAX).unwrap(), reader)
     }
 
     fn tick(recorder: &mut Recorder) {

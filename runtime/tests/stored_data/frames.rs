@@ -91,7 +91,7 @@ fn assert_hello_has_the_fields_of(commit: &str, version: u32) {
         input.extend_from_slice(&buffer[..length]);
         Hello::take_with_extension(&mut input).unwrap().ok_or_else(|| "the hello is incomplete".to_owned())
     });
-    assert_eq!((Hello { founding: released.0.founding, ..hello }, names), (released.0, released.1));
+    assert_eq!((Hello { bootstrap: released.0.bootstrap, ..hello }, names), (released.0, released.1));
     let [ours, theirs] = [extension, released.2].map(|bytes| Offer::decode(&bytes[..]).unwrap());
     assert_eq!((theirs.supported_version, theirs.disk_version), (version, version));
     assert!(

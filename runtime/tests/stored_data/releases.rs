@@ -158,7 +158,7 @@ fn unflushed_wal_of_8616ce8_restores_the_layout_and_the_gc_floors() {
     let fixture = Fixture::unpack("8616ce8", "cluster");
     let tree = LsmOptions { record_cache_bytes: 0, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
     let tree = LsmTree::open(&fixture.path("n1.data/tree"), &tree, &Alarms::default()).unwrap();
-    let state_of = |facts: DurableState| ClusterState::recover(facts.identity.unwrap().founding, facts.cluster);
+    let state_of = |facts: DurableState| ClusterState::recover(facts.identity.unwrap().bootstrap, facts.cluster);
     let has_added = |state: &ClusterState| state.keyspaces().iter().any(|keyspace| keyspace.prefix == "added:");
     let flushed = state_of(store::facts(&tree).unwrap());
     let mut disk = FileDisk::open(&fixture.path("n1.data/log")).unwrap();

@@ -19,7 +19,7 @@ impl Session {
             None => "down",
             Some(_) if host.paused_until.is_some() => "paused",
             Some(IdentityStatus::Starting) => "starting",
-            Some(IdentityStatus::Founding) => "founding",
+            Some(IdentityStatus::Bootstrapping) => "founding",
             Some(IdentityStatus::Returning) => "returning",
             Some(IdentityStatus::Joining) => "joining",
             Some(IdentityStatus::Member) => "member",

@@ -19,7 +19,7 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
     }
     let interval = ((last - first) / times().count() as u64).max(MS);
     // A run waits out this bound for each deadline that another head has set.
-    let drift_max = &mut plan.shape.patience.drift_max;
+    let drift_max = &mut plan.shape.timeouts.drift_max;
     *drift_max = rng.pick(&[50 * MS, 500 * MS]).min(*drift_max);
     let (percent, longest) = (rng.pick(&[30, 60, 90]), interval * rng.pick(&[3, 10, 30]));
     let mut generator = Generator { rng, shortest: interval / 4, longest };
@@ -36,7 +36,7 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
 
 /// Turns a few operations into puts of locks that nothing overwrites, and that last long enough for the head to change.
 fn hold_locks(plan: &mut Plan, rng: &mut Stream) {
-    let (election, end) = (plan.shape.patience.election, plan.shape.phases.heal_at);
+    let (election, end) = (plan.shape.timeouts.election, plan.shape.phases.heal_at);
     let plain = plan.ops.iter_mut().filter(|op| super::chains::is_chained(op) && op.what != OpKind::Swap);
     for op in plain.step_by(3).take(6) {
         let ttl = 2 * election + rng.below(end.saturating_sub(op.at) + 2 * election);

@@ -37,7 +37,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         Scenario::Default => rng.one_in(2),
         _ => false,
     };
-    if !is_enabled || plan.shape.patience.election == 0 {
+    if !is_enabled || plan.shape.timeouts.election == 0 {
         return;
     }
     let keyspace = plan.shape.cluster.keyspaces.iter_mut().find(|keyspace| keyspace.mode == Mode::Register);
@@ -52,7 +52,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let has_accurate_clocks = !plan.faults.iter().any(|record| changes_clock_rate(record.fault.kind()))
         && plan.shape.clocks.iter().all(|clock| clock.drift_ppm.unsigned_abs() <= DRIFT_MAX_PPM);
     if has_accurate_clocks && rng.below(4) > 0 {
-        plan.shape.patience.lease = plan.shape.patience.election * rng.pick(&[1, 5, 20]) / 6;
+        plan.shape.timeouts.lease = plan.shape.timeouts.election * rng.pick(&[1, 5, 20]) / 6;
     }
     let swap_percent = rng.pick(&[30, 60, 90]);
     for op in &mut plan.ops {
@@ -95,19 +95,19 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     // A member removed for being slow is readmitted after 100 election timeouts.
     let is_slowdown = |record: &FaultRecord| matches!(record.fault.kind(), FaultKind::SlowDisk | FaultKind::SlowNode);
     if let Some(within) = plan.shape.phases.live_within.as_mut().filter(|_| plan.faults.iter().any(is_slowdown)) {
-        *within += 110 * plan.shape.patience.election;
+        *within += 110 * plan.shape.timeouts.election;
     }
-    if plan.shape.patience.lease > 0 && options.scenario != Scenario::SlowClock && rng.one_in(2) {
+    if plan.shape.timeouts.lease > 0 && options.scenario != Scenario::SlowClock && rng.one_in(2) {
         vary_leases(options, plan, rng);
     }
     if !options.leases {
-        plan.shape.patience.lease = 0;
+        plan.shape.timeouts.lease = 0;
     }
 }
 
 /// Gives each node its own lease settings. A node with a longer lease than all others is partitioned and sent reads.
 fn vary_leases(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
-    plan.shape.patience.lease = Timeouts::LEASE_PER_NODE;
+    plan.shape.timeouts.lease = Timeouts::LEASE_PER_NODE;
     let nodes = 0..plan.shape.cluster.nodes;
     let lease = |node: u32| node_settings::generate(&plan.shape, &Config::default(), node as usize, 0).lease;
     let longest = nodes.clone().find(|&node| nodes.clone().all(|other| other == node || lease(other) < lease(node)));
@@ -125,7 +125,7 @@ pub(super) fn is_chained(op: &Op) -> bool {
 
 /// Puts many keys in one partition and streams them one at a time, so that a joining member takes long to catch up.
 fn pack_one_partition(plan: &mut Plan, rng: &mut Stream) {
-    plan.shape.patience.hint_window_bytes = 1;
+    plan.shape.timeouts.hint_window_bytes = 1;
     let keys = rng.between(8, 24);
     for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
         op.key = Blob(format!("cas/{{all}}{}", rng.below(keys)).into_bytes().into());
@@ -138,13 +138,13 @@ fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
     pack_one_partition(plan, rng);
     // The largest pages exceed a record of a small WAL.
     let (page_bytes, value_bytes) = rng.pick(&[(200, 100), (400, 100), (256 << 10, 6_000)]);
-    plan.shape.patience.hint_window_bytes = page_bytes;
+    plan.shape.timeouts.hint_window_bytes = page_bytes;
     for op in plan.ops.iter_mut().filter(|op| is_chained(op) && op.lasts.is_none()) {
         let value = format!("v{}{}", op.op, ".".repeat(rng.below(value_bytes) as usize));
         (op.what, op.value) = (OpKind::Put, Some(Blob::text(&value)));
     }
     let (election, mut others) =
-        (plan.shape.patience.election, Vec::from_iter((1..=plan.shape.cluster.machines()).map(NodeId)));
+        (plan.shape.timeouts.election, Vec::from_iter((1..=plan.shape.cluster.machines()).map(NodeId)));
     let absent = others.swap_remove(rng.below(plan.shape.cluster.nodes.into()) as usize);
     let (at, last) = (plan.ops[0].at, plan.ops[plan.ops.len() - 1].at);
     let until = last.max(at + 4 * election);
@@ -164,7 +164,7 @@ fn interrupt_joins(plan: &mut Plan, rng: &mut Stream) {
 fn lose_early_updates(plan: &mut Plan, rng: &mut Stream) {
     const ROUNDS: u64 = 6;
     pack_one_partition(plan, rng);
-    let (election, begin) = (plan.shape.patience.election, plan.ops[0].at);
+    let (election, begin) = (plan.shape.timeouts.election, plan.ops[0].at);
     let (delay, start_of) = (election / 8, |round: u64| begin + 5 * election * (round + 1));
     plan.faults.clear();
     for at in (0..ROUNDS).map(start_of) {
@@ -196,7 +196,7 @@ pub(super) fn overfill_client_table(options: &GenerateOptions, plan: &mut Plan, 
     };
     let (first_op, last_at) = plan.ops.iter().fold((0, 0), |(next, at), op| (next.max(op.op + 1), at.max(op.at)));
     let (from, interval) =
-        (last_at.max(plan.shape.phases.heal_at) + 4 * plan.shape.patience.election, plan.shape.patience.election / 12);
+        (last_at.max(plan.shape.phases.heal_at) + 4 * plan.shape.timeouts.election, plan.shape.timeouts.election / 12);
     let (first_client, count) = (plan.ops.iter().map(|op| op.client + 1).max().unwrap_or(0), CLIENTS_MAX as u32 + 40);
     let mut clients: Vec<u32> = (first_client..first_client + count).collect();
     // An evicted client stands for all that were registered before it, so the order is nearly that of their numbers.
@@ -213,7 +213,7 @@ pub(super) fn overfill_client_table(options: &GenerateOptions, plan: &mut Plan, 
         let mut others = Vec::from_iter((1..=plan.shape.cluster.machines()).map(NodeId));
         let absent = others.swap_remove(rng.below(plan.shape.cluster.nodes.into()) as usize);
         let at = plan.shape.phases.heal_at - 2 * interval;
-        let until = at + 6 * plan.shape.patience.election;
+        let until = at + 6 * plan.shape.timeouts.election;
         plan.faults.push(FaultRecord { at, fault: Fault::Partition { a: vec![absent], b: others, until } });
         plan.shape.phases.heal_at = until;
     }
@@ -223,8 +223,8 @@ pub(super) fn overfill_client_table(options: &GenerateOptions, plan: &mut Plan, 
 fn lose_rows(plan: &mut Plan, rng: &mut Stream) {
     // Use a long timeout, so that no member is removed for slow messages. Otherwise the damaged disk could hold the
     // last copy.
-    let election = plan.shape.patience.election.max(2_000_000);
-    let timeout = &mut plan.shape.patience;
+    let election = plan.shape.timeouts.election.max(2_000_000);
+    let timeout = &mut plan.shape.timeouts;
     // Such a run lasts minutes. With the intervals of a short run it would consist of a million probes and little else.
     let slower = election / timeout.election;
     (timeout.election, timeout.probe) = (election, (timeout.probe * slower).min(election / 2));
@@ -254,7 +254,7 @@ fn lose_rows(plan: &mut Plan, rng: &mut Stream) {
 
 /// Makes one disk so slow that its node is removed from the chain, although it still answers messages.
 fn stall_disk(plan: &mut Plan, rng: &mut Stream) {
-    let election = plan.shape.patience.election;
+    let election = plan.shape.timeouts.election;
     let n = NodeId(rng.below(u64::from(plan.shape.cluster.nodes)) as u32 + 1);
     let writes: Vec<u64> =
         plan.ops.iter().filter(|op| is_chained(op) && op.what != OpKind::Get).map(|op| op.at).collect();
@@ -277,14 +277,14 @@ fn slow_one_clock(plan: &mut Plan, rng: &mut Stream) {
 fn partition_two_nodes(plan: &mut Plan, rng: &mut Stream) {
     plan.faults.clear();
     read_during_partition(plan, rng, true);
-    plan.shape.patience.lease = 0;
+    plan.shape.timeouts.lease = 0;
     for record in &mut plan.faults {
         if let Fault::Partition { a, b, .. } = &mut record.fault {
             a.push(b.remove(rng.below(b.len() as u64) as usize));
         }
     }
     // Removing two members takes longer.
-    let election = plan.shape.patience.election;
+    let election = plan.shape.timeouts.election;
     for op in plan.ops.iter_mut().filter(|op| is_chained(op)) {
         op.at += rng.below(2 * election);
     }
@@ -294,8 +294,8 @@ fn partition_two_nodes(plan: &mut Plan, rng: &mut Stream) {
 /// Repeatedly partitions one node from all others, or from just one, and sends it reads when the others may have moved
 /// on without it. If one node has a slow clock, that node is chosen.
 fn read_during_partition(plan: &mut Plan, rng: &mut Stream, from_all: bool) {
-    let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
-    plan.shape.patience.lease = election * 5 / 6;
+    let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.timeouts.election);
+    plan.shape.timeouts.lease = election * 5 / 6;
     let slow = plan.shape.clocks.iter().position(|clock| clock.drift_ppm < 0).filter(|_| from_all);
     let isolated = slow.map_or_else(|| rng.below(u64::from(nodes)) as u32, |slow| slow as u32);
     isolate_reader(plan, rng, isolated, from_all);
@@ -305,7 +305,7 @@ fn isolate_reader(plan: &mut Plan, rng: &mut Stream, isolated: u32, from_all: bo
     // A long workload shares the rounds. With more, background activity alone would exceed the limit of events.
     const ROUNDS_MAX: usize = 50;
     let per_round = 12 * plan.ops.iter().filter(|op| is_chained(op)).count().div_ceil(12 * ROUNDS_MAX);
-    let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.patience.election);
+    let (nodes, election) = (plan.shape.cluster.nodes, plan.shape.timeouts.election);
     let others: Vec<NodeId> = (0..nodes).filter(|node| *node != isolated).map(|node| NodeId(node + 1)).collect();
     if others.is_empty() {
         return;

@@ -13,7 +13,7 @@ const SECOND: u64 = 1_000_000;
 /// Uses its own random stream, so other seeds are unaffected.
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let shape = &mut plan.shape;
-    let has_static_membership = shape.service.is_none() && shape.patience.election == 0 && shape.patience.probe == 0;
+    let has_static_membership = shape.service.is_none() && shape.timeouts.election == 0 && shape.timeouts.probe == 0;
     if options.scenario != Scenario::Default
         || !has_static_membership
         || !options.allows(FaultKind::ClockStep)

@@ -14,7 +14,7 @@ pub(super) fn generate_value_lengths(plan: &mut Plan, rng: &mut Stream) {
     }
     // The value must fit in one WAL record together with a long key and its hints.
     let record_budget = u64::from(plan.shape.disk.batch_bytes_max) / 16;
-    let maximum = u64::from(plan.shape.patience.value_bytes_max).min(record_budget);
+    let maximum = u64::from(plan.shape.timeouts.value_bytes_max).min(record_budget);
     for value in plan.ops.iter_mut().filter_map(|op| op.value.as_mut()) {
         let length = rng.log_uniform(1, maximum) as usize;
         if (1..length).contains(&value.0.len()) {

@@ -19,7 +19,7 @@ pub(super) fn generate(options: &GenerateOptions, generated: &GeneratedShape, pl
     }
     // Requests that are sent together must arrive together and be admitted.
     plan.shape.net.client_latency = Latency::Uniform { min: 1, max: 1 };
-    plan.shape.patience.in_flight_max = 16_384;
+    plan.shape.timeouts.in_flight_max = 16_384;
     if rng.one_in(2) {
         plan.shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
     }

@@ -27,5 +27,5 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     // Each partition may move twice, and each move waits for the damaged source before it does without.
     let moves = 2 * u64::from(shape.cluster.partitions);
     shape.phases.live_within =
-        shape.phases.live_within.map(|within| within + moves * STRAGGLER_TIMEOUTS * shape.patience.request);
+        shape.phases.live_within.map(|within| within + moves * STRAGGLER_TIMEOUTS * shape.timeouts.request);
 }

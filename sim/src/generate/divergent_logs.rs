@@ -28,7 +28,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     }
     let fast = Latency::Uniform { min: 50, max: 500 };
     shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
-    (shape.patience.election, shape.patience.probe, shape.patience.introduce) = (ELECTION, ELECTION, ELECTION);
+    (shape.timeouts.election, shape.timeouts.probe, shape.timeouts.introduce) = (ELECTION, ELECTION, ELECTION);
     (shape.net.latency, shape.disk.write, shape.disk.sync) = (fast, fast, fast);
     (shape.net.rack_penalty, shape.net.region_penalty, shape.net.bandwidth) = (0, 0, 0);
     shape.scheduler = Scheduler::Latency;
@@ -69,8 +69,8 @@ fn short_leaderships(options: &GenerateOptions, plan: &mut Plan, rng: &mut Strea
     if options.scenario != Scenario::Elections || plan.shape.cluster.nodes != 7 || !is_allowed || rng.one_in(3) {
         return;
     }
-    let (election, end) = (plan.shape.patience.election, plan.shape.phases.heal_at);
-    plan.shape.patience.voters_max = 7;
+    let (election, end) = (plan.shape.timeouts.election, plan.shape.phases.heal_at);
+    plan.shape.timeouts.voters_max = 7;
     let mut all = [1, 2, 3, 4, 5, 6, 7].map(NodeId);
     rng.shuffle(&mut all);
     let (slow, mut others) = ([all[0], all[1]], all[2..].to_vec());

@@ -103,7 +103,7 @@ fn stalled_moves(options: &GenerateOptions, targets: &FaultTargets, plan: &mut P
     let kinds = [FaultKind::Filter, FaultKind::Partition, FaultKind::SlowLink];
     let is_allowed = kinds.iter().all(|kind| options.allows(*kind)) && targets.nodes.len() > 1;
     let Some(service) = plan.shape.service.as_mut().filter(|service| service.proposes && is_allowed) else { return };
-    let (election, machines) = (plan.shape.patience.election, plan.shape.cluster.machines());
+    let (election, machines) = (plan.shape.timeouts.election, plan.shape.cluster.machines());
     let (cut_at, at) = (targets.from + 2 * election, targets.to + 4 * election);
     let until = at + 4 * (election + targets.request);
     let all_except = |one: NodeId| (1..=machines).map(NodeId).filter(|node| *node != one).collect();
@@ -150,7 +150,7 @@ fn late_replies(
     let change = plan.ops.get(op_index).map_or(service.at, |op| op.at) + rng.below(wait / 2) + 1;
     let until = targets.to.max(change + 2 * request);
     service.at = change;
-    (plan.shape.patience.request, plan.shape.phases.heal_at) = (request, until);
+    (plan.shape.timeouts.request, plan.shape.phases.heal_at) = (request, until);
     let partition = Fault::Partition { a: vec![late], b: others.clone(), until: change };
     let slow = Fault::SlowLink { from: others, to: vec![late], by: rng.between(wait / 2, wait), until };
     let from = generated.work_from.min(change);
@@ -188,7 +188,7 @@ fn fault_targets(options: &GenerateOptions, generated: &GeneratedShape, rng: &mu
         from,
         to,
         trip: generated.one_way_latency,
-        request: generated.shape.patience.request,
+        request: generated.shape.timeouts.request,
         racks: cluster.racks,
         regions: cluster.regions,
         key: None,
@@ -318,7 +318,7 @@ fn fault(
         FaultKind::RegionCut if targets.regions < 2 => return None,
         FaultKind::RegionCut => Fault::RegionCut { region: rng.below(u64::from(targets.regions)) as u32, until },
         FaultKind::HomesCut => Fault::HomesCut { key: targets.key.clone()?, until },
-        FaultKind::LeaderCut | FaultKind::LeaderCrash if generated.shape.patience.election == 0 => return None,
+        FaultKind::LeaderCut | FaultKind::LeaderCrash if generated.shape.timeouts.election == 0 => return None,
         FaultKind::LeaderCut => Fault::LeaderCut { one_way: rng.one_in(3), until },
         FaultKind::LeaderCrash => Fault::LeaderCrash { is_planned: rng.one_in(3), disk: disk_fate(rng), down },
         FaultKind::Throttle => Fault::Throttle { bytes: rng.log_uniform(20_000, 20_000_000), until },

@@ -10,7 +10,7 @@ const WORKLOAD_RESENDS: u64 = 30;
 
 /// Makes the workload long enough for several rounds.
 pub(super) fn stretch_workload(generated: &mut GeneratedShape) {
-    let timeouts = &mut generated.shape.patience;
+    let timeouts = &mut generated.shape.timeouts;
     if timeouts.election == 0 {
         return;
     }
@@ -23,10 +23,10 @@ pub(super) fn stretch_workload(generated: &mut GeneratedShape) {
 
 pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
     // A fence is a Raft entry.
-    if plan.shape.patience.election == 0 {
+    if plan.shape.timeouts.election == 0 {
         return;
     }
-    let delay = rng.pick(&[1, 1, 1, plan.shape.patience.resend, plan.shape.patience.request]);
+    let delay = rng.pick(&[1, 1, 1, plan.shape.timeouts.resend, plan.shape.timeouts.request]);
     plan.directives.push(WorkloadStep::Gc { delay }.into());
     let percent = rng.pick(&[10, 30, 50]);
     for op in plan.ops.iter_mut().filter(|op| op.what == OpKind::Put && op.lasts.is_none()) {

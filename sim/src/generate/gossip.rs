@@ -23,12 +23,12 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         _ => false,
     };
     let shape = &mut plan.shape;
-    let is_suitable = shape.service.is_none() && shape.patience.election == 0 && shape.cluster.nodes >= 3;
+    let is_suitable = shape.service.is_none() && shape.timeouts.election == 0 && shape.cluster.nodes >= 3;
     if !is_enabled || !is_suitable || !FAULTS.iter().all(|kind| options.allows(*kind)) {
         return;
     }
     shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
-    (shape.patience.probe, shape.patience.introduce) = (PERIOD, PERIOD);
+    (shape.timeouts.probe, shape.timeouts.introduce) = (PERIOD, PERIOD);
     (shape.net.latency, shape.scheduler) = (Latency::Uniform { min: 50, max: 500 }, Scheduler::Latency);
     (shape.net.rack_penalty, shape.net.region_penalty, shape.net.bandwidth) = (0, 0, 0);
 

@@ -12,7 +12,7 @@ const MS: u64 = 1_000;
 /// Chooses the hint settings. Runs are short, so some get a limit that fits only a few records, one hint per replica or
 /// nothing, and some get a very short maximum hint age.
 pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
-    let timeout = &mut plan.shape.patience;
+    let timeout = &mut plan.shape.timeouts;
     timeout.hint_bytes_max = rng.pick(&[64 << 20, 64 << 20, 64 << 20, 64 << 20, 1_000, 200, 100, 0]);
     timeout.hint_window_bytes = rng.pick(&[256 << 10, 256 << 10, 150, 1]);
     timeout.repair = rng.pick(&[0, 0, 50 * MS, 300 * MS]);
@@ -35,7 +35,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         keyspace.sloppy = is_enabled && is_allowed;
     }
     if options.scenario != Scenario::CutOff && rng.one_in(4) {
-        plan.shape.patience.hint_age_max = rng.pick(&[300 * MS, 0]);
+        plan.shape.timeouts.hint_age_max = rng.pick(&[300 * MS, 0]);
     }
 }
 
@@ -81,15 +81,15 @@ pub(super) fn partition_replicas(plan: &mut Plan, intervals: Vec<(u64, u64)>) {
 /// write and its hint, or before the hints are replayed.
 pub(super) fn fill_disks(options: &GenerateOptions, plan: &mut Plan, rng: &mut Stream) {
     let shape = &mut plan.shape;
-    let is_suitable = shape.service.is_none() && shape.patience.election == 0 && shape.cluster.nodes == 3;
+    let is_suitable = shape.service.is_none() && shape.timeouts.election == 0 && shape.cluster.nodes == 3;
     let is_allowed = [FaultKind::Partition, FaultKind::DiskFull].into_iter().all(|kind| options.allows(kind));
     let (Some(first), Some(last)) = (plan.ops.first(), plan.ops.last()) else { return };
     if options.scenario != Scenario::Default || !is_suitable || !is_allowed || !rng.one_in(24) {
         return;
     }
-    let until = last.at + 2 * shape.patience.request;
+    let until = last.at + 2 * shape.timeouts.request;
     // A node notices a full disk when it flushes.
-    (shape.disk.flush_after_batches, shape.patience.repair) = (1, 0);
+    (shape.disk.flush_after_batches, shape.timeouts.repair) = (1, 0);
     shape.phases.heal_at = shape.phases.heal_at.max(until);
     let (unreachable_node, others) = (NodeId(3), [NodeId(1), NodeId(2)]);
     let at = rng.between(first.at, last.at.max(first.at + 1));

@@ -37,7 +37,7 @@ fn just_below_power_of_two(rng: &mut Stream, within: u64) -> u64 {
 /// Leaves repair to reads: disables anti-entropy and makes every replica answer in time.
 pub(super) fn rely_on_read_repair(shape: &mut Shape) {
     let net = &mut shape.net;
-    net.latency = Latency::Uniform { min: 1, max: (shape.patience.resend / 8).clamp(2, 500) };
+    net.latency = Latency::Uniform { min: 1, max: (shape.timeouts.resend / 8).clamp(2, 500) };
     (net.rack_penalty, net.region_penalty, net.bandwidth) = (0, 0, 0);
-    (shape.scheduler, shape.phases.ask_twice, shape.patience.repair) = (Scheduler::Latency, false, 0);
+    (shape.scheduler, shape.phases.ask_twice, shape.timeouts.repair) = (Scheduler::Latency, false, 0);
 }

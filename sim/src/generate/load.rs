@@ -8,7 +8,7 @@ const FINAL_VALUE_BYTES: u64 = 64;
 
 /// Uses its own random stream, so seeds without a tight limit are unaffected.
 pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
-    let timeout = &mut plan.shape.patience;
+    let timeout = &mut plan.shape.timeouts;
     if !rng.one_in(6) {
         return;
     }

@@ -544,7 +544,7 @@ mod tests {
                 ("repeated values", repeated),
                 ("empty value", values.contains(&&b""[..])),
                 ("1 MiB", values.iter().any(|value| value.len() == 1 << 20)),
-                ("too large", values.iter().any(|value| value.len() > plan.shape.patience.value_bytes_max as usize)),
+                ("too large", values.iter().any(|value| value.len() > plan.shape.timeouts.value_bytes_max as usize)),
                 ("longest key", plan.ops.iter().any(|op| op.key.0.len() == quorate_core::types::id::Key::BYTES_MAX)),
                 ("shortest key", plan.ops.iter().any(|op| op.key.0.len() == 1)),
                 ("key at a partition boundary", plan.ops.iter().any(is_at_boundary)),

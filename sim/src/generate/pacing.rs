@@ -37,7 +37,7 @@ pub(super) fn partitions(seed: u64, options: &GenerateOptions) -> u16 {
 /// Limits the resends, and shortens a run with a Raft log. Must run before the operations are generated.
 pub(super) fn shorten(options: &GenerateOptions, generated: &mut GeneratedShape) {
     let GeneratedShape { shape, work_from, work_to, large_values, .. } = generated;
-    let (election, timeouts) = (shape.patience.election, &mut shape.patience);
+    let (election, timeouts) = (shape.timeouts.election, &mut shape.timeouts);
     if !is_paced(shape.seed, options) {
         return;
     }
@@ -64,7 +64,7 @@ pub(super) fn shorten(options: &GenerateOptions, generated: &mut GeneratedShape)
 /// Adapts a Raft log that is added after the faults are generated, when the run can no longer be shortened.
 pub(super) fn lengthen_elections(options: &GenerateOptions, shape: &mut Shape) {
     if is_paced(shape.seed, options) {
-        let timeouts = &mut shape.patience;
+        let timeouts = &mut shape.timeouts;
         let length = shape.phases.heal_at.max(timeouts.request);
         timeouts.election = timeouts.election.max((length / WORKLOAD_ELECTIONS).min(INTERVAL_MAX));
         timeouts.probe = timeouts.probe.max(timeouts.election);
@@ -76,7 +76,7 @@ pub(super) fn thin_out(options: &GenerateOptions, plan: &mut Plan) {
     if !is_paced(plan.shape.seed, options) {
         return;
     }
-    let (timeouts, length) = (&mut plan.shape.patience, plan.shape.phases.heal_at);
+    let (timeouts, length) = (&mut plan.shape.timeouts, plan.shape.phases.heal_at);
     if timeouts.repair > 0 {
         timeouts.repair = timeouts.repair.max((length / REPAIR_ROUNDS).min(INTERVAL_MAX));
     }

@@ -38,7 +38,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     if aims.is_empty() && rng.one_in(3) {
         aims.extend(make_one_node_lag(options, plan, rng));
     }
-    let (machines, request) = (plan.shape.cluster.machines(), plan.shape.patience.request);
+    let (machines, request) = (plan.shape.cluster.machines(), plan.shape.timeouts.request);
     // Replicas differ most just after a write, a fault or a change of the configuration.
     let fault_times = plan.faults.iter().flat_map(|record| [Some(record.at), record.fault.until()]);
     let mut changes: Vec<u64> = fault_times.flatten().collect();
@@ -59,7 +59,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     }
     for (after, node) in aims.into_iter().take(2) {
         for _ in 0..8 {
-            let longest = (4 * plan.shape.patience.election).max(50 * MS);
+            let longest = (4 * plan.shape.timeouts.election).max(50 * MS);
             let scan = scan_of_a_key(plan, after + rng.log_uniform(longest / 16, longest), vec![node], rng);
             plan.directives.push(WorkloadStep::Scan(scan).into());
         }

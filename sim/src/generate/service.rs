@@ -61,7 +61,7 @@ pub(super) fn generate(options: &GenerateOptions, needs_raft: bool, generated: &
     });
     if options.scenario == Scenario::Elections || rng.one_in(2) || needs_raft {
         enable_raft(&mut generated.shape, generated.step, rng);
-        let election = generated.shape.patience.election;
+        let election = generated.shape.timeouts.election;
         let service = generated.shape.service.as_mut().expect("the service was just set");
         (service.proposes, service.mends, service.late) = (true, true, Vec::new());
         // Partitions move one at a time, and each move is a change that must be committed.
@@ -82,18 +82,18 @@ pub(super) fn generate(options: &GenerateOptions, needs_raft: bool, generated: &
 
 /// Gives a plan that is otherwise complete a Raft log and a failure detector, which a server always has.
 pub(super) fn ensure_raft(options: &GenerateOptions, shape: &mut Shape, step: u64, rng: &mut Stream) {
-    if shape.patience.election > 0 {
+    if shape.timeouts.election > 0 {
         return;
     }
 
     // A run that measures failure detection has chosen its probe interval.
-    let probe = shape.patience.probe;
+    let probe = shape.timeouts.probe;
     enable_raft(shape, step, rng);
     pacing::lengthen_elections(options, shape);
     if probe > 0 {
-        shape.patience.probe = probe;
+        shape.timeouts.probe = probe;
     }
-    shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.patience.election);
+    shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.timeouts.election);
 }
 
 /// Adds an operator that repairs damaged disks, so that the run must end with all its replicas.
@@ -111,7 +111,7 @@ pub(super) fn add_operator(options: &GenerateOptions, generated: &GeneratedShape
     if !is_allowed || repairs_itself || shape.service.is_some() || shape.phases.last_reads != LastReads::default() {
         return;
     }
-    if shape.patience.election == 0 {
+    if shape.timeouts.election == 0 {
         enable_raft(shape, generated.step, rng);
         pacing::lengthen_elections(options, shape);
     }
@@ -123,7 +123,7 @@ pub(super) fn add_operator(options: &GenerateOptions, generated: &GeneratedShape
         mends: true,
         ..ServicePlan::default()
     });
-    shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.patience.election);
+    shape.phases.live_within = shape.phases.live_within.map(|within| within + 20 * shape.timeouts.election);
     if let Some(&n) = damage.fault.nodes().first().filter(|_| options.is_unrestricted() && rng.one_in(4)) {
         rebuild_slowly(plan, n, rng);
     }
@@ -132,7 +132,7 @@ pub(super) fn add_operator(options: &GenerateOptions, generated: &GeneratedShape
 /// Replaces the faults with a loss of data late in the workload, a slow rebuild, and a restart soon after it.
 /// Meanwhile, the peer that answers the node first is one that has missed most writes.
 fn rebuild_slowly(plan: &mut Plan, n: NodeId, rng: &mut Stream) {
-    let election = plan.shape.patience.election;
+    let election = plan.shape.timeouts.election;
     let at = plan.ops[plan.ops.len() * 3 / 4].at.max(3 * election);
     let (down, until) = (1_000, at + 5 * election);
     let loss = match rng.below(4) {
@@ -158,9 +158,9 @@ fn rebuild_slowly(plan: &mut Plan, n: NodeId, rng: &mut Stream) {
 
 /// Enables the Raft configuration log. The election timeout is at least ten times a round trip with a disk write.
 fn enable_raft(shape: &mut Shape, step: u64, rng: &mut Stream) {
-    shape.patience.election = rng.pick(&[10, 20, 40]) * step.max(1_000);
-    shape.patience.probe = rng.pick(&[10, 30, 100]) * step.max(1_000);
+    shape.timeouts.election = rng.pick(&[10, 20, 40]) * step.max(1_000);
+    shape.timeouts.probe = rng.pick(&[10, 30, 100]) * step.max(1_000);
     if shape.cluster.nodes >= 7 && rng.one_in(2) {
-        shape.patience.voters_max = 7;
+        shape.timeouts.voters_max = 7;
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let Some(keyspace) = keyspace.filter(|keyspace| is_enabled && !keyspace.prefix.is_empty()) else { return };
     let old_prefix = std::mem::replace(&mut keyspace.prefix, "sib/".to_owned());
     keyspace.mode = Mode::Siblings;
-    plan.shape.patience.siblings_max = rng.pick(&[64, 64, 3, 2, 1]);
+    plan.shape.timeouts.siblings_max = rng.pick(&[64, 64, 3, 2, 1]);
     // Concurrent values from ten mutually unreachable replicas must fit in one WAL record.
     let bytes_max = plan.shape.disk.batch_bytes_max as usize / 64;
     let context_percent = rng.pick(&[20, 50, 80]);
@@ -40,7 +40,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         if let Some(value) = &mut op.value {
             // Give each put a unique value, so that a read identifies the puts that it saw.
             let mut unique = format!("v{}", op.op).into_bytes();
-            let is_refused = value.0.len() > plan.shape.patience.value_bytes_max as usize;
+            let is_refused = value.0.len() > plan.shape.timeouts.value_bytes_max as usize;
             let length = if is_refused { value.0.len() } else { value.0.len().min(bytes_max) };
             unique.resize(length.max(unique.len()), b'.');
             *value = Blob(unique.into());

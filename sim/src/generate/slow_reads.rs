@@ -11,7 +11,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     if options.scenario.fails_on_purpose() || !rng.one_in(3) {
         return;
     }
-    let longest = plan.shape.patience.request / STEPS_PER_REQUEST;
+    let longest = plan.shape.timeouts.request / STEPS_PER_REQUEST;
     let latency = rng.pick(&[plan.shape.disk.sync, Latency::HeavyTail { min: 1, unit: longest / 64, max: longest }]);
     plan.directives.push(WorkloadStep::SlowReads(latency).into());
 }

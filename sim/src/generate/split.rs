@@ -27,7 +27,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
         return;
     }
     plan.shape.clocks.fill(ClockPlan { skew: 0, drift_ppm: 0, tick: 1 });
-    let timeout = &mut plan.shape.patience;
+    let timeout = &mut plan.shape.timeouts;
     (timeout.in_flight_max, timeout.siblings_max, timeout.hint_bytes_max) = (16_384, 64, 64 << 20);
     timeout.waiting_bytes_max = 256 << 20;
     // One WAL record must fit a hint of the longest key for every unreachable replica.

@@ -54,7 +54,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions, rng: &mut Stream) -
     let shape = Shape {
         seed,
         cluster,
-        patience: timeout,
+        timeouts: timeout,
         net,
         disk,
         clocks,

@@ -27,7 +27,7 @@ pub(super) fn generate(options: &GenerateOptions, plan: &mut Plan, rng: &mut Str
     let may_fail = !(has_chains && plan.faults.iter().any(|record| is_permanent_damage(record.fault.kind())));
     let aims = activity_transitions(plan);
     let shape = &mut plan.shape;
-    let (request, election) = (shape.patience.request, shape.patience.election);
+    let (request, election) = (shape.timeouts.request, shape.timeouts.election);
     let mut transitions = vec![Transition::Handoff, Transition::Handoff, Transition::Rejoin, Transition::Removal];
     transitions.extend(aims);
     if election > 0 || shape.service.is_some() {

@@ -41,7 +41,7 @@ impl Features {
         if self.has_gc {
             gc::stretch_workload(generated);
         }
-        let delay = if self.is_enabled { 2 * generated.shape.patience.election } else { 0 };
+        let delay = if self.is_enabled { 2 * generated.shape.timeouts.election } else { 0 };
         generated.work_from += delay;
         generated.work_to += delay;
         generated.shape.phases.heal_at += delay;
@@ -95,5 +95,5 @@ impl Features {
 }
 
 fn can_finalize(plan: &Plan) -> bool {
-    plan.shape.patience.election > 0 || plan.shape.service.is_some()
+    plan.shape.timeouts.election > 0 || plan.shape.service.is_some()
 }

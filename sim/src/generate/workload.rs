@@ -155,7 +155,7 @@ impl WorkloadProfile {
             return Blob(vec![fill; length].into());
         }
         if self.sends_invalid && rng.one_in(14) {
-            return Blob(vec![b'x'; generated.shape.patience.value_bytes_max as usize + 1].into());
+            return Blob(vec![b'x'; generated.shape.timeouts.value_bytes_max as usize + 1].into());
         }
         match self.distinct_values {
             Some(count) => Blob::text(&format!("v{}", rng.below(count))),
@@ -173,7 +173,7 @@ impl WorkloadProfile {
         rng: &mut Stream,
     ) -> Op {
         let nodes = u64::from(generated.shape.cluster.nodes);
-        let timeout = &generated.shape.patience;
+        let timeout = &generated.shape.timeouts;
         let value = self.value(generated, rng);
         let via = NodeId(rng.below(nodes) as u32 + 1);
         let via = self.via.unwrap_or(via);

@@ -81,7 +81,7 @@ impl AvailabilityOracle {
                     Fault::Partition { a, b, .. } => a.len() + b.len() == cluster.nodes as usize,
                     fault => matches!(fault, Fault::RegionCut { .. }),
                 };
-                let timeout = plan.shape.patience.request;
+                let timeout = plan.shape.timeouts.request;
                 let to = only.fault.until().map_or(0, |until| until.saturating_sub(timeout));
                 covers_all_nodes.then(|| NetworkSplit {
                     from: only.at + DETECTION_DELAY,
@@ -92,8 +92,8 @@ impl AvailabilityOracle {
             }
             _ => None,
         };
-        let dedup_may_evict = (plan.shape.patience.remembered_max as usize) < plan.ops.len();
-        let hints_may_fill = plan.shape.patience.hint_bytes_max < 64 << 20;
+        let dedup_may_evict = (plan.shape.timeouts.remembered_max as usize) < plan.ops.len();
+        let hints_may_fill = plan.shape.timeouts.hint_bytes_max < 64 << 20;
         Self { split, layout, dedup_may_evict, hints_may_fill, ..Self::default() }
     }
 
@@ -116,7 +116,7 @@ impl AvailabilityOracle {
         };
         let has_quorum = |(all, reachable): (usize, usize)| reachable > all / 2;
         match need {
-            Need::Homes(replicas) => {
+            Need::Replicas(replicas) => {
                 let fallbacks = info.fallbacks.iter().filter(|_| is_sloppy);
                 info.replicas.iter().chain(fallbacks).filter(is_reachable).count() >= usize::from(replicas)
             }
@@ -138,7 +138,7 @@ impl AvailabilityOracle {
             // Query and store.
             Versions::Quorum => 2,
             // Forward, query and store.
-            Versions::Home | Versions::Head => 3,
+            Versions::Replica | Versions::Head => 3,
         };
 
         let is_local = matches!(need, Need::Regional(level) if level.is_local());
@@ -210,8 +210,8 @@ fn has_no_other_faults(plan: &Plan, steps: &PlanSteps) -> bool {
         && steps.value_damage_per_million.is_none()
         && shape.clocks.iter().all(|clock| (clock.skew, clock.drift_ppm, clock.tick) == (0, 0, 1))
         && matches!((shape.net.latency, &shape.scheduler), (Latency::Uniform { .. }, Scheduler::Latency))
-        && shape.patience.in_flight_max >= 1_024
-        && shape.patience.waiting_bytes_max >= 64 << 20
+        && shape.timeouts.in_flight_max >= 1_024
+        && shape.timeouts.waiting_bytes_max >= 64 << 20
 }
 
 #[cfg(test)]
@@ -247,7 +247,7 @@ mod tests {
     fn timeout_is_excused_only_if_it_has_passed_and_the_round_trips_can_exceed_it() {
         let available = oracle_with_split();
         let register = key_info(Versions::Quorum);
-        let two = Need::Homes(2);
+        let two = Need::Replicas(2);
 
         assert!(available.is_too_slow(&register, two, true, 100));
         assert!(!available.is_too_slow(&register, two, true, 99), "the request was given up early");
@@ -260,9 +260,9 @@ mod tests {
         let mut available = oracle_with_split();
         let info = key_info(Versions::Clock);
         let must = |via, need, is_sloppy| available.must_serve(150, via, &info, need, is_sloppy);
-        let two = Need::Homes(2);
+        let two = Need::Replicas(2);
         assert_eq!([must(0, two, false), must(0, two, true), must(4, two, false)], [false, true, true]);
-        assert!(!must(1, Need::Homes(3), true) && must(4, Need::Homes(3), true));
+        assert!(!must(1, Need::Replicas(3), true) && must(4, Need::Replicas(3), true));
         let [one, local, each] = Regional::ALL.map(Need::Regional);
         assert_eq!([must(0, one, false), must(0, local, false), must(3, local, false)], [true, false, true]);
         assert!(

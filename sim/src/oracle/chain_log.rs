@@ -92,7 +92,7 @@ impl Sequenced {
 
 impl ChainLogOracle {
     pub(super) fn new(plan: &Plan, keys: usize) -> Self {
-        let timeouts = &plan.shape.patience;
+        let timeouts = &plan.shape.timeouts;
         // Two clocks agree if they are within a quarter of the drift bound.
         let is_close = |clock: &ClockPlan| {
             clock.drift_ppm == 0 && clock.skew.unsigned_abs().saturating_add(clock.tick) <= timeouts.drift_max / 8

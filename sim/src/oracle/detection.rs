@@ -132,8 +132,8 @@ fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
     let Latency::Uniform { max, .. } = net.latency else { return false };
     let trip = max.saturating_add(net.rack_penalty).saturating_add(net.region_penalty);
-    trip < shape.patience.probe / 20
-        && shape.patience.introduce <= shape.patience.probe
+    trip < shape.timeouts.probe / 20
+        && shape.timeouts.introduce <= shape.timeouts.probe
         && (net.bandwidth, &shape.scheduler) == (0, &Scheduler::Latency)
         && shape.clocks.iter().all(|clock| clock.drift_ppm == 0)
         && shape.cluster.nodes >= 3
@@ -143,7 +143,7 @@ fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
 
 /// Computes the spans of a plan, up to the first fault whose effect on the members' views cannot be predicted.
 fn spans(plan: &Plan) -> Vec<Span> {
-    let (period, members) = (plan.shape.patience.probe, plan.shape.cluster.nodes);
+    let (period, members) = (plan.shape.timeouts.probe, plan.shape.cluster.nodes);
     let after = |at: u64, periods: u64| at.saturating_add(period.saturating_mul(periods));
     let heal_at = plan.shape.phases.heal_at;
     let mut faults: Vec<&FaultRecord> = plan.faults.iter().filter(|record| record.at < heal_at).collect();

@@ -58,7 +58,7 @@ fn election_window(plan: &Plan) -> Option<(u64, u64)> {
             && record.at >= bootstrap_deadline(plan)
             && record.fault.until() <= Some(at)
     };
-    let after = |times: u64| at.saturating_add(plan.shape.patience.election.saturating_mul(times));
+    let after = |times: u64| at.saturating_add(plan.shape.timeouts.election.saturating_mul(times));
     let stays_down = after(ELECTION_BOUND_TIMEOUTS) <= at.saturating_add(down).min(plan.shape.phases.heal_at);
     // At first, voters may still acknowledge messages from the old leader.
     (at >= bootstrap_deadline(plan) && stays_down && before.iter().all(is_over))
@@ -66,13 +66,13 @@ fn election_window(plan: &Plan) -> Option<(u64, u64)> {
 }
 
 fn bootstrap_deadline(plan: &Plan) -> u64 {
-    plan.shape.patience.introduce.saturating_mul(4)
+    plan.shape.timeouts.introduce.saturating_mul(4)
 }
 
 /// Returns whether clocks do not drift, membership is fixed, and a vote takes a small fraction of the election timeout.
 fn has_low_latency(plan: &Plan, steps: &PlanSteps) -> bool {
     let (shape, net) = (&plan.shape, &plan.shape.net);
-    let is_short = |time: &Latency| matches!(time, Latency::Uniform { max, .. } if *max < shape.patience.election / 50);
+    let is_short = |time: &Latency| matches!(time, Latency::Uniform { max, .. } if *max < shape.timeouts.election / 50);
     [&net.latency, &shape.disk.write, &shape.disk.sync].into_iter().all(is_short)
         && (net.rack_penalty, net.region_penalty, net.bandwidth, &shape.scheduler) == (0, 0, 0, &Scheduler::Latency)
         && shape.clocks.iter().all(|clock| clock.drift_ppm == 0)

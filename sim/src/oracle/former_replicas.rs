@@ -20,7 +20,7 @@ impl FormerReplicas {
     pub(super) fn on_applied(&mut self, key: usize, node: u32, replicas: Replicas<'_>) {
         self.known.insert((key, node), replicas.epoch);
         for slot in replicas.replicas().filter(|slot| !slot.counted) {
-            self.on_given_up(key, slot.node.0 - 1, slot.life);
+            self.on_given_up(key, slot.node.0 - 1, slot.generation);
         }
     }
 

@@ -117,8 +117,8 @@ impl Oracles {
         let history = self.later_writes.keys.entry(key).or_default();
         let quorum = match state.need {
             _ if record.hints > 0 || state.may_read_former_replicas => None,
-            Need::Homes(1) if history.has_former_replica => None,
-            Need::Homes(count) => (usize::from(count) > state.lost_replicas).then_some(Quorum::Any(count)),
+            Need::Replicas(1) if history.has_former_replica => None,
+            Need::Replicas(count) => (usize::from(count) > state.lost_replicas).then_some(Quorum::Any(count)),
             Need::Regional(Regional::LocalOne) => None,
             Need::Regional(Regional::LocalQuorum) => {
                 is_regional.then(|| Quorum::Regional(Some(self.regions.region_of(state.via))))

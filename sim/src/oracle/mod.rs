@@ -286,7 +286,7 @@ impl Oracles {
     pub(crate) fn new(plan: &Plan, steps: &PlanSteps, keys: &Keys) -> Self {
         let has_chain_logs = keys.iter().any(|info| info.is_chained());
         let keys = keys.len();
-        let Shape { cluster, patience: timeout, .. } = &plan.shape;
+        let Shape { cluster, timeouts: timeout, .. } = &plan.shape;
         let (bootstrap_nodes, nodes, ops) = (cluster.nodes as usize, cluster.machines() as usize, plan.ops.len());
         Self {
             exemptions: Exemptions::without(&steps.strict),
@@ -459,7 +459,7 @@ impl Oracles {
             let (source, target) = (skipped.node.0 - 1, skipped.target.0 - 1);
             for key in (0..keys.len()).filter(|key| keys[*key].partition == partition) {
                 let is_single = |op: u32| match self.ops[op as usize].need {
-                    Need::Homes(count) => count == 1,
+                    Need::Replicas(count) => count == 1,
                     Need::Regional(Regional::LocalOne) => true,
                     Need::Regional(Regional::LocalQuorum) => skipped.is_local_quorum,
                     Need::Regional(Regional::EachQuorum) => false,
@@ -517,7 +517,7 @@ impl Oracles {
         for (key, info) in keys.iter().enumerate().filter(|(_, info)| !info.is_chained()) {
             let replicas = cluster.replicas(info.partition.group, info.partition.id);
             for &(_, generation, source) in self.steps.stragglers.iter().filter(|(at, ..)| *at == info.partition) {
-                if let Some(target) = replicas.old_replicas().find(|slot| slot.life == generation) {
+                if let Some(target) = replicas.old_replicas().find(|slot| slot.generation == generation) {
                     self.copies.on_source_skipped(key, target.node.0 as usize - 1, source.0 as usize - 1);
                 }
             }

@@ -34,12 +34,12 @@ impl Oracles {
         if info.versions == Versions::Clock {
             self.later_writes.on_op_started(op, record, op_state.ttl.is_some());
         }
-        if info.versions == Versions::Home {
+        if info.versions == Versions::Replica {
             self.siblings.on_op_started(op, record, op_state.context.is_some());
         }
         let via = record.via.0 - 1;
         let needed = match op_state.need {
-            Need::Homes(replicas) => replicas,
+            Need::Replicas(replicas) => replicas,
             // The region oracle checks the per-region quorums.
             Need::Regional(_) => 1,
         };
@@ -112,7 +112,7 @@ impl Oracles {
                 // later reads.
                 let is_strict = record.hints == 0 && record.what != OpKind::Expire;
                 // A single value that was read stands for itself, and must not borrow the version of a later tombstone.
-                let is_single_value = record.value.is_some() && keys[key].versions != Versions::Home;
+                let is_single_value = record.value.is_some() && keys[key].versions != Versions::Replica;
                 let seen = if is_single_value { seen } else { self.purges.restore_summary(key, &seen) };
                 if record.what == OpKind::Get {
                     violations.record(
@@ -305,7 +305,7 @@ impl Oracles {
                 write.join(&Summary::of(version));
                 write
             }
-            (Versions::Quorum | Versions::Home, _) => {
+            (Versions::Quorum | Versions::Replica, _) => {
                 violations.record(key, op, self.answers.check_reply_version(op, version));
                 keys[key].summary_of(version)
             }
@@ -355,7 +355,7 @@ impl Oracles {
         let OpState { key, needed, .. } = self.ops[op as usize];
         let (key, seen, versions) = (key as usize, response.context.summary(), keys[key as usize].versions);
         // A read of only the newest sibling has no event in its context if all siblings have expired.
-        let has_no_event = versions == Versions::Home && *seen == Summary::of(seen.newest());
+        let has_no_event = versions == Versions::Replica && *seen == Summary::of(seen.newest());
         if response.hints > 0 || versions == Versions::Head || has_no_event {
             return;
         }
@@ -365,7 +365,7 @@ impl Oracles {
                 op,
                 self.durable.check_acknowledged(key, self.replica_sets_of(keys, key), seen, (needed, 0)),
             );
-        } else if versions != Versions::Home {
+        } else if versions != Versions::Replica {
             let any = self.replica_sets_of(keys, key).flat_map(|(old, new)| [(old, &[][..]), (new, &[][..])]);
             violations.record(key, op, self.durable.check_acknowledged(key, any, seen, (1, 0)));
         }
@@ -398,7 +398,7 @@ impl Oracles {
             {
                 TtlOracle::check_read(version, seen.expiry(), false, wall_clocks)
             }
-            (Versions::Home, Some(OpKind::Get), Outcome::Values(values)) => {
+            (Versions::Replica, Some(OpKind::Get), Outcome::Values(values)) => {
                 let puts = values.iter().filter_map(|value| self.siblings.put_of_value(*key, value));
                 match puts.into_iter().find(|put| self.ttl.must_have_expired(*put, wall_clocks)) {
                     Some(put) => fail_check(
@@ -450,7 +450,7 @@ impl Oracles {
             return violations.record(key, None, fail_check(Property::OneEffect, message));
         };
         self.steps.records.on_version_assigned(key, version, op);
-        if keys[key].versions == Versions::Home {
+        if keys[key].versions == Versions::Replica {
             violations.record(key, op, self.durable.check_unseen(key, version));
         }
         let op_state = &mut self.ops[op as usize];
@@ -483,7 +483,7 @@ impl Oracles {
         if let Some(ttl) = op_state.ttl.filter(|_| op_state.what == Some(OpKind::Put)) {
             self.ttl.on_version_assigned(op, ttl, self.clocks.wall_clock(node));
         }
-        if keys[key].versions == Versions::Home {
+        if keys[key].versions == Versions::Replica {
             if self.siblings.on_version_assigned(op, key as u32, op_state.what) && op_state.what == Some(OpKind::Expire)
             {
                 self.ttl.mark_unknown(self.siblings.puts(key as u32));

@@ -115,13 +115,15 @@ impl NewReplicaOracle {
         let is_new_key = key >= self.known_keys;
         self.known_keys = self.known_keys.max(key + 1);
         for replica in replicas.replicas() {
-            let transfer =
-                self.transfers.remove(&(key, index(replica))).filter(|transfer| transfer.generation == replica.life);
+            let transfer = self
+                .transfers
+                .remove(&(key, index(replica)))
+                .filter(|transfer| transfer.generation == replica.generation);
             if replicas.needs_rebuild(replica.node) {
                 let sources =
                     replicas.old_replicas().filter(|source| source.counted).map(index).filter(|at| is_intact(*at));
                 // No source has held a key that was first used after the transfer began.
-                let is_late = is_new_key && replica.life <= self.previous_epoch;
+                let is_late = is_new_key && replica.generation <= self.previous_epoch;
                 let required = sources.filter(|_| !is_late).map(|source| (source, durable.held(source, key).clone()));
                 // For a register it is enough to have the data of one source from every majority.
                 let others = replicas.old_replicas().filter(|other| other.node != replica.node).count();
@@ -131,7 +133,7 @@ impl NewReplicaOracle {
                     0
                 };
                 let mut transfer = transfer.unwrap_or_else(|| PendingTransfer {
-                    generation: replica.life,
+                    generation: replica.generation,
                     required: required.collect(),
                     allowed_missing,
                 });

@@ -194,7 +194,7 @@ impl Oracles {
             }
             Observation::OpEnded { op, record, seen, values } => {
                 self.on_op_ended(keys, op, record, seen, violations);
-                if keys[record.key as usize].versions == Versions::Home {
+                if keys[record.key as usize].versions == Versions::Replica {
                     self.siblings.on_op_ended(op, record, values);
                 }
             }
@@ -526,7 +526,7 @@ impl Oracles {
                 let relies_on_disks = self.rollbacks.has_lying_disk;
                 let result = result.map_err(|violation| PendingViolation { relies_on_disks, ..violation });
                 violations.record(key, op, result);
-                if keys[key].versions == Versions::Home {
+                if keys[key].versions == Versions::Replica {
                     let survivors = self.acked_writes.survivors(key);
                     let wall_clocks = self.clocks.wall_clock_range(held.first().map_or(0, |(node, _)| *node));
                     let (result, op) = self.siblings.check_final_state(

@@ -145,7 +145,7 @@ impl Oracles {
             Versions::Head => {
                 self.chain_log.states_from(key, floor.state).iter().all(|(_, state)| state.value.is_some())
             }
-            Versions::Home => self.required_siblings(key, floor, coordinator).next().is_some(),
+            Versions::Replica => self.required_siblings(key, floor, coordinator).next().is_some(),
             Versions::Clock | Versions::Quorum => {
                 let is_recent =
                     |op: u32| self.answers.versions_of(op).any(|version| version >= floor.versions.newest());
@@ -200,7 +200,7 @@ impl Oracles {
         answer: &AnsweredPage<'_>,
     ) -> CheckResult {
         let listed = describe_versions(entry.version);
-        if entry.values.is_empty() || entry.values.len() > 1 && info.versions != Versions::Home {
+        if entry.values.is_empty() || entry.values.len() > 1 && info.versions != Versions::Replica {
             return fail_check(Guarantee::ScanValues, format!("a scan listed {} values", entry.values.len()));
         }
         if info.is_chained() {
@@ -216,7 +216,7 @@ impl Oracles {
         }
         let purged = self.purges.restore_summary(key, &Summary::ABSENT).newest();
         // A sibling can be older than a concurrent deletion whose tombstone is purged.
-        let newest = if info.versions == Versions::Home { entry.version.max(purged) } else { entry.version };
+        let newest = if info.versions == Versions::Replica { entry.version.max(purged) } else { entry.version };
         if newest < floor.versions.newest() {
             let newer = describe_versions(floor.versions.newest());
             let message = format!("a scan listed {listed} although {newer} was acknowledged or read before the page");
@@ -233,11 +233,11 @@ impl Oracles {
             )?;
         }
         match info.versions {
-            Versions::Home if answer.has_values => self.check_siblings(key, floor, entry, answer.coordinator),
+            Versions::Replica if answer.has_values => self.check_siblings(key, floor, entry, answer.coordinator),
             Versions::Clock | Versions::Quorum if !self.dots.is_value(key, entry.version) => {
                 fail_check(Guarantee::ScanValues, format!("a scan listed {listed}, which wrote no value"))
             }
-            Versions::Home | Versions::Clock | Versions::Quorum | Versions::Head => Ok(()),
+            Versions::Replica | Versions::Clock | Versions::Quorum | Versions::Head => Ok(()),
         }
     }
 
@@ -292,7 +292,7 @@ fn replicas_read(info: &KeyInfo, level: Level) -> u8 {
         Level::Keyspace => info.keyspace.r,
         Level::Quorum => info.majority(),
         Level::Two => 2,
-        Level::Homes(count) => count,
+        Level::Replicas(count) => count,
         Level::One | Level::LocalOne | Level::LocalQuorum | Level::EachQuorum => 1,
     };
     count.clamp(1, info.replication_factor())

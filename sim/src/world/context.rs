@@ -194,7 +194,7 @@ impl Context {
         if !self.oracles.has_undetected_rollback() {
             self.hit_coverage_point(UNDETECTED_DISK_LOSS);
         }
-        let has_leases = self.plan.shape.patience.lease > 0;
+        let has_leases = self.plan.shape.timeouts.lease > 0;
         self.observe(Observation::UndetectedDiskLoss { node, has_leases, compares_chains });
     }
 

@@ -70,7 +70,7 @@ impl Hosts {
                 SentMessage { from: node, to: to as usize, body: &message.body, bytes: bytes.len() as u64, latency };
             cx.observe(Observation::Service { at: cx.now, event: ServiceEvent::Sent(sent) });
         }
-        self.sent.add(message.body.kind(), bytes.len(), latency, &cx.plan.shape.patience);
+        self.sent.add(message.body.kind(), bytes.len(), latency, &cx.plan.shape.timeouts);
         if let (Some(dropped_queries), Body::Replica(ReplicaRequest::Query { round, .. })) =
             (&mut self.dropped_queries, &message.body)
             && dropped_queries.insert((node as u32, to, round.request.boot.0, round.request.counter))

@@ -211,7 +211,7 @@ impl Faults {
             }
         }
         cx.audit.fired(kind);
-        cx.in_progress.begin(fault, now, cx.plan.shape.patience.request);
+        cx.in_progress.begin(fault, now, cx.plan.shape.timeouts.request);
     }
 
     pub(crate) fn finish(&mut self, cx: &mut Context, hosts: &mut Hosts, number: usize) {

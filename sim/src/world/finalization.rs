@@ -43,7 +43,7 @@ pub(super) fn attempt(cx: &mut Context, hosts: &mut Hosts, service: &mut ConfigS
     if is_finalized && !has_settings || cx.now >= cx.plan.shape.phases.heal_at {
         return;
     }
-    cx.schedule_at(cx.now + RETRY_INTERVAL_MIN.max(cx.plan.shape.patience.election / 4), 0, Event::Finalize(version));
+    cx.schedule_at(cx.now + RETRY_INTERVAL_MIN.max(cx.plan.shape.timeouts.election / 4), 0, Event::Finalize(version));
     if !hosts.is_bootstrapped() {
         return;
     }

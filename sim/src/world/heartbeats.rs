@@ -122,7 +122,7 @@ impl Hosts {
     /// Reports the peer's wall clock to `node`. Without a true round trip, its uncertainty cycles from short to long.
     fn report_wall_clock(&mut self, cx: &mut Context, node: usize, peer: usize, count: u32) {
         let round_trip = self.network.round_trip(node as u32, peer as u32);
-        let within = round_trip.unwrap_or(cx.plan.shape.patience.resend * u64::from(count % 4) / 4);
+        let within = round_trip.unwrap_or(cx.plan.shape.timeouts.resend * u64::from(count % 4) / 4);
         let within = Duration::from_micros(within);
         let read = self.all[peer].clock.read(cx.now);
         let ahead = read.wall.as_micros() as i64 - self.all[node].clock.read(cx.now).wall.as_micros() as i64;

@@ -77,7 +77,7 @@ fn changes_have_golden_bytes() {
 #[test]
 fn rows_have_golden_bytes() {
     let slots =
-        |ids: [u32; 2]| ids.map(|id| ReplicaSlot { node: NodeId(id), life: Epoch(id.into()), counted: id != 3 });
+        |ids: [u32; 2]| ids.map(|id| ReplicaSlot { node: NodeId(id), generation: Epoch(id.into()), counted: id != 3 });
     let PartitionRef { group, id: partition } = PARTITION;
     let (old, new) = (slots([1, 2]).into(), slots([2, 3]).into());
     let config = PartitionConfig {
@@ -117,7 +117,7 @@ fn rows_have_golden_bytes() {
 fn forwarded_levels_have_golden_bytes() {
     let default = Scaling::DefaultWrite(keyspace().quorums());
     let levels = [("default", default), ("majority", Scaling::Majority), ("all", Scaling::All)];
-    let write = |scaling: Scaling| forwarded_write(scaling.to_forwarded(Need::Homes(2), ClusterVersion(2)));
+    let write = |scaling: Scaling| forwarded_write(scaling.to_forwarded(Need::Replicas(2), ClusterVersion(2)));
     assert_golden("forward", levels.map(|(name, scaling)| (name, write(scaling))));
 }
 

@@ -272,7 +272,7 @@ pub enum RequestRefusal {
 impl From<NoSuchLevel> for RequestRefusal {
     fn from(level: NoSuchLevel) -> Self {
         match level {
-            NoSuchLevel::HomesOutOfRange { asked, n } => Self::ReplicasOutOfRange { asked, n },
+            NoSuchLevel::ReplicasOutOfRange { asked, n } => Self::ReplicasOutOfRange { asked, n },
             NoSuchLevel::NotLinearizable => Self::NotLinearizable,
             NoSuchLevel::LevelFixed => Self::LevelFixed,
         }

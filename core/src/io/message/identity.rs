@@ -83,5 +83,6 @@ pub enum IdentityRefusal {
         heard: LogPosition,
     },
     /// The node's bootstrap configuration has different members or keyspaces.
-    OtherFounding,
+    #[serde(rename = "OtherFounding")]
+    OtherBootstrap,
 }

@@ -65,7 +65,7 @@ impl Chain {
         };
         let chain = super::chain_id(&shared.cluster, partition);
         match (self.links.get_mut(&partition), replica.filter(|_| is_member)) {
-            (Some(link), Some(replica)) if link.generation == replica.life => {
+            (Some(link), Some(replica)) if link.generation == replica.generation => {
                 link.clear_buffered();
                 link.flow.early.last = None;
                 (link.chain, link.members, link.successor_seen_at) = (chain, members, now);
@@ -85,7 +85,7 @@ impl Chain {
             }
             (_, Some(replica)) => {
                 self.last_instance += 1;
-                let link = Link::new(self.last_instance, replica.life, chain, members, now);
+                let link = Link::new(self.last_instance, replica.generation, chain, members, now);
                 self.replace_link(partition, Some(link));
             }
             (_, None) => self.replace_link(partition, None),

@@ -141,7 +141,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
     sometimes!(cx, need == Err(NoSuchLevel::LevelFixed), "coordinator: a request overrides a fixed consistency level");
     sometimes!(
         cx,
-        matches!(need, Err(NoSuchLevel::HomesOutOfRange { .. })),
+        matches!(need, Err(NoSuchLevel::ReplicasOutOfRange { .. })),
         "coordinator: a request needs more replicas than exist"
     );
     let need = need.map_err(|level| Outcome::Refused(level.into()))?;
@@ -213,7 +213,7 @@ fn validate(cx: &mut Context<'_>, request: KeyRequest, load: &Load) -> Result<Ad
         // Versions that do not come from a clock may be ahead of every wall clock. Accept a client's version as long as
         // some clock could have produced it.
         Versions::Head => unreachable!("chain requests have their own coordinator"),
-        Versions::Quorum | Versions::Home => {
+        Versions::Quorum | Versions::Replica => {
             for version in [Some(floor), presented].into_iter().flatten() {
                 if let Err(ahead) = check_drift(cx.now.wall, version.hlc, drift_max + VERSION_SKEW_MAX) {
                     cx.notice(Notice::ClockRefused { peer: cx.shared.me, by_micros: ahead.by_micros });

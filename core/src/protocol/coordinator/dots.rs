@@ -37,9 +37,11 @@ impl Coordinator {
         let partition = PartitionRef::new(pending.group, pending.partition);
         let actor = match cx.shared.cluster.replicas(pending.group, pending.partition).replica_on(cx.shared.me) {
             Some(_) if !cx.is_screened(partition) => None,
-            Some(replica) => {
-                cx.shared.cluster.counts_in_region(partition, replica).then(|| cx.actor().for_generation(replica.life))
-            }
+            Some(replica) => cx
+                .shared
+                .cluster
+                .counts_in_region(partition, replica)
+                .then(|| cx.actor().for_generation(replica.generation)),
             None => {
                 let is_fallback = sloppy::is_local_fallback(cx, pending);
                 sometimes!(cx, is_fallback, "dots: a fallback assigns a dot because no replica is reachable");

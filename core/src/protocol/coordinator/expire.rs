@@ -66,7 +66,7 @@ impl Coordinator {
             content: Content::Value(value),
             lifetime: after.map_or(Lifetime::Forever, Lifetime::For),
             seen,
-            versions: Versions::Home,
+            versions: Versions::Replica,
             timestamp_rule: TimestampRule::Existing,
             declined_by: Vec::new(),
             future_bound: None,

@@ -59,11 +59,11 @@ impl Coordinator {
                 sometimes!(cx, "forward: a write queries first because of a future version");
                 self.begin_query(cx, pending, QueryDetail::Summary);
             }
-            Versions::Home if is_blind_delete => {
+            Versions::Replica if is_blind_delete => {
                 sometimes!(cx, "forward: a delete without context queries first");
                 self.begin_query(cx, pending, QueryDetail::Summary);
             }
-            Versions::Clock | Versions::Home => self.choose_version(cx, pending, floor),
+            Versions::Clock | Versions::Replica => self.choose_version(cx, pending, floor),
         }
     }
 
@@ -103,7 +103,7 @@ impl Coordinator {
             return true;
         }
 
-        let needs_dot = matches!(pending.kind, RequestKind::Write(Write { versions: Versions::Home, .. }));
+        let needs_dot = matches!(pending.kind, RequestKind::Write(Write { versions: Versions::Replica, .. }));
         if !needs_dot || !cx.shared.faulty_disks.has_local_failed() {
             return false;
         }

@@ -55,6 +55,6 @@ pub(super) fn restrict(cx: &mut Context<'_>, admitted: &mut Admitted) -> bool {
 /// Returns whether a level is `one` or local. A register's level is always a majority, even of one replica. The
 /// default of a keyspace that is shrinking to one replica needs more, while the partition still has more.
 fn is_regional_level(need: Need, scaling: Scaling, replicas: Replicas<'_>) -> bool {
-    let is_one = need == Need::Homes(1) && scaling.needed(1, replicas.replicas().count() as u8) == 1;
+    let is_one = need == Need::Replicas(1) && scaling.needed(1, replicas.replicas().count() as u8) == 1;
     need.is_local() || is_one && !matches!(scaling, Scaling::Majority | Scaling::All)
 }

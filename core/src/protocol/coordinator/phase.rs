@@ -113,7 +113,7 @@ impl Coordinator {
         let is_read = matches!(pending.kind, RequestKind::Get { client_context: None, has_local_failed: false, .. });
         let has_local_replica = || replicas.replica_on(cx.shared.me).is_some_and(|replica| replica.counted);
         let need = pending.scaling.resolve(pending.need, replicas.size());
-        let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
+        let is_one = matches!(need, Need::Replicas(1) | Need::Regional(Regional::LocalOne));
         if is_read && is_one && replicas.stage() == Stage::Settled && has_local_replica() {
             sometimes!(cx, "coordinator: a read uses only the local replica");
             return Tally::simple(1, &[cx.shared.me]);

@@ -28,7 +28,7 @@ pub(super) fn check_replicas(
     let partition = PartitionRef::new(admitted.group, admitted.partition);
     let NodeState { cluster, reachability, one_way_peers, heartbeat_answers, accepted_peers, me, .. } = &mut *cx.shared;
     let replicas = cluster.replicas(partition.group, partition.id);
-    if let Need::Homes(need) = need
+    if let Need::Replicas(need) = need
         && !replicas.can_reach_quorum_by_size(|size| scaling.needed(need, size))
     {
         sometimes!(cx, "coordinator: too few replicas are in sync");

@@ -176,7 +176,7 @@ impl Coordinator {
         }
         let gc_floor = || cx.shared.cluster.gc_floor(pending.group, pending.partition);
         match &mut pending.kind {
-            RequestKind::Write(Write { versions: Versions::Home, presented: Some(version), .. }) => {
+            RequestKind::Write(Write { versions: Versions::Replica, presented: Some(version), .. }) => {
                 let is_found = query.seen.covers(&Summary::of_event(*version));
                 if !is_found && query.tally.unanswered().next().is_some() {
                     // The replica that assigned the dot may not have responded yet.
@@ -245,11 +245,11 @@ impl Coordinator {
                         return self.supersede_reported(cx, pending, newest);
                     }
                     Versions::Quorum | Versions::Head => {}
-                    Versions::Home if write.presented.is_some() => {
+                    Versions::Replica if write.presented.is_some() => {
                         let version = write.presented.expect("checked by the match guard");
                         return self.on_retry_lookup_done(cx, pending, version);
                     }
-                    Versions::Home => {
+                    Versions::Replica => {
                         if write.content == Content::Tombstone {
                             // A delete without a context removes everything that the query found.
                             write.seen = query.seen.clone();

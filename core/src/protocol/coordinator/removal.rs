@@ -175,7 +175,7 @@ impl Coordinator {
         for request in covered {
             self.with_request(request, |this, waiting| {
                 let RequestKind::Write(write) = &waiting.kind else { unreachable!("a removal is a write") };
-                let is_superseded = write.versions == Versions::Home || write.seen.newest() < response.version;
+                let is_superseded = write.versions == Versions::Replica || write.seen.newest() < response.version;
                 if is_superseded && (waiting.need, waiting.scaling, waiting.is_sloppy) == level {
                     sometimes!(cx, "removal: one deletion answers several requests");
                     this.answer(cx, waiting, ClientResponse { outcome: Outcome::Missing, ..response.clone() });

@@ -40,7 +40,7 @@ impl Coordinator {
         let floor = floor.max(Version { hlc: gc_floor, ..Version::ABSENT });
         let actor = match versions {
             Versions::Clock | Versions::Quorum | Versions::Head => cx.actor(),
-            Versions::Home => {
+            Versions::Replica => {
                 let need = pending.need.at_least();
                 let Some(dot_actor) = self.dot_actor(cx, pending) else {
                     sometimes!(cx, "coordinator: a write is forwarded so that a replica assigns its dot");
@@ -83,7 +83,7 @@ impl Coordinator {
                     }
                 }
                 match versions {
-                    Versions::Home => self.assign_dot(cx, pending, version),
+                    Versions::Replica => self.assign_dot(cx, pending, version),
                     Versions::Clock | Versions::Quorum | Versions::Head => self.store_chosen(cx, pending, version),
                 }
             }
@@ -197,7 +197,7 @@ impl Coordinator {
     /// Starts the store phase of a write whose version has been chosen.
     pub(super) fn store_chosen(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest, version: Version) {
         let RequestKind::Write(write) = &pending.kind else { unreachable!("only writes choose versions") };
-        if write.versions == Versions::Home {
+        if write.versions == Versions::Replica {
             return self.begin_retry_lookup(cx, pending, version);
         }
         let content = write.content.clone();
@@ -253,7 +253,7 @@ impl Coordinator {
 
         if let RequestKind::Write(Write { purpose: Purpose::Removal(removal), versions, .. }) = &mut pending.kind
             // The replica that has assigned the dot has voted then.
-            && !(*versions == Versions::Home && from == cx.shared.me)
+            && !(*versions == Versions::Replica && from == cx.shared.me)
         {
             removal.on_stored(from, replaced, *stored == sent);
         }

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 impl Hints {
     /// Ends a partition's pass, once the replica has acknowledged everything in it, and starts the next one if needed.
     pub(super) fn finish_pass(&mut self, cx: &mut Context<'_>, target: HintTarget) {
-        let replica = target.home;
+        let replica = target.replica;
         let handoff = self.handoff_mut(replica);
         let position = handoff.targets().position(|other| other == target).expect("a pass belongs to a transfer");
         let mut transfer = handoff.transfers.remove(position);
@@ -93,7 +93,7 @@ impl Hints {
         self.backlogs
             .keys()
             .copied()
-            .find(|other| *other != target && *other == HintTarget { home: other.home, ..target })
+            .find(|other| *other != target && *other == HintTarget { replica: other.replica, ..target })
     }
 
     /// Handles the deletion of one range of fallback records.
@@ -152,7 +152,7 @@ impl Hints {
         self.comparisons.remove(&target);
         let successor = if is_local_replica(cx, target) { None } else { self.other_backlog_target(target) };
         let mut more = Vec::new();
-        self.quota.release_partition(target, successor, !self.has_backlog_for(target.home), &mut more);
+        self.quota.release_partition(target, successor, !self.has_backlog_for(target.replica), &mut more);
         self.apply(
             cx,
             NonEmpty { first: Step::Delete { row: target.backlog_row() }, more },

@@ -87,7 +87,7 @@ impl Handoff {
     pub(super) fn on_hint(&mut self, target: HintTarget, hint: &KeyHint) -> bool {
         let Some(transfer) = self.transfer_mut(target) else { return false };
         transfer.needs_rescan = true;
-        transfer.missed_since.insert((target.home, hint.key.clone()));
+        transfer.missed_since.insert((target.replica, hint.key.clone()));
         if transfer.phase == TransferPhase::HintedKeys {
             transfer.queue.iter_mut().filter(|next| next.hint == *hint).for_each(|next| next.record = None);
         }
@@ -107,8 +107,10 @@ impl Handoff {
     /// Records that another replica missed a write to `key`, so that the record read earlier is not forwarded to it.
     pub(super) fn exclude_from_fanout(&mut self, target: HintTarget, key: &Key) {
         for transfer in &mut self.transfers {
-            if transfer.target != target && transfer.target == (HintTarget { home: transfer.target.home, ..target }) {
-                transfer.missed_since.insert((target.home, key.clone()));
+            if transfer.target != target
+                && transfer.target == (HintTarget { replica: transfer.target.replica, ..target })
+            {
+                transfer.missed_since.insert((target.replica, key.clone()));
             }
         }
     }

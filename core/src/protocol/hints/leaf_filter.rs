@@ -24,16 +24,19 @@ impl Hints {
         cx: &Context<'_>,
         replica: NodeId,
     ) -> impl Iterator<Item = HintTarget> {
-        let fills =
-            self.rebuilds.range(HintTarget::first_of(replica)..).take_while(move |(target, _)| target.home == replica);
+        let fills = self
+            .rebuilds
+            .range(HintTarget::first_of(replica)..)
+            .take_while(move |(target, _)| target.replica == replica);
         let open = fills.filter(|(_, (_, is_full))| !is_full).map(|(target, _)| *target);
         open.filter(|target| is_first_source(cx, target) && self.backlogs.contains_key(target))
     }
 
     /// Asks the target for its leaf hashes, if the transfer is a full one.
     pub(super) fn request_leaf_hashes(&mut self, cx: &mut Context<'_>, target: HintTarget) {
-        let transfer = self.handoff_mut(target.home).transfer_mut(target).expect("the caller has found the transfer");
-        let HintTarget { home: replica, group, partition } = target;
+        let transfer =
+            self.handoff_mut(target.replica).transfer_mut(target).expect("the caller has found the transfer");
+        let HintTarget { replica, group, partition } = target;
         if transfer.phase == TransferPhase::AllRecords(RecordLocation::DataRows)
             && cx.shared.merkle.tree(PartitionRef::new(group, partition)).is_some()
         {
@@ -52,7 +55,7 @@ impl Hints {
         leaves: [u64; 4],
         hashes: &[u64],
     ) {
-        let target = HintTarget { home: replica, group: compared.group, partition: compared.partition };
+        let target = HintTarget { replica, group: compared.group, partition: compared.partition };
         self.compare_leaves(cx, target, compared.epoch, leaves, hashes);
         let transfer = self.handoffs.get_mut(&replica).and_then(|handoff| handoff.transfer_mut(target));
         let is_waiting = transfer.is_some_and(|it| it.matching_leaves.is_none() && it.compared_at < Some(cx.instant()));
@@ -67,7 +70,7 @@ impl Hints {
         leaves: [u64; 4],
         hashes: &[u64],
     ) {
-        let HintTarget { home: replica, group, partition } = target;
+        let HintTarget { replica, group, partition } = target;
         let Some(handoff) = self.handoffs.get_mut(&replica) else { return };
         let Some(transfer) = handoff.transfer_mut(target) else { return };
         // Ignore a reply that was not requested.
@@ -102,7 +105,7 @@ impl Hints {
 /// Returns whether a transfer has waited so long for its turn that another source may have sent the partition since
 /// the leaves were compared. If so, forgets the time of that comparison.
 pub(super) fn take_outdated_comparison(cx: &Context<'_>, transfer: &mut PartitionTransfer) -> bool {
-    let age_max = cx.shared.round_trips.timeout(transfer.target.home, cx.shared.config.resend_interval);
+    let age_max = cx.shared.round_trips.timeout(transfer.target.replica, cx.shared.config.resend_interval);
     transfer.compared_at.take_if(|at| cx.instant() > *at + age_max).is_some()
 }
 
@@ -120,7 +123,7 @@ pub(super) fn send_leaf_hashes(cx: &mut Context<'_>, to: NodeId, compared: Parti
 /// replicas that hold them. This affects only the order: any source that is asked sends the partition.
 fn is_first_source(cx: &Context<'_>, target: &HintTarget) -> bool {
     let replicas = cx.shared.cluster.replicas(target.group, target.partition);
-    let is_source = |replica: &NodeId| *replica != target.home && !replicas.needs_rebuild(*replica);
+    let is_source = |replica: &NodeId| *replica != target.replica && !replicas.needs_rebuild(*replica);
     let mut sources: Vec<NodeId> = replicas.replicas().map(|replica| replica.node).filter(is_source).collect();
     sources.sort_unstable();
     sources.get(usize::from(target.partition.0) % sources.len().max(1)) == Some(&cx.shared.me)

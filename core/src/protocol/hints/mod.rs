@@ -173,7 +173,7 @@ impl Hints {
             HintMessage::Taken { number } => self.on_replay_ack(cx, from, number),
             HintMessage::Moved { config } => return HintEvent::NewerConfig(config),
             HintMessage::Fill { group, partition, generation } => {
-                self.on_rebuild_request(cx, HintTarget { home: from, group, partition }, generation)
+                self.on_rebuild_request(cx, HintTarget { replica: from, group, partition }, generation)
             }
             HintMessage::Filled { group, partition, generation } => {
                 return HintEvent::RebuildSourceDone(PartitionRef::new(group, partition), generation);
@@ -184,7 +184,7 @@ impl Hints {
 
     /// Handles a rebuild request: sends the replica all local data of the partition.
     fn on_rebuild_request(&mut self, cx: &mut Context<'_>, target: HintTarget, generation: Epoch) {
-        let HintTarget { home: replica, group, partition } = target;
+        let HintTarget { replica, group, partition } = target;
         if !cx.shared.cluster.has_partition(group, partition) {
             return;
         }
@@ -242,7 +242,7 @@ impl Hints {
     fn send_rebuild_done(
         &self,
         cx: &mut Context<'_>,
-        HintTarget { home: replica, group, partition }: HintTarget,
+        HintTarget { replica, group, partition }: HintTarget,
         generation: Epoch,
     ) {
         cx.send(replica, Body::Hint(HintMessage::Filled { group, partition, generation }));
@@ -259,7 +259,7 @@ impl Hints {
         for (&target, backlog) in backlog {
             backlog.everything = true;
             steps.push(Step::Fact(Box::new(Fact::Hints { of: target, kept: *backlog })));
-            self.handoffs.get_mut(&target.home).into_iter().for_each(|handoff| handoff.on_hint_dropped(target));
+            self.handoffs.get_mut(&target.replica).into_iter().for_each(|handoff| handoff.on_hint_dropped(target));
         }
         steps
     }
@@ -283,7 +283,7 @@ impl Hints {
         for &PartitionRef { group, id: partition } in partitions {
             let replicas = cx.shared.cluster.replicas(group, partition);
             self.rebuilds.retain(|target, (generation, _)| {
-                let is_current_rebuild = || replicas.pending_transfer(target.home) == Some(*generation);
+                let is_current_rebuild = || replicas.pending_transfer(target.replica) == Some(*generation);
                 PartitionRef::new(target.group, target.partition) != PartitionRef::new(group, partition)
                     || is_current_rebuild()
             });
@@ -296,7 +296,7 @@ impl Hints {
             }
             sometimes!(cx, "hints: a partition moves while this node holds fallback records for it");
             let replicas = cx.shared.cluster.replicas(group, partition);
-            let all = replicas.replicas().map(|replica| HintTarget { home: replica.node, group, partition });
+            let all = replicas.replicas().map(|replica| HintTarget { replica: replica.node, group, partition });
             let new: Vec<HintTarget> = all.filter(|target| !self.backlogs.contains_key(target)).collect();
             for target in new {
                 let backlog = HintBacklog { everything: true, stands_in: true };
@@ -363,7 +363,7 @@ impl Hints {
             return None;
         }
         let hint = KeyHint { location: RecordLocation::HintRows, key: key.clone() };
-        let target = |replica| HintTarget { home: replica, group: *group, partition: *partition };
+        let target = |replica| HintTarget { replica, group: *group, partition: *partition };
         let mut steps = Vec::new();
         for target in replicas.iter().copied().map(target) {
             self.add_hint(cx, target, &hint, replicas, &mut steps);
@@ -378,11 +378,9 @@ impl Hints {
     }
 
     fn record_hints(&mut self, cx: &mut Context<'_>, partition: PartitionRef, replicas: &[NodeId], hint: &KeyHint) {
-        for target in replicas.iter().map(|&replica| HintTarget {
-            home: replica,
-            group: partition.group,
-            partition: partition.id,
-        }) {
+        for target in
+            replicas.iter().map(|&replica| HintTarget { replica, group: partition.group, partition: partition.id })
+        {
             let previous = self.backlogs.get(&target).copied();
             let mut steps = Vec::new();
             self.add_hint(cx, target, hint, replicas, &mut steps);
@@ -407,25 +405,25 @@ impl Hints {
         replicas: &[NodeId],
         steps: &mut Vec<Step>,
     ) {
-        self.relayed.on_new_hint(target.home, &hint.key);
+        self.relayed.on_new_hint(target.replica, &hint.key);
         self.handoffs.values_mut().for_each(|handoff| handoff.exclude_from_fanout(target, &hint.key));
-        let is_in_replay = self.handoffs.get_mut(&target.home).is_some_and(|handoff| handoff.on_hint(target, hint));
+        let is_in_replay = self.handoffs.get_mut(&target.replica).is_some_and(|handoff| handoff.on_hint(target, hint));
         let is_reachable = self.compare_again(target) || is_in_replay;
         if self.backlogs.get(&target).is_some_and(|backlog| backlog.everything) && !is_reachable {
             return sometimes!(cx, "hints: an overflowed target misses another write");
         }
         let hint_bytes = HINT_OVERHEAD_BYTES + hint.key.bytes().len();
         let is_too_old = !is_reachable && self.is_too_old(cx, target, hint);
-        if is_too_old || !self.quota.has_space(&cx.shared.config, target.home, hint_bytes) {
+        if is_too_old || !self.quota.has_space(&cx.shared.config, target.replica, hint_bytes) {
             return self.mark_overflow(cx, target, is_too_old);
         }
         let backlog = self.backlogs.entry(target).or_default();
         backlog.stands_in |= hint.location == RecordLocation::HintRows;
-        cx.notice(HintNotice::Kept { replica: target.home });
+        cx.notice(HintNotice::Kept { replica: target.replica });
         self.quota.charge(target, hint_bytes, cx.now.wall, steps);
         steps.push(Step::Put {
             row: hint.row(target),
-            value: region_fanout::encode_region_peers(cx, target.home, replicas),
+            value: region_fanout::encode_region_peers(cx, target.replica, replicas),
         });
     }
 
@@ -464,7 +462,7 @@ impl Hints {
     }
 
     fn backlogs_for(&self, replica: NodeId) -> impl Iterator<Item = (&HintTarget, &HintBacklog)> {
-        self.backlogs.range(HintTarget::first_of(replica)..).take_while(move |(target, _)| target.home == replica)
+        self.backlogs.range(HintTarget::first_of(replica)..).take_while(move |(target, _)| target.replica == replica)
     }
 
     fn has_backlog_for(&self, replica: NodeId) -> bool {
@@ -508,7 +506,7 @@ impl Hints {
 
     fn next_replica(&self, after: Option<NodeId>) -> Option<NodeId> {
         let from = HintTarget::first_of(after.map_or(NodeId(0), |replica| NodeId(replica.0.saturating_add(1))));
-        self.backlogs.range(from..).next().map(|(target, _)| target.home).filter(|&replica| Some(replica) != after)
+        self.backlogs.range(from..).next().map(|(target, _)| target.replica).filter(|&replica| Some(replica) != after)
     }
 
     /// Schedules the next check with jitter, so that hint holders do not all replay to a returning replica at once.
@@ -540,7 +538,7 @@ impl Hints {
     /// Returns the replicas that hints are held for, each with its number of affected partitions.
     pub(crate) fn partitions_by_replica(&self) -> BTreeMap<NodeId, usize> {
         let mut partitions_by_replica = BTreeMap::new();
-        self.backlogs.keys().for_each(|target| *partitions_by_replica.entry(target.home).or_default() += 1);
+        self.backlogs.keys().for_each(|target| *partitions_by_replica.entry(target.replica).or_default() += 1);
         partitions_by_replica
     }
 
@@ -559,7 +557,7 @@ fn is_local_replica(cx: &Context<'_>, target: HintTarget) -> bool {
 impl HintTarget {
     /// Returns the lowest target of a replica, as a range bound.
     fn first_of(replica: NodeId) -> Self {
-        Self { home: replica, group: GroupId(0), partition: PartitionId(0) }
+        Self { replica, group: GroupId(0), partition: PartitionId(0) }
     }
 
     fn hint_range(self) -> RowRange {
@@ -595,7 +593,7 @@ impl KeyHint {
     /// contiguous.
     fn row(&self, target: HintTarget) -> Row {
         let mut row_key = BytesMut::with_capacity(5 + self.key.bytes().len());
-        row_key.put_u32(target.home.0);
+        row_key.put_u32(target.replica.0);
         row_key.put_u8(self.location.kind() as u8);
         row_key.put_slice(self.key.bytes());
         target.hint_range().row(row_key.freeze())

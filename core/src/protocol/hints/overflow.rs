@@ -29,13 +29,13 @@ impl Hints {
     /// Returns whether anti-entropy is to find what a target lacks. If so, its missed writes are recorded by key again.
     pub(super) fn defer_to_anti_entropy(&mut self, cx: &Context<'_>, target: HintTarget, backlog: HintBacklog) -> bool {
         // A former fallback that has become a replica replays its records to itself, and cannot compare with itself.
-        let can_compare = target.home != cx.shared.me
+        let can_compare = target.replica != cx.shared.me
             && cx.shared.config.repair_interval > Duration::ZERO
             && cx
                 .shared
                 .cluster
                 .replicas(target.group, target.partition)
-                .is_anti_entropy_pair(cx.shared.me, target.home);
+                .is_anti_entropy_pair(cx.shared.me, target.replica);
         let is_compared = backlog.everything
             && !backlog.stands_in
             && can_compare
@@ -59,9 +59,9 @@ impl Hints {
     pub(super) fn mark_overflow(&mut self, cx: &mut Context<'_>, target: HintTarget, is_too_old: bool) {
         let backlog = self.backlogs.entry(target).or_default();
         if !core::mem::replace(&mut backlog.everything, true) {
-            cx.notice(HintNotice::Everything { replica: target.home, is_late: is_too_old });
+            cx.notice(HintNotice::Everything { replica: target.replica, is_late: is_too_old });
         }
-        if let Some(handoff) = self.handoffs.get_mut(&target.home) {
+        if let Some(handoff) = self.handoffs.get_mut(&target.replica) {
             handoff.on_hint_dropped(target);
         }
         if let Some(comparison) = self.comparisons.get_mut(&target) {
@@ -83,7 +83,8 @@ impl Hints {
 
     /// Returns whether a target has been down too long for a new hint. Fallback records are exempt from the age limit.
     pub(super) fn is_too_old(&self, cx: &Context<'_>, target: HintTarget, hint: &KeyHint) -> bool {
-        hint.location == RecordLocation::DataRows && self.quota.is_too_old(&cx.shared.config, target.home, cx.now.wall)
+        hint.location == RecordLocation::DataRows
+            && self.quota.is_too_old(&cx.shared.config, target.replica, cx.now.wall)
     }
 
     /// Returns whether all of a target's hints have been replayed, so that only a comparison can find the rest.
@@ -102,15 +103,15 @@ impl Hints {
     /// the time of each comparison.
     pub(crate) fn on_peers_equal(&mut self, cx: &mut Context<'_>, equal: &BTreeMap<NodeId, Instant>) {
         let is_repaired = |(target, comparison): &(&HintTarget, &Comparison)| match comparison {
-            Comparison::Awaited(since) => equal.get(&target.home).is_some_and(|at| at > since),
+            Comparison::Awaited(since) => equal.get(&target.replica).is_some_and(|at| at > since),
             Comparison::ReplayPending | Comparison::FullTransfer => false,
         };
         let done: Vec<HintTarget> = self.comparisons.iter().filter(is_repaired).map(|(target, _)| *target).collect();
         for target in done {
             sometimes!(cx, "hints: an overflowed replica is found equal");
             self.remove_partition_backlog(cx, target);
-            if !self.has_backlog_for(target.home) {
-                cx.notice(HintNotice::Drained { replica: target.home });
+            if !self.has_backlog_for(target.replica) {
+                cx.notice(HintNotice::Drained { replica: target.replica });
             }
         }
     }

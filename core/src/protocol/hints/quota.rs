@@ -32,7 +32,7 @@ pub(super) struct HintQuota {
 impl HintQuota {
     /// Restores the quota from durable state, ignoring replicas that no longer have a backlog.
     pub(super) fn recover(durable: &DurableState) -> Self {
-        let has_backlog = |replica: NodeId| durable.hints.keys().any(|target| target.home == replica);
+        let has_backlog = |replica: NodeId| durable.hints.keys().any(|target| target.replica == replica);
         let since = durable.hints_since.iter().filter(|(replica, _)| has_backlog(**replica));
         let mut quota =
             Self { backlog_since: since.map(|(replica, since)| (*replica, *since)).collect(), ..Self::default() };
@@ -68,15 +68,15 @@ impl HintQuota {
     pub(super) fn charge(&mut self, target: HintTarget, bytes: usize, wall_clock: WallTime, steps: &mut Vec<Step>) {
         self.add_bytes(target, bytes);
         steps.push(Step::Fact(Box::new(self.usage_fact(target))));
-        if let Entry::Vacant(first) = self.backlog_since.entry(target.home) {
+        if let Entry::Vacant(first) = self.backlog_since.entry(target.replica) {
             let since = *first.insert(Hlc::of_wall_clock(wall_clock));
-            steps.push(Step::Fact(Box::new(Fact::HintsSince { replica: target.home, since })));
+            steps.push(Step::Fact(Box::new(Fact::HintsSince { replica: target.replica, since })));
         }
     }
 
     fn add_bytes(&mut self, target: HintTarget, bytes: usize) {
         *self.bytes_by_target.entry(target).or_default() += bytes;
-        *self.bytes_by_replica.entry(target.home).or_default() += bytes;
+        *self.bytes_by_replica.entry(target.replica).or_default() += bytes;
         self.total_bytes += bytes;
     }
 
@@ -90,7 +90,7 @@ impl HintQuota {
         let bytes = bytes.min(*used);
         *used -= bytes;
         self.total_bytes -= bytes;
-        *self.bytes_by_replica.get_mut(&target.home).expect("a replica with a backlog has a per-replica total") -=
+        *self.bytes_by_replica.get_mut(&target.replica).expect("a replica with a backlog has a per-replica total") -=
             bytes;
     }
 
@@ -114,10 +114,10 @@ impl HintQuota {
             }
         }
         if is_last {
-            self.bytes_by_replica.remove(&target.home);
-            let since = self.backlog_since.remove(&target.home);
+            self.bytes_by_replica.remove(&target.replica);
+            let since = self.backlog_since.remove(&target.replica);
             steps.extend(
-                since.map(|since| Step::Delete { row: Fact::HintsSince { replica: target.home, since }.row() }),
+                since.map(|since| Step::Delete { row: Fact::HintsSince { replica: target.replica, since }.row() }),
             );
         }
     }

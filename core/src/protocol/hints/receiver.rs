@@ -178,7 +178,8 @@ fn send_grant(cx: &mut Context<'_>, to: NodeId) {
 /// sender about the replica set.
 fn accepting_partition(cx: &mut Context<'_>, from: NodeId, replayed: &ReplayedRecord) -> Option<PartitionRef> {
     let KeyLocation { keyspace, group, partition } = cx.shared.cluster.locate_served(&replayed.key)?;
-    let is_acceptable = matches!(replayed.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Home);
+    let is_acceptable =
+        matches!(replayed.record, Record::Siblings(_)) == (keyspace.rules().versions == Versions::Replica);
     let replicas = cx.shared.cluster.replicas(group, partition);
     if replayed.epoch < replicas.epoch {
         // The sender's epoch is stale. Other replicas may need the record too, or instead: a transfer from this node

@@ -90,10 +90,10 @@ impl FanoutTracker {
         to.retain(|&replica| {
             let is_available = replicas.replica_on(replica).is_some() && cx.shared.reachability.is_reachable(replica);
             is_available
-                && backlogs.contains_key(&HintTarget { home: replica, ..target })
-                && cluster.region(replica) == cluster.region(target.home)
+                && backlogs.contains_key(&HintTarget { replica, ..target })
+                && cluster.region(replica) == cluster.region(target.replica)
         });
-        let link = cx.link(target.home);
+        let link = cx.link(target.replica);
         let is_full = || {
             self.0.len() >= link.limit(BASE_RECORDS) || cx.shared.limits.is_reached(Limit::FanoutRecords, self.0.len())
         };
@@ -122,7 +122,7 @@ impl FanoutTracker {
         let ForwardedRecord { partition_key: PartitionRef { group, id: partition }, hint, unacknowledged: to, .. } =
             self.0.get_mut(&number)?;
         let acked = to.extract_if(.., |other| *other == replica).next()?;
-        let acked = (HintTarget { home: acked, group: *group, partition: *partition }, hint.clone());
+        let acked = (HintTarget { replica: acked, group: *group, partition: *partition }, hint.clone());
         if to.is_empty() {
             self.0.remove(&number);
         }
@@ -156,7 +156,7 @@ impl Hints {
             .rebuilds
             .range(HintTarget::first_of(replica)..)
             .next()
-            .is_some_and(|(target, _)| target.home == replica);
+            .is_some_and(|(target, _)| target.replica == replica);
         !is_rebuilding
             && (self.relayed.is_awaited(replica) || self.handoffs.keys().any(|&other| is_fanout_source(other)))
     }

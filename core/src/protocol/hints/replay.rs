@@ -34,7 +34,7 @@ impl Hints {
     /// Reads and sends the records of the transfer whose turn it is. Returns true once its pass has been sent, and false
     /// if it has to wait for storage or for the window.
     pub(super) fn send_records(&mut self, cx: &mut Context<'_>, target: HintTarget) -> bool {
-        let HintTarget { home: replica, group, partition } = target;
+        let HintTarget { replica, group, partition } = target;
         loop {
             let handoff = self.handoffs.get_mut(&replica).expect("the reader belongs to a handoff");
             let transfer = handoff.transfer_mut(target).expect("the reader is a transfer");
@@ -210,7 +210,7 @@ fn next_scan(transfer: &PartitionTransfer, limits: &Limits) -> StoreOp {
         }
         TransferPhase::HintedKeys => {
             // Hint rows are keyed by target node id first, so start after the bare id.
-            let first = || Bytes::copy_from_slice(&transfer.target.home.0.to_be_bytes());
+            let first = || Bytes::copy_from_slice(&transfer.target.replica.0.to_be_bytes());
             (transfer.target.hint_range(), Some(transfer.after.clone().unwrap_or_else(first)), Limit::HintScanBytes)
         }
     };

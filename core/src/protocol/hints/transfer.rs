@@ -104,7 +104,7 @@ impl PartitionTransfer {
     /// Takes the delivered hints that can be deleted. The others wait for the next pass, which starts with a barrier.
     pub(super) fn take_delivered(&mut self) -> Vec<KeyHint> {
         let mut delivered = core::mem::take(&mut self.delivered);
-        delivered.retain(|hint| !self.missed_since.contains(&(self.target.home, hint.key.clone())));
+        delivered.retain(|hint| !self.missed_since.contains(&(self.target.replica, hint.key.clone())));
         delivered
     }
 

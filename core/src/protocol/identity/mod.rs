@@ -56,7 +56,7 @@ pub enum IdentityStatus {
     /// The boot counter is not durable yet. The node sends nothing.
     Starting,
     /// Bootstrapping: the incarnation is durable, but not all members have recorded it. Not serving yet.
-    Founding,
+    Bootstrapping,
     /// The incarnation is durable, and the node is requesting admission. Not serving yet.
     Joining,
     /// Restarted, and waiting for peers to confirm that it has lost no data. Not serving yet.
@@ -172,7 +172,7 @@ impl Identity {
 
     fn record(&self, cx: &Context<'_>, stage: IdentityStage) -> IdentityRecord {
         let incarnation = cx.shared.sender.incarnation;
-        IdentityRecord { me: cx.shared.me, incarnation, founding: cx.shared.cluster.bootstrap().clone(), stage }
+        IdentityRecord { me: cx.shared.me, incarnation, bootstrap: cx.shared.cluster.bootstrap().clone(), stage }
     }
 
     /// Handles the outcome of a write. Returns this node as a voter once [`Self::force_return`] is complete.
@@ -199,7 +199,7 @@ impl Identity {
             }
             PendingWrite::Start => {
                 self.status = match self.stage {
-                    IdentityStage::Founding => IdentityStatus::Founding,
+                    IdentityStage::Bootstrapping => IdentityStatus::Bootstrapping,
                     IdentityStage::Joining => IdentityStatus::Joining,
                     IdentityStage::Member => IdentityStatus::Returning,
                 };
@@ -264,7 +264,7 @@ impl Identity {
     /// Sends introductions or join requests, depending on the status, and advances the status if possible.
     fn announce(&mut self, cx: &mut Context<'_>) {
         match self.status {
-            IdentityStatus::Founding | IdentityStatus::Member => {
+            IdentityStatus::Bootstrapping | IdentityStatus::Member => {
                 self.introduce(cx);
                 self.complete_bootstrap(cx);
             }
@@ -415,7 +415,7 @@ impl Identity {
 
     /// Handles a reconnected peer: a node that is waiting for acceptance introduces itself at once.
     pub(crate) fn on_peer_back(&self, cx: &mut Context<'_>, peer: NodeId) {
-        let is_waiting = matches!(self.status, IdentityStatus::Founding | IdentityStatus::Returning);
+        let is_waiting = matches!(self.status, IdentityStatus::Bootstrapping | IdentityStatus::Returning);
         if is_waiting && !self.accepted_by.contains(&peer) && cx.shared.cluster.is_member(peer) {
             self.introduce_to(cx, peer);
         }
@@ -432,7 +432,7 @@ impl Identity {
                 self.start(cx);
             }
             IdentityStatus::Starting
-            | IdentityStatus::Founding
+            | IdentityStatus::Bootstrapping
             | IdentityStatus::Joining
             | IdentityStatus::Returning
             | IdentityStatus::Member
@@ -484,7 +484,7 @@ impl Identity {
     fn persist_membership(&mut self, cx: &mut Context<'_>) {
         // A bootstrapping node was confirmed by every member, and a first boot has nothing to lose. But an admitted
         // node may have served before this restart, and may now run on an older copy of its disk.
-        let has_counted = self.stage == IdentityStage::Founding || !self.has_restarted(cx);
+        let has_counted = self.stage == IdentityStage::Bootstrapping || !self.has_restarted(cx);
         let lineage = Lineage { has_counted, ..self.lineage };
         let facts = [Fact::Identity(self.record(cx, IdentityStage::Member)), Fact::Lineage(lineage)];
         let token = cx.persist_all(Owner::Identity, facts.into_iter());
@@ -494,7 +494,7 @@ impl Identity {
     /// Returns the members that have not yet recorded this node's bootstrap. Empty once this node is a member.
     pub(crate) fn pending_bootstrap_members(&self, shared: &NodeState) -> Vec<NodeId> {
         let is_bootstrapping =
-            self.stage == IdentityStage::Founding && !matches!(self.status, IdentityStatus::Blank(_));
+            self.stage == IdentityStage::Bootstrapping && !matches!(self.status, IdentityStatus::Blank(_));
         let others = shared.cluster.members().map(|member| member.id).filter(|&id| id != shared.me);
         others.filter(|id| is_bootstrapping && !self.accepted_by.contains(id)).collect()
     }
@@ -503,7 +503,7 @@ impl Identity {
     pub(crate) fn admits_clients(&self, cx: &mut Context<'_>) -> Result<(), Unavailable> {
         match self.status {
             IdentityStatus::Member => Ok(()),
-            IdentityStatus::Starting | IdentityStatus::Founding | IdentityStatus::Returning => {
+            IdentityStatus::Starting | IdentityStatus::Bootstrapping | IdentityStatus::Returning => {
                 sometimes!(cx, "identity: client request before the node is serving");
                 Err(Unavailable::Starting)
             }
@@ -614,7 +614,7 @@ impl Identity {
         let (me, cluster) = (cx.shared.me, &cx.shared.cluster);
         // Every acceptance leads here, so count before visiting all members. Only one with a row can have left.
         let accounted_for = self.accepted_by.len() + 1 + cluster.member_rows().count();
-        if self.status != IdentityStatus::Founding || accounted_for < cluster.bootstrap().members().len() {
+        if self.status != IdentityStatus::Bootstrapping || accounted_for < cluster.bootstrap().members().len() {
             return;
         }
         let mut bootstrap_members = cluster.bootstrap().members().iter().map(|member| member.id);
@@ -641,7 +641,7 @@ impl Identity {
 
     fn fence(&mut self, cx: &mut Context<'_>, reason: FenceReason) {
         if !matches!(self.status, IdentityStatus::Blank(_)) {
-            sometimes!(cx, self.status == IdentityStatus::Founding, "identity: node is rejected during bootstrap");
+            sometimes!(cx, self.status == IdentityStatus::Bootstrapping, "identity: node is rejected during bootstrap");
             self.status = IdentityStatus::Blank(reason);
             cx.shared.timers.cancel(IdentityTimer::Introduce);
             cx.notice(IdentityNotice::Blank(reason));
@@ -662,7 +662,7 @@ impl Identity {
         assert!(!self.accepted_by.contains(&shared.me));
         assert!(!shared.accepted_peers.contains_key(&shared.me));
         let sends_introductions =
-            matches!(self.status, IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member);
+            matches!(self.status, IdentityStatus::Bootstrapping | IdentityStatus::Returning | IdentityStatus::Member);
         if sends_introductions && self.accepted_by.len() + 1 < shared.cluster.members_len() {
             assert!(
                 shared.timers.is_set(IdentityTimer::Introduce),

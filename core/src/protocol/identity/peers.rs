@@ -92,8 +92,10 @@ impl Identity {
         }
         // Failure detection must work before identities are confirmed, because after a full cluster restart none are.
         if matches!(message.body, Body::Membership(_)) {
-            let is_participating =
-                matches!(self.status, IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member);
+            let is_participating = matches!(
+                self.status,
+                IdentityStatus::Bootstrapping | IdentityStatus::Returning | IdentityStatus::Member
+            );
             let is_admitted = is_participating && is_current(&cx.shared.cluster, from, message.sender.incarnation);
             if is_admitted {
                 cx.observe_peer_hlc(from, message.clock);
@@ -120,7 +122,10 @@ impl Identity {
             // Committed entries are the same from any sender. They tell a joining node that it was admitted, a
             // restarted node which members must confirm it, and a lagging member that an unknown sender was admitted;
             // all its peers may have new incarnations.
-            IdentityStatus::Founding | IdentityStatus::Joining | IdentityStatus::Returning | IdentityStatus::Member
+            IdentityStatus::Bootstrapping
+            | IdentityStatus::Joining
+            | IdentityStatus::Returning
+            | IdentityStatus::Member
                 if carries_committed_changes(&message.body) =>
             {
                 cx.observe_peer_hlc(from, message.clock);
@@ -136,7 +141,9 @@ impl Identity {
                 sometimes!(cx, "identity: message before the node is admitted");
                 false
             }
-            IdentityStatus::Founding | IdentityStatus::Returning | IdentityStatus::Member if about_identity => true,
+            IdentityStatus::Bootstrapping | IdentityStatus::Returning | IdentityStatus::Member if about_identity => {
+                true
+            }
             // A forwarded write is declined, because its sender may ask no other node until then.
             IdentityStatus::Returning if is_forwarded_write && is_accepted_boot => {
                 cx.observe_peer_hlc(from, message.clock);
@@ -149,7 +156,7 @@ impl Identity {
                 }
                 false
             }
-            IdentityStatus::Founding => {
+            IdentityStatus::Bootstrapping => {
                 sometimes!(cx, "identity: data message before bootstrap is complete");
                 false
             }
@@ -274,7 +281,7 @@ impl Identity {
         fingerprint: u64,
     ) -> Result<(), IdentityRefusal> {
         if fingerprint != cx.shared.fingerprint {
-            return Err(IdentityRefusal::OtherFounding);
+            return Err(IdentityRefusal::OtherBootstrap);
         }
         // Include boots that are still being persisted, so that a second incarnation cannot be accepted alongside them.
         let known_boots = self.pending_boots(from).chain(self.recorded_peers.get(&from).copied());

@@ -99,8 +99,8 @@ pub(super) fn tallies(
     let mut needs = Vec::new();
     for (at, keyspace) in keyspaces(cluster, query, group) {
         let need = match (keyspace.rules().levels, level) {
-            (_, Consistency::All) => (Need::Homes(keyspace.n), Scaling::All),
-            (Levels::Majority, _) => (Need::Homes(keyspace.majority()), Scaling::Majority),
+            (_, Consistency::All) => (Need::Replicas(keyspace.n), Scaling::All),
+            (Levels::Majority, _) => (Need::Replicas(keyspace.majority()), Scaling::Majority),
             (Levels::PerRequest, _) => (keyspace.need(level, true)?, cluster.scaling_of(at, level, (true, false))),
         };
         if !needs.contains(&need) {
@@ -109,7 +109,7 @@ pub(super) fn tallies(
     }
     if needs.is_empty() {
         // The prefix has just gone to an added keyspace, so this group holds none of its keys.
-        needs.push((Need::Homes(1), Scaling::Fixed));
+        needs.push((Need::Replicas(1), Scaling::Fixed));
     }
     let tally = |need| cluster.scaled_tally(PartitionRef::new(group, partition), need, coordinator, true);
     needs.into_iter().map(|need| tally(need).ok_or(RequestRefusal::NoLocalReplicas)).collect()

@@ -103,7 +103,7 @@ impl Membership {
             .cluster
             .admitted_incarnation(shared.me)
             .map_or(ClusterState::BOOTSTRAP_EPOCH, |incarnation| incarnation.admitted);
-        Rank { life: incarnation, boot: shared.sender.boot, denials: self.refutations }
+        Rank { admitted: incarnation, boot: shared.sender.boot, denials: self.refutations }
     }
 
     fn period(&self, cx: &Context<'_>) -> Duration {
@@ -353,7 +353,7 @@ impl Membership {
                 .admitted_incarnation(node)
                 .map_or(ClusterState::BOOTSTRAP_EPOCH, |incarnation| incarnation.admitted);
             let boot = cx.shared.accepted_peers.get(&node).map_or(Boot(0), |&(_, boot)| boot);
-            let rank = rank.max(Rank { life: incarnation, boot, denials: 0 });
+            let rank = rank.max(Rank { admitted: incarnation, boot, denials: 0 });
             self.apply_rumour(cx, Rumour { of: node, rank, presence: MemberState::Suspect, by: cx.shared.me });
             self.rumours.repeat_suspicion(node);
         }

@@ -58,7 +58,7 @@ impl<T: Tree> CachedTree<T> {
         if let Some(identity) = &facts.identity
             && facts.cluster.all().any(|row| row.version() > ClusterVersion::INITIAL)
         {
-            for partition in ClusterState::recover(identity.founding.clone(), facts.cluster.clone()).each_partition() {
+            for partition in ClusterState::recover(identity.bootstrap.clone(), facts.cluster.clone()).each_partition() {
                 match tree.load(partition) {
                     Err(StoreError::Corrupt) => drop(tree.unreadable.insert(index_range(partition))),
                     loaded => loaded?,

@@ -237,8 +237,8 @@ impl CausalContext {
     /// another kind of key covers nothing.
     pub(crate) fn into_summary(self, versions: Versions) -> Summary {
         match (versions, self.0.events()) {
-            (Versions::Home, None) => Summary::ABSENT,
-            (Versions::Home, Some(_)) => self.0,
+            (Versions::Replica, None) => Summary::ABSENT,
+            (Versions::Replica, Some(_)) => self.0,
             (Versions::Clock | Versions::Quorum | Versions::Head, _) => Summary::of(self.0.newest),
         }
     }

@@ -30,7 +30,7 @@ pub struct Settings {
     /// This node's name.
     pub name: String,
     /// The bootstrap configuration of the cluster, as described by this node's configuration.
-    pub founding: BootstrapConfig,
+    pub bootstrap: BootstrapConfig,
     /// Whether the configuration lists keyspaces. If not, an existing data directory keeps those it was bootstrapped
     /// with.
     pub names_keyspaces: bool,
@@ -130,7 +130,7 @@ impl Config {
         Some(Settings {
             me: NodeId(me.id),
             name: me.name.clone(),
-            founding: bootstrap,
+            bootstrap,
             names_keyspaces: !self.keyspaces.is_empty(),
             default_count_prefixes: self.default_count_prefixes(),
             node: self.node_config().map_err(|problem| problems.push(problem)).ok()?,
@@ -358,7 +358,7 @@ impl Settings {
 
     /// Returns the cluster view that is advertised to clients.
     pub fn view(&self) -> ClusterView {
-        let Self { me, founding: bootstrap, members, sections, .. } = self;
+        let Self { me, bootstrap, members, sections, .. } = self;
         ClusterView::new(sections.cluster.name.clone(), *me, bootstrap.clone(), members.clone())
     }
 

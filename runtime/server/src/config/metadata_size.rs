@@ -15,7 +15,7 @@ impl Settings {
         if !is_durable || !self.sections.cluster.bootstrap || self.data_dir().join("log").exists() {
             return Ok(());
         }
-        let cluster = ClusterState::bootstrapped(self.founding.clone());
+        let cluster = ClusterState::bootstrapped(self.bootstrap.clone());
         if !cluster.is_oversized() {
             return Ok(());
         }

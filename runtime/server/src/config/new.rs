@@ -359,7 +359,7 @@ mod tests {
     fn all_files_describe_the_same_cluster() {
         let cluster = cluster(&[("n1", "127.0.0.1"), ("n2", "127.0.0.1"), ("third", "::1")]).unwrap();
         let settings: Vec<_> = (0..3).map(|at| load(&cluster.file(at)).check().unwrap()).collect();
-        assert!(settings.array_windows().all(|[a, b]| a.founding == b.founding));
+        assert!(settings.array_windows().all(|[a, b]| a.bootstrap == b.bootstrap));
         assert_eq!(settings[2].name, "third");
         assert_eq!(settings[2].sections.listen.client, "[::1]:6379");
         assert_eq!(
@@ -380,7 +380,7 @@ mod tests {
     fn replicas_and_voters_spread_over_hosts() {
         let members: Vec<_> = (0..9).map(|at| (format!("n{at}"), format!("127.0.0.{}", 1 + at / 3))).collect();
         let file = NewCluster::new("prod", &members).unwrap().file(0);
-        let state = ClusterState::bootstrapped(load(&file).check().unwrap().founding);
+        let state = ClusterState::bootstrapped(load(&file).check().unwrap().bootstrap);
         let hosts = state.members().zip(&members).map(|(member, (_, host))| (member.id, host.as_str())).collect();
         assert_eq!(critical_domains(&state, |_| true, &hosts, 2), []);
     }

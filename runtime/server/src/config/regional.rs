@@ -32,7 +32,7 @@ impl Sections {
 impl Settings {
     /// Applies the defaults for the bootstrap configuration. A joining node calls this again once it has fetched that.
     pub(crate) fn with_regional_defaults(mut self) -> Self {
-        let regions = self.founding.members().iter().map(|member| member.region.as_str());
+        let regions = self.bootstrap.members().iter().map(|member| member.region.as_str());
         self.sections.apply_regional_defaults(are_several(regions));
         self.node.election_timeout = self.sections.timeouts.election.0;
         self
@@ -81,7 +81,7 @@ mod tests {
             let file = JoiningNode::new(&member, "n3", "127.0.0.1", &[]).unwrap().file;
             let joiner = Config::load(Some(("n3.toml", &file)), [], &[]).unwrap().check().unwrap();
             let member = member.check().unwrap();
-            let joiner = Settings { founding: member.founding.clone(), ..joiner }.with_regional_defaults();
+            let joiner = Settings { bootstrap: member.bootstrap.clone(), ..joiner }.with_regional_defaults();
             assert_eq!(millis(&joiner), millis(&member));
         }
     }

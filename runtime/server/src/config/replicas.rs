@@ -166,7 +166,7 @@ mod tests {
     fn initial_members_derive_the_same_cluster_from_their_host_names() {
         let [first, last] = ["db-0", "db-2.db.shop"].map(|host| load(host, &[]).check().unwrap());
         assert_eq!((first.me, last.me, last.name.as_str()), (NodeId(1), NodeId(3), "db-2"));
-        assert_eq!((&first.founding, &first.members), (&last.founding, &last.members));
+        assert_eq!((&first.bootstrap, &first.members), (&last.bootstrap, &last.members));
         assert_eq!(first.members[1].address(), "db-1 db-1.db.shop:7400 db-1.db.shop:6379 db-1.db.shop:7401");
         assert!(first.seeds.is_empty() && first.warnings.is_empty());
         assert_eq!(load("db-1", &[]).admin_address(), "db-1.db.shop:7401");
@@ -190,7 +190,7 @@ mod tests {
     fn printed_configuration_describes_the_same_cluster() {
         let config = load("db-1", &["cluster.rf=3"]);
         let printed = Config::load(Some(("printed.toml", &config.print())), [], &[]).unwrap().check().unwrap();
-        assert_eq!((printed.me, printed.founding), (NodeId(2), config.check().unwrap().founding));
+        assert_eq!((printed.me, printed.bootstrap), (NodeId(2), config.check().unwrap().bootstrap));
     }
 
     #[test]

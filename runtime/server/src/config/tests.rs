@@ -39,7 +39,7 @@ fn checked(text: &str) -> Result<Settings, Problems> {
 fn default_config_is_single_node_on_loopback() {
     let checked = Config::default().check().unwrap();
     assert_eq!((checked.me, checked.name.as_str()), (NodeId(1), "n1"));
-    assert_eq!((checked.founding.rf(), checked.founding.members().len()), (1, 1));
+    assert_eq!((checked.bootstrap.rf(), checked.bootstrap.members().len()), (1, 1));
     assert_eq!(checked.sections.listen.client, "127.0.0.1:6379");
     assert_eq!(checked.members[0].port, 6379);
     assert!(checked.warnings.is_empty());
@@ -67,11 +67,11 @@ fn file_produces_bootstrap_config() {
     );
     let checked = checked(&text).unwrap();
     assert_eq!(checked.me, NodeId(2));
-    let lin = checked.founding.keyspace(b"lin:x").unwrap();
+    let lin = checked.bootstrap.keyspace(b"lin:x").unwrap();
     assert_eq!((lin.mode, lin.n, lin.r, lin.w), (Mode::Register, 3, 2, 2));
-    let two = checked.founding.keyspace(b"two:x").unwrap();
+    let two = checked.bootstrap.keyspace(b"two:x").unwrap();
     assert_eq!((two.n, two.level, two.regions["default"]), (2, Some(Regional::LocalQuorum), 2));
-    let rest = checked.founding.keyspace(b"x").unwrap();
+    let rest = checked.bootstrap.keyspace(b"x").unwrap();
     assert_eq!((rest.mode, rest.n, rest.r, rest.w), (Mode::Lww, 3, 1, 2));
     assert_eq!(checked.node.request_timeout, Duration::from_secs(2));
     assert_eq!(checked.node.value_bytes_max, 64 << 10);
@@ -85,7 +85,7 @@ fn file_produces_bootstrap_config() {
 fn all_members_of_one_file_bootstrap_the_same_cluster() {
     let by = |me: &str| checked(&THREE_MEMBERS.replace("\"n2\"", &format!("\"{me}\""))).unwrap();
     let (one, third) = (by("n1"), by("third"));
-    assert_eq!(one.founding.fingerprint(), third.founding.fingerprint());
+    assert_eq!(one.bootstrap.fingerprint(), third.bootstrap.fingerprint());
     assert_eq!((one.me, third.me, by("3").me), (NodeId(1), NodeId(3), NodeId(3)));
 }
 
@@ -131,8 +131,8 @@ fn example_file_matches_defaults() {
     let flag = "node.id=n1".to_owned();
     let settings = Config::load(Some(("q.toml", &Config::example())), [], &[flag]).unwrap().check().unwrap();
     assert_eq!((settings.members.len(), settings.warnings.len()), (3, 0), "the example is valid once node.id is set");
-    let own = checked(THREE_MEMBERS).unwrap().founding;
-    assert_eq!(settings.founding.keyspaces(), own.keyspaces(), "the example lists the default keyspaces");
+    let own = checked(THREE_MEMBERS).unwrap().bootstrap;
+    assert_eq!(settings.bootstrap.keyspaces(), own.keyspaces(), "the example lists the default keyspaces");
     assert!(Sections::KEYS.iter().all(|(_, _, description)| description.ends_with('.')), "every key has a description");
 }
 
@@ -351,7 +351,7 @@ fn unknown_environment_variables_produce_warnings() {
 #[test]
 fn default_keyspaces_include_register_and_port_mismatch_warns() {
     let checked = checked(THREE_MEMBERS).unwrap();
-    let modes = [&b"k"[..], b"lin:k"].map(|key| checked.founding.keyspace(key).unwrap().mode);
+    let modes = [&b"k"[..], b"lin:k"].map(|key| checked.bootstrap.keyspace(key).unwrap().mode);
     assert_eq!((modes, checked.names_keyspaces), ([Mode::Lww, Mode::Register], false));
     assert_eq!(checked.warnings, [""; 0]);
     let moved = super::tests::checked(&THREE_MEMBERS.replace("10.0.0.2:7400", "10.0.0.2:7500")).unwrap();

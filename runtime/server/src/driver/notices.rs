@@ -199,7 +199,7 @@ impl NoticeLogger {
     pub(super) fn on_standing(&mut self, standing: IdentityStatus, cluster: &Cluster) {
         let state = match standing {
             IdentityStatus::Member => NodeState::Ready,
-            IdentityStatus::Starting | IdentityStatus::Founding | IdentityStatus::Returning => NodeState::Starting,
+            IdentityStatus::Starting | IdentityStatus::Bootstrapping | IdentityStatus::Returning => NodeState::Starting,
             IdentityStatus::Joining | IdentityStatus::Blank(_) => NodeState::Blank,
         };
         if standing == IdentityStatus::Joining && self.state != Some(NodeState::Blank) {
@@ -343,7 +343,7 @@ fn fenced_reason(reason: FenceReason, view: &ClusterView) -> String {
                 Refusal::StateLost { .. } => {
                     "this node recovered less than it had acknowledged: its disk lost state, or an old copy was restored"
                 }
-                Refusal::OtherFounding => {
+                Refusal::OtherBootstrap => {
                     let by = view.name_of(by);
                     return format!(
                         "{by} refuses it: their initial members or keyspaces differ; compare the two configurations"

@@ -39,7 +39,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq)]
 pub struct Invitation {
     /// The cluster's bootstrap configuration: initial members and keyspaces.
-    pub founding: BootstrapConfig,
+    pub bootstrap: BootstrapConfig,
     /// The current members, each as its id and its address in the format that `MemberView::from_address` parses.
     pub members: Vec<(u32, String)>,
     /// A node id that has never been used.
@@ -92,7 +92,7 @@ impl From<std::io::Error> for InvitationError {
 impl Invitation {
     /// Encodes the invitation in its wire format.
     pub fn encode(&self) -> Vec<u8> {
-        let Self { founding: bootstrap, members, free } = self;
+        let Self { bootstrap, members, free } = self;
         let text = json!({ "founding": bootstrap, "members": members, "free": free }).to_string();
         let length = u32::try_from(text.len()).expect("a bootstrap configuration is at most a few hundred kilobytes");
         [&length.to_le_bytes()[..], text.as_bytes()].concat()
@@ -120,7 +120,7 @@ impl Invitation {
         let bootstrap =
             BootstrapConfig::checked(cluster, initial_members, bootstrap.partitions(), bootstrap.rf(), keyspaces)
                 .map_err(|error| InvitationError::Malformed(error.to_string()))?;
-        Ok(Some(Self { founding: bootstrap, members, free }))
+        Ok(Some(Self { bootstrap, members, free }))
     }
 
     /// Fetches an invitation from the node at `address`.
@@ -249,7 +249,7 @@ mod tests {
         let members = vec![Member::new(NodeId(1), "z", "r")];
         let keyspace = Keyspace::new(Bytes::from_static(&[0, 255]), Mode::Lww, [1, 1, 1]);
         let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 16, 1, vec![keyspace]).unwrap();
-        let invitation = Invitation { founding: bootstrap, members: vec![(1, "n1 a:1 b:2 -".to_owned())], free: 2 };
+        let invitation = Invitation { bootstrap, members: vec![(1, "n1 a:1 b:2 -".to_owned())], free: 2 };
         let bytes = invitation.encode();
         let mut buffer = BytesMut::new();
         for byte in &bytes[..bytes.len() - 1] {

@@ -107,7 +107,7 @@ async fn ask_replicas(settings: &Settings, security: &Arc<Security>, all_replica
     let names = (&join::own_names(settings), join::own_dns_name(settings));
     let others = settings.members.iter().filter(|member| member.id != settings.me).map(|member| member.peer.as_str());
     let ask = |address| async move {
-        let replies = SeedReply::ask_all(security, address, settings.founding.cluster(), names).await;
+        let replies = SeedReply::ask_all(security, address, settings.bootstrap.cluster(), names).await;
         replies.into_iter().map(move |reply| (address.to_owned(), reply))
     };
     join_all(others.chain([all_replicas]).map(ask)).await.into_iter().flatten().collect()
@@ -118,7 +118,7 @@ fn decide(settings: &Settings, responses: Vec<Response>) -> Decision {
     for (address, response) in responses {
         match response {
             Err(error) => reasons.push(format!("{address}: {error}")),
-            Ok(reply) if reply.invitation.founding != settings.founding => reasons.push(format!(
+            Ok(reply) if reply.invitation.bootstrap != settings.bootstrap => reasons.push(format!(
                 "{address}: {} has other initial members, partitions or keyspaces; give all replicas one configuration",
                 reply.name.escape_debug()
             )),

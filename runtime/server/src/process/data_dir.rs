@@ -73,14 +73,14 @@ fn belongs_to(contents: &Contents, settings: &Settings) -> bool {
     // The identity cannot be read yet. Startup checks it after finishing the migration.
     let is_being_installed = matches!(contents.task, Some(StartupTask::FinishMigration));
     let is_ours = |identity: &IdentityRecord| {
-        identity.me == settings.me && identity.founding.cluster() == settings.founding.cluster()
+        identity.me == settings.me && identity.bootstrap.cluster() == settings.bootstrap.cluster()
     };
     is_being_installed || contents.identity.as_ref().is_some_and(is_ours)
 }
 
 fn was_member(identity: &IdentityRecord) -> bool {
     match identity.stage {
-        IdentityStage::Founding | IdentityStage::Member => true,
+        IdentityStage::Bootstrapping | IdentityStage::Member => true,
         IdentityStage::Joining => false,
     }
 }

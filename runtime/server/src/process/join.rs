@@ -58,7 +58,7 @@ pub(super) async fn save_member_list(data_dir: PathBuf, name: String, mut views:
         let view = Arc::clone(&views.borrow_and_update());
         let me = &view.members()[view.me()];
         if view.has_known(me.id) && me.name == name && view.members() != written {
-            let Invitation { founding: bootstrap, members, free } = view.invitation();
+            let Invitation { bootstrap, members, free } = view.invitation();
             match FILE.write(&data_dir, &(bootstrap, members, free)) {
                 Ok(()) => written = view.members().to_vec(),
                 Err(error) => {
@@ -101,8 +101,8 @@ pub(super) async fn find_later_members(host: Rc<Host>, security: Arc<Security>, 
     for seed in seeds.iter().cycle() {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         if (host.lacks_majority() || host.lacks_invited_member())
-            && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.founding.cluster(), names).await
-            && invitation.founding == settings.founding
+            && let Ok(invitation) = Invitation::ask_with(&security, seed, settings.bootstrap.cluster(), names).await
+            && invitation.bootstrap == settings.bootstrap
         {
             let members = members_of(&invitation);
             host.update_invited_members(&members);
@@ -143,8 +143,8 @@ pub(super) fn without_seeds(settings: &Settings) -> Option<Settings> {
 /// Returns the saved member list, if it belongs to the configured cluster.
 fn saved_member_list(settings: &Settings) -> Option<Invitation> {
     let (bootstrap, members, free) = FILE.read(settings.data_dir())?;
-    Some(Invitation { founding: bootstrap, members, free })
-        .filter(|known| known.founding.cluster() == settings.founding.cluster())
+    Some(Invitation { bootstrap, members, free })
+        .filter(|known| known.bootstrap.cluster() == settings.bootstrap.cluster())
 }
 
 async fn ask_seeds(settings: &Settings, security: &Arc<Security>) -> Invitation {
@@ -152,7 +152,7 @@ async fn ask_seeds(settings: &Settings, security: &Arc<Security>) -> Invitation 
     let mut logged_reasons = String::new();
     loop {
         for seed in &settings.seeds {
-            match Invitation::ask_with(security, seed, settings.founding.cluster(), names).await {
+            match Invitation::ask_with(security, seed, settings.bootstrap.cluster(), names).await {
                 Ok(invitation) => return invitation,
                 Err(error) => {
                     let reason = format!("{seed}: {error}");
@@ -194,5 +194,6 @@ fn with_invitation(settings: Settings, invitation: Invitation) -> Settings {
         .expect("the address was validated with the configuration");
     members.retain(|member| member.id != me);
     members.push(view);
-    Settings { me, founding: invitation.founding, names_keyspaces: false, members, ..settings }.with_regional_defaults()
+    Settings { me, bootstrap: invitation.bootstrap, names_keyspaces: false, members, ..settings }
+        .with_regional_defaults()
 }

@@ -145,7 +145,7 @@ pub enum ServeError {
          with. The file describes only the bootstrap, so restore its original values. Then use quorate cluster add and \
          remove to change members, and quorate cluster keyspace to change keyspaces and their replicas; the number of \
          partitions cannot be changed", data_dir.display())]
-    OtherFounding {
+    OtherBootstrap {
         /// The affected directory.
         data_dir: PathBuf,
     },
@@ -178,7 +178,7 @@ impl ServeError {
             Self::Directory(error) => error.is_data_loss(),
             Self::Bind { .. }
             | Self::OtherNode { .. }
-            | Self::OtherFounding { .. }
+            | Self::OtherBootstrap { .. }
             | Self::OtherEngine { .. }
             | Self::Storage(_)
             | Self::System { .. } => false,
@@ -193,7 +193,7 @@ impl ServeError {
             Self::Bind { .. }
             | Self::Lost { .. }
             | Self::OtherNode { .. }
-            | Self::OtherFounding { .. }
+            | Self::OtherBootstrap { .. }
             | Self::OtherEngine { .. }
             | Self::Storage(_)
             | Self::System { .. } => false,
@@ -209,7 +209,7 @@ impl ServeError {
             {
                 75
             }
-            Self::Bind { .. } | Self::OtherNode { .. } | Self::OtherFounding { .. } | Self::OtherEngine { .. } => 2,
+            Self::Bind { .. } | Self::OtherNode { .. } | Self::OtherBootstrap { .. } | Self::OtherEngine { .. } => 2,
             Self::Directory(_) | Self::Store { .. } | Self::Lost { .. } | Self::Storage(_) | Self::System { .. } => 74,
         }
     }
@@ -296,7 +296,7 @@ async fn serve_local<T>(
         reason = &mut stop => return Ok(Stopped::Asked(reason)),
         started = start => started?,
     };
-    let settings = Settings { founding: bootstrap, ..settings };
+    let settings = Settings { bootstrap, ..settings };
     let timeouts = &settings.sections.timeouts;
     let cluster = Rc::new(Cluster::new(settings.view(), metrics));
     let is_durable = matches!(engine, Engine::Disk(_));
@@ -365,7 +365,7 @@ fn create_host(
 ) -> Rc<Host> {
     let names =
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
-    let peers = Peers::new(settings.me, settings.founding.clone(), settings.sections.limits.peer_buffer.bytes());
+    let peers = Peers::new(settings.me, settings.bootstrap.clone(), settings.sections.limits.peer_buffer.bytes());
     let mut peers = peers.with_names(names).with_security(Arc::clone(security));
     peers.set_dns_name(join::own_dns_name(settings));
     let listed = settings.members.iter().map(|member| (member.id, member.peer.clone()));

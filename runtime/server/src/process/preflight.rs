@@ -77,14 +77,14 @@ fn check_access(data_dir: &Path) -> Result<Option<String>, DirectoryError> {
 }
 
 fn check_owner(settings: &Settings, identity: &IdentityRecord) -> Result<(), ServeError> {
-    let check = |settings: &Settings| check_identity(settings, identity.me, &identity.founding);
+    let check = |settings: &Settings| check_identity(settings, identity.me, &identity.bootstrap);
     if settings.seeds.is_empty() {
         return check(settings);
     }
     match join::without_seeds(settings) {
         Some(settings) => check(&settings),
         // Only a seed could supply this node's id and the bootstrap configuration, so check just the cluster id.
-        None if identity.founding.cluster() == settings.founding.cluster() => Ok(()),
+        None if identity.bootstrap.cluster() == settings.bootstrap.cluster() => Ok(()),
         None => check(settings),
     }
 }

@@ -61,7 +61,7 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
                 replayed: 0,
                 was_member: false,
                 peers: Vec::new(),
-                bootstrap: settings.founding.clone(),
+                bootstrap: settings.bootstrap.clone(),
             })
         }
         opened => opened,
@@ -71,7 +71,7 @@ pub(super) fn recover(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms
 /// Opens the data directory and decides how the node starts: bootstrapping, recovering, or without an identity.
 fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Recovered, ServeError> {
     let seed = entropy()?;
-    let Settings { me, founding: configured, node: config, .. } = settings;
+    let Settings { me, bootstrap: configured, node: config, .. } = settings;
     let is_requested = settings.sections.cluster.bootstrap || auto_bootstrap::is_requested(settings);
     let bootstrap = is_requested && !quarantine::has_earlier_incarnation(settings.data_dir());
     let bootstrap_node = || {
@@ -129,10 +129,10 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     if let Some(identity) = facts.identity.as_mut().filter(is_joining) {
         identity.me = *me;
     }
-    let mut stored_config = facts.identity.as_ref().map(|identity| identity.founding.clone());
+    let mut stored_config = facts.identity.as_ref().map(|identity| identity.bootstrap.clone());
     let node = match &facts.identity {
         Some(identity) => {
-            check_identity(settings, identity.me, &identity.founding)?;
+            check_identity(settings, identity.me, &identity.bootstrap)?;
             match identity.stage {
                 // The node was never admitted: it has waited for the other replicas, or the operator forgot
                 // `cluster.bootstrap` on the first start.
@@ -140,7 +140,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
                     stored_config = None;
                     bootstrap_node()
                 }
-                IdentityStage::Joining | IdentityStage::Founding | IdentityStage::Member => {
+                IdentityStage::Joining | IdentityStage::Bootstrapping | IdentityStage::Member => {
                     Node::recover(config.clone(), seed, &facts, recovered)
                 }
             }
@@ -167,7 +167,7 @@ fn migrate(settings: &Settings, options: &DiskOptions) -> Result<(), ServeError>
     let Some(migration) = Migration::open(data_dir, options).map_err(failed)? else { return Ok(()) };
     check_lost(data_dir, migration.lost())?;
     if let Some(identity) = migration.identity() {
-        check_identity(settings, identity.me, &identity.founding)?;
+        check_identity(settings, identity.me, &identity.bootstrap)?;
     }
     let mut options = options.clone();
     options.log.salt = entropy()?;
@@ -207,12 +207,12 @@ pub(super) fn check_identity(
     bootstrap: &BootstrapConfig,
 ) -> Result<(), ServeError> {
     let data_dir = || settings.data_dir().to_owned();
-    if stored_id != settings.me || bootstrap.cluster() != settings.founding.cluster() {
+    if stored_id != settings.me || bootstrap.cluster() != settings.bootstrap.cluster() {
         let cluster = bootstrap.cluster().0;
         return Err(ServeError::OtherNode { data_dir: data_dir(), theirs: stored_id, cluster, ours: settings.me });
     }
-    if *bootstrap != settings.founding && !may_keep_stored_keyspaces(settings, bootstrap) {
-        return Err(ServeError::OtherFounding { data_dir: data_dir() });
+    if *bootstrap != settings.bootstrap && !may_keep_stored_keyspaces(settings, bootstrap) {
+        return Err(ServeError::OtherBootstrap { data_dir: data_dir() });
     }
     Ok(())
 }
@@ -220,7 +220,7 @@ pub(super) fn check_identity(
 /// Returns whether a data directory may keep the keyspaces it was bootstrapped with: the configuration lists none, and
 /// everything else matches. A change of the default keyspaces therefore never stops an existing cluster from starting.
 fn may_keep_stored_keyspaces(settings: &Settings, stored: &BootstrapConfig) -> bool {
-    let configured = &settings.founding;
+    let configured = &settings.bootstrap;
     let rest = |bootstrap: &BootstrapConfig| (bootstrap.cluster(), bootstrap.partitions(), bootstrap.rf());
     !settings.names_keyspaces && rest(configured) == rest(stored) && configured.members() == stored.members()
 }

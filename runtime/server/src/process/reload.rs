@@ -60,7 +60,7 @@ fn differing_keys(one: &Sections, other: &Sections) -> Vec<String> {
 fn unapplied_changes(running: &Settings, new: &Settings) -> Vec<String> {
     let others = [
         ("[[member]]", running.members == new.members),
-        ("members, partitions or keyspaces", running.founding == new.founding),
+        ("members, partitions or keyspaces", running.bootstrap == new.bootstrap),
         ("the password in auth.password_file", running.password == new.password),
         ("the token in auth.admin_token_file", running.admin_token == new.admin_token),
         ("the secret in cluster.secret_file", running.secret == new.secret),

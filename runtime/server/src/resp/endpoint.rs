@@ -29,7 +29,7 @@ pub struct SessionLimits {
     /// requests wait.
     pub all_bytes_max: usize,
     /// Timeout for a client to authenticate, or to finish a small request that it has started.
-    pub patience: Duration,
+    pub stall_timeout: Duration,
     /// Idle timeout of a connection. Zero means no limit.
     pub idle: Duration,
 }
@@ -70,7 +70,7 @@ impl Default for SessionLimits {
             in_flight_bytes_max: 8 << 20,
             output_bytes_max: 8 << 20,
             all_bytes_max: 512 << 20,
-            patience: Duration::from_secs(10),
+            stall_timeout: Duration::from_secs(10),
             idle: Duration::ZERO,
         }
     }

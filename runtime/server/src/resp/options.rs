@@ -200,7 +200,7 @@ mod tests {
         let name = tokens().retry_token(b"k", version, Some(b"v"));
         let line = format!("q.put k v meta CTX {token} W 2 id me 7 VERSION {name} timeout 250 TTL 1500");
         let expected = Options {
-            consistency: Consistency::Homes(2),
+            consistency: Consistency::Replicas(2),
             context: Some(context),
             retried_version: Some(version),
             ttl: Some(Ttl::After(Duration::from_millis(1_500))),
@@ -213,8 +213,8 @@ mod tests {
         assert_eq!(parsed("q.get k level QUORUM").unwrap().consistency, Consistency::Quorum);
         let local = Consistency::Regional(Regional::LocalQuorum);
         assert_eq!(parsed("q.get k level Local_Quorum").unwrap().consistency, local);
-        assert_eq!(parsed("q.get k r 1").unwrap().consistency, Consistency::Homes(1));
-        assert_eq!(parsed("q.get k level 2").unwrap().consistency, Consistency::Homes(2));
+        assert_eq!(parsed("q.get k r 1").unwrap().consistency, Consistency::Replicas(1));
+        assert_eq!(parsed("q.get k level 2").unwrap().consistency, Consistency::Replicas(2));
         assert_eq!(parsed("q.del k"), Ok(Options::default()));
     }
 

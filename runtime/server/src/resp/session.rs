@@ -434,9 +434,9 @@ impl Session {
         // Extend the timeout by the time that the bytes received so far would take at the minimum rate.
         let received = (self.input.len() + self.decoder.skipped()) as u64;
         let allowance = Duration::from_micros(received * 1_000_000 / SLOWEST_BYTES_PER_SECOND);
-        let stall_max = Duration::from_micros(STALL_TIME_MAX.as_micros() as u64).min(limits.patience);
+        let stall_max = Duration::from_micros(STALL_TIME_MAX.as_micros() as u64).min(limits.stall_timeout);
         let is_exhausted = self.exchange.usage().is_exhausted();
-        let timeout = |holds_memory: bool| if holds_memory && is_exhausted { stall_max } else { limits.patience };
+        let timeout = |holds_memory: bool| if holds_memory && is_exhausted { stall_max } else { limits.stall_timeout };
         let request_timeout = timeout(self.exchange.input_bytes > 0) + allowance;
         let is_stuck = self.request_since.is_some_and(|since| now.since(since) > request_timeout);
         let (written, is_backlog) = (output.written(), self.exchange.is_backlog(output.len()));
@@ -448,7 +448,7 @@ impl Session {
         let is_unread = self.stalled_since.is_some_and(|(since, _)| now.since(since) > timeout(true));
         let reason = if is_unread {
             CloseReason::OutputFull
-        } else if auth.user().is_none() && now.since(self.connected_at) > limits.patience {
+        } else if auth.user().is_none() && now.since(self.connected_at) > limits.stall_timeout {
             CloseReason::AuthenticationTimeout
         } else if is_stuck {
             CloseReason::RequestTimeout
@@ -485,7 +485,7 @@ impl Session {
             }
             Some(_) | None => Some((now, written)),
         };
-        if self.stalled_since.is_some_and(|(since, _)| now.since(since) > self.exchange.limits().patience) {
+        if self.stalled_since.is_some_and(|(since, _)| now.since(since) > self.exchange.limits().stall_timeout) {
             self.exchange.close = Close::Now(CloseReason::OutputFull);
         }
     }

@@ -36,14 +36,14 @@ pub(crate) fn parse(word: &[u8]) -> Result<Consistency, ServiceError> {
 pub(crate) fn replica_count(count: u64) -> Result<Consistency, ServiceError> {
     let invalid =
         || ServiceError::new(ErrorKind::Invalid, "LEVEL", "R and W must be a number of replicas from 1 to 255");
-    u8::try_from(count).ok().filter(|&count| count > 0).map(Consistency::Homes).ok_or_else(invalid)
+    u8::try_from(count).ok().filter(|&count| count > 0).map(Consistency::Replicas).ok_or_else(invalid)
 }
 
 /// Formats a level in the form in which a client can specify it.
 pub(crate) fn name(level: Consistency) -> String {
     let named = LEVELS.iter().find(|(_, known)| *known == level).map(|(name, _)| *name);
     match level {
-        Consistency::Homes(count) | Consistency::Nodes(count) => count.to_string(),
+        Consistency::Replicas(count) | Consistency::Nodes(count) => count.to_string(),
         _ => named.unwrap_or(KEYSPACE).to_owned(),
     }
 }

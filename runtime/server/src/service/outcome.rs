@@ -38,7 +38,7 @@ impl RequestContext {
 
     /// Returns whether the key can have siblings.
     pub(crate) fn has_siblings(&self) -> bool {
-        self.mode.is_some_and(|mode| mode.rules().versions == Versions::Home)
+        self.mode.is_some_and(|mode| mode.rules().versions == Versions::Replica)
     }
 
     /// Returns whether the key's versions are timestamps, rather than only an order.
@@ -54,9 +54,10 @@ impl RequestContext {
         };
         match (self.mode.map(|mode| mode.rules().levels), self.consistency) {
             (Some(Levels::Majority), _) | (_, Consistency::Linearizable) => "linearizable".to_owned(),
-            (_, Consistency::Keyspace | Consistency::Homes(_) | Consistency::Nodes(_) | Consistency::Regional(_)) => {
-                as_quorum()
-            }
+            (
+                _,
+                Consistency::Keyspace | Consistency::Replicas(_) | Consistency::Nodes(_) | Consistency::Regional(_),
+            ) => as_quorum(),
             (_, Consistency::One | Consistency::Own) => "one".to_owned(),
             (_, Consistency::Two) => "two".to_owned(),
             (_, Consistency::Quorum) => "quorum".to_owned(),
@@ -92,7 +93,7 @@ impl RequestContext {
             Consistency::Two => Level::Two,
             Consistency::Quorum => Level::Quorum,
             Consistency::All => Level::All,
-            Consistency::Homes(_) | Consistency::Nodes(_) => Level::Homes,
+            Consistency::Replicas(_) | Consistency::Nodes(_) => Level::Homes,
             Consistency::Linearizable => Level::Linearizable,
             Consistency::Regional(Regional::LocalOne) => Level::LocalOne,
             Consistency::Regional(Regional::LocalQuorum) => Level::LocalQuorum,
@@ -452,7 +453,7 @@ mod tests {
         for (keyspace, consistency, is_read, expected) in [
             (&lww, Consistency::Keyspace, true, "r=1"),
             (&lww, Consistency::Keyspace, false, "w=2"),
-            (&lww, Consistency::Homes(3), true, "r=3"),
+            (&lww, Consistency::Replicas(3), true, "r=3"),
             (&lww, Consistency::Quorum, true, "quorum"),
             (&register, Consistency::Keyspace, true, "linearizable"),
         ] {

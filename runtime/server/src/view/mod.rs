@@ -119,7 +119,7 @@ impl Cluster {
     /// Returns whether `key` is in a keyspace that keeps siblings.
     pub fn has_siblings(&self, key: &Key) -> bool {
         let view = self.view();
-        view.keyspace(key.bytes()).is_some_and(|(_, keyspace)| keyspace.rules().versions == Versions::Home)
+        view.keyspace(key.bytes()).is_some_and(|(_, keyspace)| keyspace.rules().versions == Versions::Replica)
     }
 
     /// Returns a receiver through which other threads can follow the view.

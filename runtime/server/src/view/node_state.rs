@@ -30,7 +30,7 @@ impl Cluster {
     pub(crate) fn unavailability(&self) -> Option<Unavailable> {
         match self.standing() {
             IdentityStatus::Member => None,
-            IdentityStatus::Starting | IdentityStatus::Founding | IdentityStatus::Returning => {
+            IdentityStatus::Starting | IdentityStatus::Bootstrapping | IdentityStatus::Returning => {
                 Some(Unavailable::Starting)
             }
             IdentityStatus::Joining | IdentityStatus::Blank(_) => Some(Unavailable::Blank),

@@ -82,9 +82,9 @@ pub struct KeyPlacement<'a> {
     /// The epoch of the configuration change that assigned this replica set.
     pub epoch: Epoch,
     /// The key's replicas, in preference order.
-    pub homes: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
     /// The fallback replicas for a sloppy quorum. Empty if the keyspace uses strict quorums.
-    pub stand_ins: Vec<NodeId>,
+    pub fallbacks: Vec<NodeId>,
     /// The members' positions in the chain, if the keyspace uses chain replication.
     pub chain: Option<ChainMembers>,
 }
@@ -213,14 +213,14 @@ impl ClusterView {
     pub fn place(&self, key: &Key) -> Option<KeyPlacement<'_>> {
         let KeyLocation { keyspace, group, partition } = self.state.locate(key)?;
         let replicas = self.state.replicas(group, partition);
-        let stand_ins = if keyspace.sloppy { self.state.fallbacks(group, partition) } else { Vec::new() };
+        let fallbacks = if keyspace.sloppy { self.state.fallbacks(group, partition) } else { Vec::new() };
         Some(KeyPlacement {
             keyspace,
             slot: slot(key.bytes()),
             partition,
             epoch: replicas.epoch,
-            homes: replicas.replicas().map(|replica| replica.node).collect(),
-            stand_ins,
+            replicas: replicas.replicas().map(|replica| replica.node).collect(),
+            fallbacks,
             chain: (keyspace.rules().versions == Versions::Head).then(|| replicas.chain()),
         })
     }
@@ -288,7 +288,7 @@ impl ClusterView {
     pub fn invitation(&self) -> Invitation {
         let members = self.members.iter().map(|member| (member.id.0, member.address()));
         Invitation {
-            founding: self.bootstrap().clone(),
+            bootstrap: self.bootstrap().clone(),
             members: members.collect(),
             free: first_unused_id(&self.state).0,
         }

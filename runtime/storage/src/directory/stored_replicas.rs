@@ -89,7 +89,7 @@ impl StoredReplicas {
         let has_lost_records = !opened.lost.is_empty()
             || check_last_segment(&log).is_err()
             || MetadataBackup::read(&tree).is_some_and(|backup| opened.recovered < backup.cut);
-        let cluster = ClusterState::recover(identity.founding.clone(), opened.facts.cluster);
+        let cluster = ClusterState::recover(identity.bootstrap.clone(), opened.facts.cluster);
         Ok(Some(Self { identity, cluster, has_lost_records, store, _view: view, _lock: lock }))
     }
 

@@ -407,7 +407,7 @@ pub(crate) fn is_fully_replicated(backup: &MetadataBackup) -> bool {
     stored.for_each(|fact| facts.learn(fact));
     let is_well_formed = facts.is_well_formed();
     let Some(identity) = facts.identity.filter(|_| is_well_formed) else { return false };
-    let state = ClusterState::recover(identity.founding, facts.cluster);
+    let state = ClusterState::recover(identity.bootstrap, facts.cluster);
     // The backup is as old as the last flush, so a reduction that had only begun then may be complete.
     state.replicas_min() > 1 && state.keyspaces().iter().all(|keyspace| keyspace.n > 1)
 }
@@ -450,10 +450,10 @@ mod tests {
     fn replica_count_comes_from_the_current_cluster_state() {
         let members = [1, 2].map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).to_vec();
         let keyspaces = vec![Keyspace::new("".into(), Mode::Lww, [2, 1, 1])];
-        let founding = BootstrapConfig::checked(ClusterId(1), members, 16, 2, keyspaces).unwrap();
-        let mut state = ClusterState::bootstrapped(founding.clone());
+        let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 16, 2, keyspaces).unwrap();
+        let mut state = ClusterState::bootstrapped(bootstrap.clone());
         let identity =
-            IdentityRecord { me: NodeId(1), incarnation: Incarnation(1), founding, stage: IdentityStage::Member };
+            IdentityRecord { me: NodeId(1), incarnation: Incarnation(1), bootstrap, stage: IdentityStage::Member };
         for (amendment, expected) in [
             (Amendment::Finalize { version: ClusterVersion::LATEST }, true),
             (Amendment::SetReplicas { prefix: "".into(), n: 1, regions: [].into() }, false),

@@ -371,12 +371,8 @@ pub(super) fn identity_with_replicas(n: u8) -> Step {
     let quorum = n.min(2);
     let keyspace = Keyspace::new(Bytes::new(), Mode::Lww, [n, quorum, quorum]);
     let bootstrap = BootstrapConfig::checked(ClusterId(5), members, 16, 3, vec![keyspace]).unwrap();
-    let identity = IdentityRecord {
-        me: NodeId(1),
-        incarnation: Incarnation(7),
-        founding: bootstrap,
-        stage: IdentityStage::Member,
-    };
+    let identity =
+        IdentityRecord { me: NodeId(1), incarnation: Incarnation(7), bootstrap, stage: IdentityStage::Member };
     Step::Fact(Box::new(Fact::Identity(identity)))
 }
 

@@ -14,7 +14,7 @@ use crate::support::{Addresses, Cluster, Reply, stream};
 /// Returns cases of invalid peer traffic: a name, the bytes to send, and the text expected in the node's log.
 fn invalid_peer_traffic(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let file = fs::read_to_string(cluster[1].path("node.toml")).unwrap();
-    let bootstrap = Config::load(Some(("node.toml", &file)), [], &[]).and_then(|it| it.check()).unwrap().founding;
+    let bootstrap = Config::load(Some(("node.toml", &file)), [], &[]).and_then(|it| it.check()).unwrap().bootstrap;
     let hello = Hello::new(&bootstrap, NodeId(1), NodeId(2));
     let encoded = |hello: Hello| hello.encode().to_vec();
     let mut damaged = encoded(hello);
@@ -34,7 +34,7 @@ fn invalid_peer_traffic(cluster: &Cluster) -> Vec<(&'static str, Vec<u8>, &'stat
         ("hello from another cluster", encoded(Hello { cluster: ClusterId(1), ..hello }), "belongs to"),
         (
             "hello with a different bootstrap configuration",
-            encoded(Hello { founding: 1, ..hello }),
+            encoded(Hello { bootstrap: 1, ..hello }),
             "different bootstrap configuration",
         ),
         ("hello from a non-member", encoded(Hello { from: NodeId(9), ..hello }), "is not another member"),

@@ -99,7 +99,7 @@ pub(super) fn shape(seed: u64, options: &GenerateOptions, rng: &mut Stream) -> G
     let mut generated = operations::shape(seed, options, sizes, election_min, rng);
 
     let shape = &mut generated.shape;
-    shape.patience.probe = shape.patience.election;
+    shape.timeouts.probe = shape.timeouts.election;
     shape.cluster.regions = if Race::of(seed).needs_two_regions() { 2 } else { rng.pick(&[1, 1, 1, 2, 3]) };
     shape.cluster.joins.clear();
     shape.clocks.truncate(shape.cluster.nodes as usize);
@@ -122,7 +122,7 @@ pub(super) fn generate(plan: &mut Plan, rng: &mut Stream) {
         plan.faults.clear();
     }
 
-    let election = plan.shape.patience.election;
+    let election = plan.shape.timeouts.election;
     let victim = NodeId(rng.between(1, plan.shape.cluster.nodes.into()) as u32);
     let race = Race::of(plan.shape.seed);
     let mut series = Series { plan, rng, election, victim, race, edges: Vec::new() };

@@ -90,7 +90,7 @@ impl Series<'_> {
         self.plan.shape.phases.heal_at = until;
 
         // A burst must be admitted, and its clients must wait for their answers.
-        let limits = &mut self.plan.shape.patience;
+        let limits = &mut self.plan.shape.timeouts;
         limits.in_flight_max = 16_384;
         limits.waiting_bytes_max = 256 << 20;
         limits.hint_bytes_max = 64 << 20;
@@ -207,7 +207,7 @@ impl Series<'_> {
 
     fn replay_to_slow_disk(&mut self, at: u64, until: u64) {
         let back_at = at + 3 * self.election;
-        self.plan.shape.patience.hint_window_bytes = 1;
+        self.plan.shape.timeouts.hint_window_bytes = 1;
         self.add_fault(at, Fault::RegionCut { region: 0, until: back_at });
 
         // Each client then asks the other region for its write.

@@ -16,7 +16,7 @@ pub(in crate::generate) fn shape(seed: u64, options: &GenerateOptions, rng: &mut
 
 pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     prepare(plan);
-    let (cluster, election) = (&mut plan.shape.cluster, plan.shape.patience.election);
+    let (cluster, election) = (&mut plan.shape.cluster, plan.shape.timeouts.election);
     for keyspace in &mut cluster.keyspaces {
         (keyspace.n, keyspace.r, keyspace.w) = (cluster.rf, cluster.rf, cluster.rf);
         keyspace.regions.clear();

@@ -31,7 +31,7 @@ impl Script<'_> {
             self.plan.faults.clear();
         }
         let shape = &mut self.plan.shape;
-        shape.patience.hint_window_bytes = self.rng.pick(&[1, 150, 1_500, 256 << 10]);
+        shape.timeouts.hint_window_bytes = self.rng.pick(&[1, 150, 1_500, 256 << 10]);
         shape.phases.heal_at = shape.phases.heal_at.max(starts[starts.len() - 1] + 2 * length);
         // A run either damages one disk, or may keep fewer than three replicas.
         let damaged = self.rng.one_in(2).then(|| self.bootstrap_member());
@@ -72,7 +72,7 @@ impl Script<'_> {
         }
         sort_and_renumber_ops(self.plan);
         // A read of siblings identifies puts by their values.
-        let bytes_max = self.plan.shape.patience.value_bytes_max as usize;
+        let bytes_max = self.plan.shape.timeouts.value_bytes_max as usize;
         for op in &mut self.plan.ops {
             op.value
                 .iter_mut()

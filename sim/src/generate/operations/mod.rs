@@ -45,7 +45,7 @@ pub(super) fn shape(
     let elections = if pacing::is_paced(seed, &options) { rng.between(12, 30) } else { rng.between(30, 100) };
     generated.work_to = generated.work_from + elections * election;
     let shape = &mut generated.shape;
-    let timeouts = &mut shape.patience;
+    let timeouts = &mut shape.timeouts;
     (timeouts.election, timeouts.resend, timeouts.introduce) = (election, election / 2, election / 2);
     (timeouts.request, timeouts.probe, timeouts.client) = (2 * election, 3 * election, rng.pick(&[1, 5]) * election);
     (shape.phases.heal_at, shape.phases.live_within) = (generated.work_to + election, Some(3_000 * election));
@@ -67,20 +67,20 @@ pub(super) fn shape(
 
 /// Adapts anti-entropy and the levels of requests to a run that is long, and whose replica counts may change.
 pub(super) fn prepare(plan: &mut Plan) {
-    let election = plan.shape.patience.election;
-    if plan.shape.patience.repair > 0 {
-        plan.shape.patience.repair = plan.shape.patience.repair.max(5 * election);
+    let election = plan.shape.timeouts.election;
+    if plan.shape.timeouts.repair > 0 {
+        plan.shape.timeouts.repair = plan.shape.timeouts.repair.max(5 * election);
     }
     plan.ops
         .iter_mut()
-        .filter(|op| matches!(op.level, Level::Two | Level::Homes(_)))
+        .filter(|op| matches!(op.level, Level::Two | Level::Replicas(_)))
         .for_each(|op| op.level = Level::Quorum);
 }
 
 /// Adds the operator's steps to a plan that is otherwise complete.
 pub(super) fn add_steps(plan: &mut Plan, is_long: bool, rng: &mut Stream) {
     prepare(plan);
-    let election = plan.shape.patience.election;
+    let election = plan.shape.timeouts.election;
     let mut script = Script { plan, rng, election, steps: Vec::new() };
     match script.rng.below(8) {
         _ if is_long => script.repeat_transitions(),

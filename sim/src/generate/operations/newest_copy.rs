@@ -28,7 +28,7 @@ pub(in crate::generate) fn add_steps(plan: &mut Plan, rng: &mut Stream) {
     let Some((key, mut members)) = written_chain(plan) else { return };
     rng.shuffle(&mut members);
     let [older, newest, last] = members;
-    let election = plan.shape.patience.election;
+    let election = plan.shape.timeouts.election;
     let step = STEP_ELECTIONS * election;
 
     // The newest copy returns only after the command has stopped waiting for members that restart.

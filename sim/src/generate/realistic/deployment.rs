@@ -178,7 +178,7 @@ impl Deployment {
         super::suspend::stop_clocks(options, &mut plan);
         // The exemption `lease-clocks`: the manual promises nothing for leases with such clocks.
         if plan.faults.iter().any(|record| chains::changes_clock_rate(record.fault.kind())) {
-            plan.shape.patience.lease = 0;
+            plan.shape.timeouts.lease = 0;
         }
         outages::add_hang_step(&mut plan);
         sort_and_renumber_ops(&mut plan);
@@ -225,8 +225,8 @@ impl Deployment {
         rng: &mut Stream,
     ) -> Plan {
         let mut shape = shape(seed, Theme::RegionCut, self.cluster.clone(), options, rng);
-        shape.patience = timeouts(&self.config, options);
-        let slowest = [shape.patience.request, shape.patience.election, shape.patience.probe, shape.patience.repair];
+        shape.timeouts = timeouts(&self.config, options);
+        let slowest = [shape.timeouts.request, shape.timeouts.election, shape.timeouts.probe, shape.timeouts.repair];
         shape.phases.live_within = shape.phases.live_within.max(slowest.into_iter().max().map(|it| 100 * it));
         let steps = [WorkloadStep::Realistic(settings), WorkloadStep::Version4 { at: 0 }, WorkloadStep::Layout(layout)];
         let minimum = (self.chain_members_min > 1).then_some(WorkloadStep::ChainMembersMin(self.chain_members_min));

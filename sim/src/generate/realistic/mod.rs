@@ -179,7 +179,7 @@ pub fn generate_realistic(seed: u64, options: &GenerateOptions) -> Plan {
         directives: vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()],
     };
     if theme == Theme::Transfer && region_bandwidth > THIN_BANDWIDTH {
-        plan.shape.patience.hint_window_bytes = SMALL_WINDOW_BYTES;
+        plan.shape.timeouts.hint_window_bytes = SMALL_WINDOW_BYTES;
     } else if theme == Theme::Transfer {
         // Every stream has data, and together they can fill the link.
         plan.shape.cluster.keyspaces.truncate(1);
@@ -217,7 +217,7 @@ fn default_cluster_plan(seed: u64, options: &GenerateOptions, rng: &mut Stream) 
     let cluster =
         Cluster { nodes, rf: 3, partitions: 4, racks: 1, regions: 1, keyspaces: keyspaces.into(), joins: Vec::new() };
     let mut shape = shape(seed, Theme::RegionCut, cluster, options, rng);
-    shape.patience = timeouts(&server_defaults(false), options);
+    shape.timeouts = timeouts(&server_defaults(false), options);
 
     let settings = RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 };
     let directives = vec![WorkloadStep::Realistic(settings).into(), WorkloadStep::Version4 { at: 0 }.into()];
@@ -345,7 +345,7 @@ fn shape(seed: u64, theme: Theme, cluster: Cluster, options: &GenerateOptions, r
     Shape {
         seed,
         cluster,
-        patience: timeouts(&config, options),
+        timeouts: timeouts(&config, options),
         net,
         disk,
         clocks,

@@ -24,7 +24,7 @@ pub(super) fn has_suspended_reader(seed: u64) -> bool {
 /// Makes half of the pauses stop the clocks too, unless the plan asks for read leases (the exemption `lease-clocks`).
 pub(super) fn stop_clocks(options: &GenerateOptions, plan: &mut Plan) {
     let default_lease = server_defaults(plan.shape.cluster.regions > 1).lease;
-    if plan.shape.patience.lease != default_lease.as_micros() || !options.allows(FaultKind::Suspend) {
+    if plan.shape.timeouts.lease != default_lease.as_micros() || !options.allows(FaultKind::Suspend) {
         return;
     }
 

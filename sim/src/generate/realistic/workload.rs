@@ -85,7 +85,7 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
     match theme {
         Theme::Quiet => {
             // Reads of a key that is not written. Its chain may still be, through another key.
-            let (from, interval) = (shape.phases.heal_at - 7 * SECOND, (shape.patience.lease / 4).max(50 * MS));
+            let (from, interval) = (shape.phases.heal_at - 7 * SECOND, (shape.timeouts.lease / 4).max(50 * MS));
             let read = |number: u64| {
                 let via = NodeId((via.0 + number as u32 % 3) % shape.cluster.nodes + 1);
                 without_value(OpKind::Get, from + number / 3 * interval, via, "cas/steady")
@@ -100,7 +100,7 @@ fn aimed_ops(theme: Theme, focus: &[NodeId], plan: &Plan, rng: &mut Stream) -> V
             puts.into_iter().map(|put| Op { level: Level::LocalOne, ..put }).collect()
         }
         Theme::Transfer => {
-            let value = Blob(vec![b'v'; shape.patience.hint_window_bytes.min(9_000) as usize].into());
+            let value = Blob(vec![b'v'; shape.timeouts.hint_window_bytes.min(9_000) as usize].into());
             // With a small window, one partition has them all, so that only its window sets the pace.
             let prefixes: &[&str] = if has_chain(&shape.cluster) { &["lww/{t}", "cas/{t}"] } else { &["lww/t"] };
             prefixes.iter().flat_map(|prefix| series(prefix, via, (START / 2, 50 * MS), 140, &value)).collect()

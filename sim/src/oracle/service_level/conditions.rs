@@ -111,7 +111,7 @@ impl Conditions {
         let (local_round_trip, round_trip) = longest_round_trips(net, &layout)?;
         let remote_bandwidth = if regions > 1 { region_bandwidth } else { 0 };
         Some(Self {
-            timeouts: shape.patience.clone(),
+            timeouts: shape.timeouts.clone(),
             chain_members_min,
             layout,
             local_round_trip,

@@ -345,7 +345,7 @@ impl ServiceLevelOracle {
 }
 
 /// Returns whether the timeouts and round trips are those for which the manual states its bounds.
-pub(crate) fn has_documented_timing(Shape { cluster, patience: timeouts, net, .. }: &Shape) -> bool {
+pub(crate) fn has_documented_timing(Shape { cluster, timeouts, net, .. }: &Shape) -> bool {
     let defaults = server_defaults(cluster.regions > 1);
     let pairs = [
         (timeouts.request, defaults.request_timeout),

@@ -175,8 +175,8 @@ impl Progress {
         let rebuild = LOG_SETTLE_TIME + REBUILD_ROUND_TRIPS * conditions.round_trip + transfer;
         match work {
             Work::Hints { target, .. } => {
-                let patience = if conditions.were_slow.contains(&target) { 2 * SLOW_ACK_TIME_MAX } else { 0 };
-                QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + patience
+                let slow_ack = if conditions.were_slow.contains(&target) { 2 * SLOW_ACK_TIME_MAX } else { 0 };
+                QUORUM_SETTLE_TIME + HINT_ROUND_TRIPS * conditions.round_trip + transfer + slow_ack
             }
             Work::Rebuild { .. } => rebuild + self.readmission_delay(conditions),
             Work::DeadReplica { .. } => conditions.detection_time() + self.down_after + rebuild,

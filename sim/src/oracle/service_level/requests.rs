@@ -116,7 +116,7 @@ impl Assessment<'_> {
             return Some(Duty::RefuseAtOnce);
         }
         let is_full = |node: usize| conditions.claims[node] == Service::Full && component.contains(&node);
-        let is_checked = matches!(request.need, Need::Homes(2..)) && self.stable_for() >= QUORUM_SETTLE_TIME;
+        let is_checked = matches!(request.need, Need::Replicas(2..)) && self.stable_for() >= QUORUM_SETTLE_TIME;
         (is_checked && !self.has_quorum(|slot| is_full(index(slot.node)))).then_some(Duty::RefuseLevel)
     }
 
@@ -137,18 +137,18 @@ impl Assessment<'_> {
     /// may write its result back.
     fn needs_space(&self) -> bool {
         let Self { request, info, .. } = *self;
-        if info.versions == Versions::Home && !request.is_read {
+        if info.versions == Versions::Replica && !request.is_read {
             return true;
         }
-        let is_one = matches!(request.need, Need::Homes(1) | Need::Regional(Regional::LocalOne));
+        let is_one = matches!(request.need, Need::Replicas(1) | Need::Regional(Regional::LocalOne));
         // If two of three refuse a write-back, they are a quorum.
         let can_ask_refusers = || {
             let is_near = |slot: ReplicaSlot| {
                 let node = index(slot.node);
                 self.is_local(node) && self.conditions.are_linked(request.via, node) && self.is_counted(slot)
             };
-            info.versions != Versions::Home
-                && request.need == Need::Homes(2)
+            info.versions != Versions::Replica
+                && request.need == Need::Replicas(2)
                 && self.replicas().replicas().filter(|slot| is_near(*slot)).count() == 3
                 && self.replicas().replicas().count() == 3
         };
@@ -193,7 +193,7 @@ impl Assessment<'_> {
 
         let is_replica = self.replicas().old_replicas().any(|slot| index(slot.node) == via && slot.counted);
         let is_avoided = |peer: usize| peer == via || !conditions.are_linked(via, peer) || conditions.avoids(peer, via);
-        let must_forward = info.versions == Versions::Home && !is_replica
+        let must_forward = info.versions == Versions::Replica && !is_replica
             || self.uses_clock() && self.only_wrong_clock() == Some(via)
             || conditions.is_bad(via) && members(self.cluster).all(is_avoided);
         // It goes on forwarding for a while after its disk has recovered.
@@ -278,7 +278,7 @@ impl Assessment<'_> {
         let delay = delay + 4 * conditions.machines[node].sync;
         self.takes_part(node)
             && (!self.uses_clock() || self.is_clock_trusted(node))
-            && (info.versions != Versions::Home
+            && (info.versions != Versions::Replica
                 || !may_reuse_dots && self.has_space(node) && self.answers_in_time(node, node, delay))
             && self.has_quorum_from(node, delay)
     }
@@ -297,7 +297,7 @@ impl Assessment<'_> {
     /// Returns whether healthy members can stand in for the replicas that an `lww` request at the default level lacks.
     fn has_enough_fallbacks(&self) -> bool {
         let Self { conditions, request, info, cluster, .. } = *self;
-        let Need::Homes(needed) = request.need else { return false };
+        let Need::Replicas(needed) = request.need else { return false };
         let reached = || members(cluster).filter(|&node| conditions.are_linked(request.via, node));
         let is_sound = |node: usize| conditions.is_healthy(node) && self.answers_in_time(request.via, node, 0);
         (request.level, info.versions) == (Level::Keyspace, Versions::Clock)
@@ -323,7 +323,7 @@ impl Assessment<'_> {
                 2 * have > all
             };
             match self.request.need {
-                Need::Homes(needed) => set.iter().filter(|slot| counts(**slot)).count() >= usize::from(needed),
+                Need::Replicas(needed) => set.iter().filter(|slot| counts(**slot)).count() >= usize::from(needed),
                 Need::Regional(Regional::LocalOne) => in_region(self.conditions.region(self.request.via)).0 > 0,
                 Need::Regional(Regional::LocalQuorum) => has_majority(self.request.via),
                 Need::Regional(Regional::EachQuorum) => set.iter().all(|slot| has_majority(index(slot.node))),
@@ -336,7 +336,7 @@ impl Assessment<'_> {
     /// Returns whether the role of a node lets it coordinate or answer the request.
     fn is_allowed(&self, node: usize) -> bool {
         let Request { via, need, is_read, .. } = *self.request;
-        let is_one = matches!(need, Need::Homes(1) | Need::Regional(Regional::LocalOne))
+        let is_one = matches!(need, Need::Replicas(1) | Need::Regional(Regional::LocalOne))
             && !self.info.is_register
             && !matches!(self.request.level, Level::Quorum | Level::All);
         match self.role(node).min(self.role(via)) {

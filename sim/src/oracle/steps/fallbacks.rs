@@ -86,7 +86,7 @@ matches!(step, Step::Put { row, .. } if Delivery::of_hint(check, row).is_some_an
             .cluster
             .replicas(row.range.group, row.range.partition)
             .old_replicas()
-            .filter(|slot| slot.counted && (slot.life == ClusterState::BOOTSTRAP_EPOCH || !is_any_disk_damaged))
+            .filter(|slot| slot.counted && (slot.generation == ClusterState::BOOTSTRAP_EPOCH || !is_any_disk_damaged))
             .filter(|slot| !lacks_only_write_backs(slot.node))
             .map(|slot| Delivery { target: slot.node, key, versions: versions.clone() })
             .collect()

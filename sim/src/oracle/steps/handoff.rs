@@ -152,7 +152,10 @@ impl HandoffOracle {
             }
             // Anti-entropy has taken over, and has its own checks.
             Notice::Repair(RepairNotice::Equal { with }) => {
-                self.overflowed.iter_mut().filter(|(target, _)| target.home == *with).for_each(|(_, all)| all.clear());
+                self.overflowed
+                    .iter_mut()
+                    .filter(|(target, _)| target.replica == *with)
+                    .for_each(|(_, all)| all.clear());
             }
             _ => {}
         }
@@ -208,7 +211,7 @@ impl HandoffOracle {
     fn on_fact(&mut self, check: &Check<'_>, fact: &Fact) {
         let &Fact::Hints { of, kept } = fact else { return };
         if kept.everything {
-            let delivery = |key| Delivery { target: of.home, key, versions: check.stored(&check.keys[key].row()) };
+            let delivery = |key| Delivery { target: of.replica, key, versions: check.stored(&check.keys[key].row()) };
             let all = check.keys_in(PartitionRef::new(of.group, of.partition)).map(delivery);
             self.overflowed.entry(of).or_insert_with(|| all.filter(|delivery| delivery.is_required(check)).collect());
         } else {
@@ -221,5 +224,5 @@ impl HandoffOracle {
 
 fn backlog_of(check: &Check<'_>, target: NodeId, key: usize) -> HintTarget {
     let PartitionRef { group, id: partition } = check.keys[key].partition;
-    HintTarget { home: target, group, partition }
+    HintTarget { replica: target, group, partition }
 }

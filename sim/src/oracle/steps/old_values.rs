@@ -186,7 +186,7 @@ fn check_screening(check: &Check<'_>, step: &Step) {
             }
         }
         Step::Merge { .. } | Step::AssignDot { .. } | Step::Expire { .. } => {
-            let generation = cluster.replicas(group, partition).replica_on(check.id).map(|slot| slot.life);
+            let generation = cluster.replicas(group, partition).replica_on(check.id).map(|slot| slot.generation);
             let screened = match tree.value(&marker) {
                 Some(RowValue::Bytes(bytes)) => postcard::from_bytes::<Epoch>(bytes).ok(),
                 Some(RowValue::Record(_)) | None => None,

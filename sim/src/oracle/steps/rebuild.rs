@@ -28,10 +28,8 @@ impl Subscriber for RebuildOracle {
 
 impl RebuildOracle {
     pub(super) fn on_step(&mut self, check: &Check<'_>, restores: &RestoreOracle, stragglers: &mut Stragglers) {
-        if let Some((source, &Body::Hint(HintMessage::Filled { group, partition, generation: life }))) =
-            check.received()
-        {
-            self.finished.entry((group, partition, life, source)).or_insert(check.now());
+        if let Some((source, &Body::Hint(HintMessage::Filled { group, partition, generation }))) = check.received() {
+            self.finished.entry((group, partition, generation, source)).or_insert(check.now());
         }
         // A proposal that follows any other input is a peer's or an operator's.
         if check.has_run_timers() {
@@ -56,7 +54,7 @@ impl RebuildOracle {
         stragglers: &mut Stragglers,
     ) {
         let replicas = check.cluster.replicas(at.group, at.id);
-        let is_replaced = replicas.move_targets().any(|slot| (slot.node, slot.life) == (check.id, generation))
+        let is_replaced = replicas.move_targets().any(|slot| (slot.node, slot.generation) == (check.id, generation))
             && replicas.new_replicas().all(|slot| slot.node != source)
             && replicas.old_replicas().all(|slot| slot.counted)
             && check.cluster.region(source) == check.cluster.region(check.id);
@@ -83,7 +81,7 @@ impl RebuildOracle {
         let dispensable = restores.dispensable_source(check, PartitionRef::new(group, partition));
         let sources = || replicas.old_replicas().filter(|slot| slot.counted && Some(slot.node) != dispensable);
         let finished =
-            sources().filter(|slot| self.finished.contains_key(&(group, partition, own.life, slot.node))).count();
+            sources().filter(|slot| self.finished.contains_key(&(group, partition, own.generation, slot.node))).count();
         for (key, info) in
             check.keys.iter().enumerate().filter(|(_, info)| info.partition == PartitionRef::new(group, partition))
         {
@@ -91,7 +89,7 @@ impl RebuildOracle {
             let needed = if info.is_register {
                 replicas.old_replicas().count().div_ceil(2)
             } else {
-                sources().filter(|slot| !stragglers.contains(&(info.partition, own.life, slot.node))).count()
+                sources().filter(|slot| !stragglers.contains(&(info.partition, own.generation, slot.node))).count()
             };
             check.require(WholeCopies, key, finished >= needed, || {
                 format!("ends a rebuild after {finished} of the {needed} sources that it needs")

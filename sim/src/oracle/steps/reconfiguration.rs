@@ -58,7 +58,7 @@ impl ReconfigurationOracle {
         };
         for PartitionRef { group, id: partition } in before.each_partition() {
             let [old, new] = [&before, after].map(|state| state.config_of(group, partition));
-            let is_empty = |slot: &ReplicaSlot| !slot.counted && slot.life == after.epoch();
+            let is_empty = |slot: &ReplicaSlot| !slot.counted && slot.generation == after.epoch();
             let is_possible =
                 |slot: &ReplicaSlot| after.is_member(slot.node) && (is_empty(slot) || !has_lost_disk(slot.node));
             let is_stale = || {
@@ -141,11 +141,13 @@ fn broken_rule(before: &PartitionConfig, after: &PartitionConfig, is_chain: bool
             && before.replicas().move_targets().any(|it| it.node == slot.node)
     };
     let has_valid_generation = |slot: &ReplicaSlot| match earlier(slot) {
-        Some(earlier) if earlier.life == slot.life => slot.counted || !earlier.counted || has_replaced_lost(slot),
-        _ => slot.life == after.epoch && !slot.counted,
+        Some(earlier) if earlier.generation == slot.generation => {
+            slot.counted || !earlier.counted || has_replaced_lost(slot)
+        }
+        _ => slot.generation == after.epoch && !slot.counted,
     };
     let is_target_new =
-        |slot: ReplicaSlot| earlier(&slot).is_some() || slot.life == after.epoch && before.new.is_empty();
+        |slot: ReplicaSlot| earlier(&slot).is_some() || slot.generation == after.epoch && before.new.is_empty();
     let is_carried_over = |slot: &ReplicaSlot| {
         let current = after.old.iter().find(|current| current.node == slot.node);
         is_chain || current.is_none_or(|current| current.counted == slot.counted)

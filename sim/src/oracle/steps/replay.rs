@@ -159,7 +159,7 @@ fn check_charge(check: &Check<'_>, steps: &NonEmpty<Step>, record_bytes: usize) 
         let Fact::HintBytes { of, bytes } = **fact else { return false };
         // An overflowed backlog gets no hint.
         let is_hint =
-            |step: &Step| matches!(step, Step::Put { row, .. } if row.key.starts_with(&of.home.0.to_be_bytes()));
+            |step: &Step| matches!(step, Step::Put { row, .. } if row.key.starts_with(&of.replica.0.to_be_bytes()));
         let before = usage.insert(of, bytes).or_else(|| (!steps.iter().any(is_hint)).then_some(0));
         before.is_some_and(|before| bytes >= before + record_bytes as u64)
     });

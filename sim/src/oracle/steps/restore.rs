@@ -83,7 +83,7 @@ impl RestoreOracle {
             let Some(node) = self.dispensable_source(check, partition) else { continue };
             let is_local = |slot: &ReplicaSlot| check.cluster.region(slot.node) == check.cluster.region(node);
             let is_local_quorum = replicas.old_replicas().filter(is_local).count() == 1;
-            self.skipped.insert((partition, own.life), SkippedSource { node, target: check.id, is_local_quorum });
+            self.skipped.insert((partition, own.generation), SkippedSource { node, target: check.id, is_local_quorum });
         }
     }
 
@@ -111,7 +111,7 @@ impl RestoreOracle {
         let mut completed = Vec::new();
         self.skipped.retain(|&(partition, generation), skipped| {
             let mut replicas = cluster.replicas(partition.group, partition.id).old_replicas();
-            let is_completed = replicas.any(|slot| (slot.node, slot.life) == (skipped.target, generation));
+            let is_completed = replicas.any(|slot| (slot.node, slot.generation) == (skipped.target, generation));
             completed.extend(is_completed.then_some((partition, *skipped)));
             !is_completed
         });

@@ -211,7 +211,7 @@ fn has_local_cause(check: &Check<'_>, key: &Key, arrived_at: u64) -> bool {
     let Some(KeyLocation { keyspace, group, partition }) = check.cluster.locate(key) else { return false };
     match keyspace.rules().versions {
         // The write has its dot, and is stored, before it finds that too few replicas are in sync.
-        Versions::Home => check.cluster.replicas(group, partition).replicas().any(|replica| !replica.counted),
+        Versions::Replica => check.cluster.replicas(group, partition).replicas().any(|replica| !replica.counted),
         // A head may have forgotten the result of a request that is resent.
         Versions::Head => check.now() >= arrived_at + check.view.config.resend_interval.as_micros(),
         Versions::Clock | Versions::Quorum => false,

@@ -58,7 +58,7 @@ impl StreamOracle {
 
     fn progress(&mut self, check: &Check<'_>, partition: PartitionRef) -> Option<&mut Progress> {
         let own = check.cluster.replicas(partition.group, partition.id).replica_on(check.id)?;
-        Some(self.targets.entry((check.id, partition, own.life)).or_default())
+        Some(self.targets.entry((check.id, partition, own.generation)).or_default())
     }
 
     fn on_batch_stored<'a>(

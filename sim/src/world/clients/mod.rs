@@ -169,7 +169,7 @@ impl Clients {
             transactions: Arc::new(steps.transactions.iter().map(|it| (it.of, it.clone())).collect()),
             seed: Stream::new(plan.shape.seed, Purpose::Client, 0).next_u64(),
             latency: plan.shape.net.client_latency,
-            timeout: plan.shape.patience.clone(),
+            timeout: plan.shape.timeouts.clone(),
             ops: Arc::new(plan.ops.clone()),
             planned: plan.ops.len() as u32,
             last_planned_end: 0,
@@ -275,7 +275,7 @@ impl Clients {
         let (need, context) = (self.required_replicas(cx, op), context.map(|(seen, _)| seen));
         let Op { lasts: ttl, level, .. } = self.ops[op as usize];
         let is_sloppy = cx.keys[self.op_keys[op as usize] as usize].keyspace.sloppy
-            && !matches!(level, Level::All | Level::Homes(_) | Level::EachQuorum);
+            && !matches!(level, Level::All | Level::Replicas(_) | Level::EachQuorum);
         hosts.count_pairs(cx, self.ops[op as usize].what.into());
         cx.observe(Observation::OpStarted { op, record: &self.record_of(cx, op), need, is_sloppy, context, ttl });
         if cx.keys[key as usize].is_chained() && cx.oracles.follows_chain_logs() {
@@ -541,9 +541,9 @@ impl Clients {
         let (info, is_read) = (&cx.keys[key as usize], self.ops[op as usize].what == OpKind::Get);
         // Trust the token only where the version alone cannot express what the client has seen.
         let summary_of = |(version, context): &(Version, CausalContext)| match info.versions {
-            Versions::Home if is_read => context.summary().clone(),
+            Versions::Replica if is_read => context.summary().clone(),
             Versions::Clock if ending == Ending::Ok => context.summary().clone(),
-            Versions::Home | Versions::Clock | Versions::Quorum | Versions::Head => info.summary_of(*version),
+            Versions::Replica | Versions::Clock | Versions::Quorum | Versions::Head => info.summary_of(*version),
         };
         // The context of such a read leaves out the other siblings, so it is no measure of how recent the read is.
         let is_partial = self.is_newest_only(cx, op);

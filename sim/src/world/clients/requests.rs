@@ -16,7 +16,7 @@ impl Clients {
     pub(super) fn required_replicas(&self, cx: &Context, op: u32) -> Need {
         let (planned_op, info) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
         // Clamp the count. A level that the node refuses requires no replicas, and the result is then unused.
-        let replicas = |replicas: u8| Need::Homes(replicas.clamp(1, info.replication_factor()));
+        let replicas = |replicas: u8| Need::Replicas(replicas.clamp(1, info.replication_factor()));
         let need = |is_read| match planned_op.level {
             _ if info.is_register => replicas(info.majority()),
             Level::Keyspace => replicas(if is_read { info.keyspace.r } else { info.keyspace.w }),
@@ -24,7 +24,7 @@ impl Clients {
             Level::Two => replicas(2),
             Level::Quorum => replicas(info.majority()),
             Level::All => replicas(info.replication_factor()),
-            Level::Homes(count) => replicas(count),
+            Level::Replicas(count) => replicas(count),
             Level::LocalOne => Need::Regional(Regional::LocalOne),
             Level::LocalQuorum => Need::Regional(Regional::LocalQuorum),
             Level::EachQuorum => Need::Regional(Regional::EachQuorum),
@@ -51,7 +51,7 @@ impl Clients {
     pub(super) fn is_newest_only(&self, cx: &Context, op: u32) -> bool {
         let (planned_op, info) = (&self.ops[op as usize], &cx.keys[self.op_keys[op as usize] as usize]);
         let is_due = self.newest_reads_every.is_some_and(|every| planned_op.op.is_multiple_of(every));
-        is_due && planned_op.what == OpKind::Get && info.versions == Versions::Home
+        is_due && planned_op.what == OpKind::Get && info.versions == Versions::Replica
     }
 
     pub(super) fn request(&self, cx: &Context, op: u32, call: u32) -> KeyRequest {
@@ -109,7 +109,7 @@ pub(super) fn consistency(level: Level) -> Consistency {
         Level::Two => Consistency::Two,
         Level::Quorum => Consistency::Quorum,
         Level::All => Consistency::All,
-        Level::Homes(replicas) => Consistency::Homes(replicas),
+        Level::Replicas(replicas) => Consistency::Replicas(replicas),
         Level::LocalOne => Consistency::Regional(Regional::LocalOne),
         Level::LocalQuorum => Consistency::Regional(Regional::LocalQuorum),
         Level::EachQuorum => Consistency::Regional(Regional::EachQuorum),

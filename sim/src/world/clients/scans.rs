@@ -96,7 +96,7 @@ impl Scans {
                 cx.observe(Observation::PageRequested { scan, level });
                 let node = state.coordinator() as u32;
                 self.schedule_step(cx, index, cx.now + self.latency(cx, index), ScanStep::Arrive { node });
-                let timeout = TIMEOUT_FACTOR * cx.plan.shape.patience.request;
+                let timeout = TIMEOUT_FACTOR * cx.plan.shape.timeouts.request;
                 self.schedule_step(cx, index, cx.now + timeout, ScanStep::Timeout);
             }
             ScanStep::Arrive { node } if hosts.all[node as usize].running().is_some() => {
@@ -153,7 +153,7 @@ impl Scans {
             cx.oracles.scans.finish(index as u32);
             return cx.hit_coverage_point("scan client: a scan gives up");
         }
-        self.schedule_step(cx, index, cx.now + cx.plan.shape.patience.request / 8 + 1, ScanStep::Send);
+        self.schedule_step(cx, index, cx.now + cx.plan.shape.timeouts.request / 8 + 1, ScanStep::Send);
     }
 
     /// Returns the latency between a scan's client and its coordinator. It is independent of all other scans.

@@ -109,7 +109,7 @@ impl Hosts {
         let shape = &cx.plan.shape;
         let (nodes, seed) = (shape.cluster.machines(), shape.seed);
         // GC needs the Raft log.
-        let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.patience.election > 0);
+        let gc_delay = steps.gc_delay.filter(|delay| *delay > 0 && shape.timeouts.election > 0);
         let down_after = Duration::from_micros(steps.down_after());
         // A node measures a slow disk until it recovers, so a run whose disks are always slow would never become idle.
         let slow_write = SLOW_WRITE_DEFAULT.max(Duration::from_micros(2 * longest_batch(shape)));
@@ -207,7 +207,7 @@ impl Hosts {
         let standing = self.all[node].running().map(|running| running.node.standing());
         // A node restored from a backup taken before bootstrap waits for all bootstrap nodes again, one of which may be
         // gone.
-        let waits_for_bootstrap = standing == Some(IdentityStatus::Founding) && self.all[node].is_disk_damaged;
+        let waits_for_bootstrap = standing == Some(IdentityStatus::Bootstrapping) && self.all[node].is_disk_damaged;
         self.is_gone(node) || waits_for_bootstrap && (0..self.len()).any(|other| self.is_gone(other))
     }
 
@@ -218,7 +218,7 @@ impl Hosts {
             Some(IdentityStatus::Blank(_)) => true,
             Some(
                 IdentityStatus::Starting
-                | IdentityStatus::Founding
+                | IdentityStatus::Bootstrapping
                 | IdentityStatus::Returning
                 | IdentityStatus::Member,
             ) => false,

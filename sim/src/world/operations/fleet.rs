@@ -306,7 +306,7 @@ fn link(hosts: &Hosts, state: &ClusterState, from: usize, to: NodeId) -> Link {
     match node.standing() {
         IdentityStatus::Joining if !is_admitted => Link::Rejoining,
         // The first sends nothing yet. The second, after bootstrap, is about to be fenced.
-        IdentityStatus::Starting | IdentityStatus::Founding => Link::Down,
+        IdentityStatus::Starting | IdentityStatus::Bootstrapping => Link::Down,
         _ => Link::Up,
     }
 }

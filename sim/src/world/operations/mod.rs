@@ -73,7 +73,7 @@ impl Operations {
         }
         steps::prepare(cx, steps)?;
         let shape = &cx.plan.shape;
-        let percent = (100 * shape.patience.election).div_ceil(Config::default().election_timeout.as_micros());
+        let percent = (100 * shape.timeouts.election).div_ceil(Config::default().election_timeout.as_micros());
         let mut rng = Stream::new(shape.seed, Purpose::Operations, 2);
         Ok(Some(Self {
             fleet: Fleet::new(hosts, steps, super::machine::host::newest_build(plan)),

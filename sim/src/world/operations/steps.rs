@@ -14,7 +14,7 @@ use quorate_traces::{OperatorAction, OperatorStep};
 /// run. New levels are guaranteed only once their command has succeeded.
 pub(super) fn prepare(cx: &mut Context, steps: &[OperatorStep]) -> Result<(), String> {
     let shape = &cx.plan.shape;
-    if shape.patience.election == 0 || shape.service.as_ref().is_none_or(|service| !service.proposes) {
+    if shape.timeouts.election == 0 || shape.service.as_ref().is_none_or(|service| !service.proposes) {
         return Err("operator steps need elections and service.proposes".into());
     }
     for OperatorStep { action, .. } in steps {

@@ -39,7 +39,7 @@ pub(super) fn start_closing_writes(
     (hosts.equal_when_idle, hosts.dropped_queries) = (None, None);
     // A key at its sibling limit, by count or size, rejects a write that has not seen the siblings. Each failed attempt
     // may also add one.
-    let values_max = usize::from(cx.plan.shape.patience.siblings_max);
+    let values_max = usize::from(cx.plan.shape.timeouts.siblings_max);
     let has_room = |key: &usize| {
         let is_small = |record: &Record| match record {
             Record::Stamped(_) => true,
@@ -47,7 +47,7 @@ pub(super) fn start_closing_writes(
         };
         let held = final_records(cx, hosts, service, *key);
         let is_free = held.iter().filter_map(|(_, record)| *record).all(is_small);
-        cx.keys[*key].versions != Versions::Home || is_free && values_max > CLOSING_ATTEMPTS_MAX
+        cx.keys[*key].versions != Versions::Replica || is_free && values_max > CLOSING_ATTEMPTS_MAX
     };
     let keys: Vec<usize> = (0..cx.keys.len()).filter(has_room).collect();
     let writes = keys.into_iter().map(|key| start_closing_write(cx, clients, hosts, service, key, 0)).collect();

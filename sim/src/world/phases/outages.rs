@@ -64,7 +64,7 @@ impl Outage {
 
     fn begin(cx: &mut Context, hosts: &mut Hosts, plans: &[OutagePlan], mut healthy: Vec<usize>) -> Option<Self> {
         let (&(mut plan), later) = plans.split_first()?;
-        let (subject, election) = (index(plan.n), ELECTION_BOUND_TIMEOUTS * cx.plan.shape.patience.election);
+        let (subject, election) = (index(plan.n), ELECTION_BOUND_TIMEOUTS * cx.plan.shape.timeouts.election);
         let deadline = (cx.now + election).saturating_add(cx.plan.shape.phases.live_within?);
         if !healthy.contains(&subject) || healthy.len() == 1 {
             return None;
@@ -137,7 +137,7 @@ impl Outage {
     }
 
     fn write(&mut self, cx: &mut Context, clients: &mut Clients, hosts: &Hosts, service: &ConfigService) {
-        self.retry_at = cx.now + cx.plan.shape.patience.election;
+        self.retry_at = cx.now + cx.plan.shape.timeouts.election;
         for (key, attempt) in std::mem::take(&mut self.writes) {
             if attempt.is_some_and(|op| clients.ending(op).is_none()) {
                 self.writes.push((key, attempt));
@@ -157,11 +157,11 @@ impl Outage {
 
     /// Returns whether a write needs a fallback replica, and a member may have no room for its hint.
     fn may_exceed_hint_quota(&self, cx: &Context, hosts: &Hosts, service: &ConfigService, key: usize) -> bool {
-        let (info, quota) = (&cx.keys[key], cx.plan.shape.patience.hint_bytes_max as usize);
+        let (info, quota) = (&cx.keys[key], cx.plan.shape.timeouts.hint_bytes_max as usize);
         let replicas = service.available_replica_count(&info.key, |replica| self.healthy.contains(&replica));
         let mut used = self.healthy.iter().filter_map(|&member| Some(node_at(hosts, member)?.hint_usage().0));
 
-        let record_bytes = if info.versions == Versions::Home { SMALL_RECORD_BYTES } else { 0 };
+        let record_bytes = if info.versions == Versions::Replica { SMALL_RECORD_BYTES } else { 0 };
         let needed = record_bytes + usize::from(info.keyspace.n + 1) * (HINT_BYTES_MAX + info.key.bytes().len());
         // The hints for one replica may take half of the quota.
         let is_full = |used: usize| used + needed > quota / 2;

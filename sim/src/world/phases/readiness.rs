@@ -30,7 +30,7 @@ pub(super) fn may_back_off(cx: &Context, hosts: &Hosts) -> bool {
         cluster.version() >= ClusterVersion(3)
             && chains.any(|chain| cluster.replicas(chain.group, chain.id).old_replicas().any(|slot| !slot.counted))
     };
-    cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * cx.plan.shape.patience.election
+    cx.now < hosts.healed.0 + BACKOFF_TIMEOUTS_MAX * cx.plan.shape.timeouts.election
         && hosts.all.iter().filter_map(|host| host.cluster()).any(has_excluded)
 }
 

@@ -18,7 +18,7 @@ pub(super) const SMALL_RECORD_BYTES: usize = 512;
 
 /// Returns whether anti-entropy is enabled and required to converge.
 pub(super) fn requires_anti_entropy(cx: &Context) -> bool {
-    cx.plan.shape.patience.repair > 0 && cx.plan.shape.phases.live_within.is_some()
+    cx.plan.shape.timeouts.repair > 0 && cx.plan.shape.phases.live_within.is_some()
 }
 
 /// Returns whether anti-entropy has made the replicas equal, or `true` if it is disabled. A replica that has
@@ -51,7 +51,7 @@ pub(super) fn check_hinted_handoff(cx: &mut Context, hosts: &Hosts) {
 
 /// Returns whether `key` is ordered by timestamps and some replica holds a version too far ahead of real time.
 pub(super) fn has_future_version(cx: &mut Context, hosts: &Hosts, service: &ConfigService, key: usize) -> bool {
-    let timeout = &cx.plan.shape.patience;
+    let timeout = &cx.plan.shape.timeouts;
     let wall_clock = WallTime::from_micros(WALL_CLOCK_START + cx.now);
     let bound = Hlc::of_wall_clock(wall_clock).later_by(Duration::from_micros(timeout.drift_max));
     let held = final_records(cx, hosts, service, key);
@@ -131,7 +131,7 @@ pub(super) fn has_room_for_sibling(cx: &Context, hosts: &Hosts, service: &Config
     let has_room = |record: &Record| match record {
         Record::Stamped(_) => true,
         Record::Siblings(all) => {
-            all.values().len() < usize::from(cx.plan.shape.patience.siblings_max)
+            all.values().len() < usize::from(cx.plan.shape.timeouts.siblings_max)
                 && record.encoded_bytes() <= SMALL_RECORD_BYTES
         }
     };

@@ -58,7 +58,7 @@ pub(super) fn start_final_read(
     let is_single_reader = cx.plan.shape.phases.last_reads == LastReads::OneNode;
     // Read at least two replicas, since a single response has nothing to be compared with.
     let info = &cx.keys[key];
-    let client_level = Level::Homes(info.keyspace.r.max(2).min(info.replication_factor()));
+    let client_level = Level::Replicas(info.keyspace.r.max(2).min(info.replication_factor()));
     let usual = if is_single_reader && round <= SINGLE_READER_ROUNDS { client_level } else { Level::All };
     let level = achievable_level(cx, hosts, service, key, usual);
     let from = if is_single_reader && round <= SINGLE_READER_ROUNDS {
@@ -98,7 +98,7 @@ pub(super) fn allow_for_slow_chains(cx: &mut Context, clients: &mut Clients) {
     /// Each indeterminate write makes the search for a linearization slower.
     const ADDED_OPS_MAX: usize = 300;
 
-    let Shape { net, patience, .. } = &cx.plan.shape;
+    let Shape { net, timeouts, .. } = &cx.plan.shape;
     let Latency::Uniform { max, .. } = net.latency else { return };
     let is_late = clients.count() > cx.plan.ops.len() + ADDED_OPS_MAX;
 
@@ -106,7 +106,7 @@ pub(super) fn allow_for_slow_chains(cx: &mut Context, clients: &mut Clients) {
     let hops =
         cx.keys.iter().filter(|info| info.is_chained()).map(|info| u64::from(info.replication_factor()) + 2).max();
     let pass = hops.unwrap_or(0) * (max + net.rack_penalty + net.region_penalty);
-    if is_late && pass > patience.request && cx.is_exempt(Exemption::SlowHardware) {
+    if is_late && pass > timeouts.request && cx.is_exempt(Exemption::SlowHardware) {
         clients.has_long_final_timeout = true;
     }
 }
@@ -118,6 +118,6 @@ fn achievable_level(cx: &Context, hosts: &Hosts, service: &ConfigService, key: u
     match (info.is_register, in_sync == usize::from(info.replication_factor())) {
         (true, _) => Level::Keyspace,
         (false, true) => usual,
-        (false, false) => Level::Homes(in_sync.max(1) as u8),
+        (false, false) => Level::Replicas(in_sync.max(1) as u8),
     }
 }

@@ -83,7 +83,7 @@ fn finish_reads(
 
 /// Returns whether every replica answers a read before the coordinator stops listening, and has room for the repair.
 fn replicas_answer_in_time(cx: &Context, hosts: &Hosts) -> bool {
-    let Shape { net, patience: timeout, scheduler, phases, .. } = &cx.plan.shape;
+    let Shape { net, timeouts: timeout, scheduler, phases, .. } = &cx.plan.shape;
     let Latency::Uniform { max, .. } = net.latency else { return false };
     2 * (max + net.rack_penalty + net.region_penalty) < timeout.resend
         && (net.bandwidth, scheduler, phases.ask_twice) == (0, &Scheduler::Latency, false)

@@ -33,7 +33,7 @@ pub(in crate::world) struct BacklogProbe {
 impl BacklogProbe {
     /// Returns `None` if the bounds do not apply to the plan.
     pub(in crate::world) fn new(cx: &Context, gc_delay: Option<u64>) -> Option<Self> {
-        let Shape { cluster, net, disk, patience: timeouts, .. } = &cx.plan.shape;
+        let Shape { cluster, net, disk, timeouts, .. } = &cx.plan.shape;
         let is_steady = cx.plan.faults.is_empty() && cluster.joins.is_empty() && !cx.allows_overload();
         if !is_steady || !cx.oracles.has_service_level() {
             return None;

@@ -17,7 +17,7 @@ const CLEANUP_TIMEOUT_MAX: u64 = 100_000;
 
 /// Returns the time within which an idle cluster must finish all cleanup, in microseconds.
 pub(in crate::world) fn cleanup_bound(plan: &Plan, gc_delay: Option<u64>) -> u64 {
-    let (cluster, timeout) = (&plan.shape.cluster, &plan.shape.patience);
+    let (cluster, timeout) = (&plan.shape.cluster, &plan.shape.timeouts);
     let partitions = u64::from(cluster.partitions) * cluster.keyspaces.len() as u64;
     let gc =
         gc_delay.map_or(0, |delay| 10 * (delay + timeout.request + u64::from(cluster.machines()) * timeout.repair));
@@ -44,7 +44,7 @@ pub(in crate::world) fn first_leftover(cx: &Context, hosts: &Hosts, since: u64) 
     };
     let (wall_clock, is_cleanup_fast) = (
         Hlc::of_wall_clock(WallTime::from_micros(WALL_CLOCK_START + since)),
-        cx.plan.shape.patience.request <= CLEANUP_TIMEOUT_MAX,
+        cx.plan.shape.timeouts.request <= CLEANUP_TIMEOUT_MAX,
     );
     let leftover_record = |node: usize, key: usize| {
         let (host, info) = (&hosts.all[node], &cx.keys[key]);

@@ -109,7 +109,7 @@ impl Hosts {
             let replicas = cluster.replicas(info.partition.group, info.partition.id);
             let position = replicas.replicas().position(|slot| slot.node == host.id)?;
             // Only anti-entropy is sure to bring a tombstone to the first replica.
-            let is_found = position == 0 || info.is_chained() || cx.plan.shape.patience.repair > 0;
+            let is_found = position == 0 || info.is_chained() || cx.plan.shape.timeouts.repair > 0;
             // A first replica whose clock was wrong may be late to expire the value; see `garbage::first_leftover`.
             let first = &self.all[replicas.replicas().next()?.node.0 as usize - 1];
             let is_found = is_found && first.tree().record(&info.row()).and_then(Record::earliest_expiry).is_none();

@@ -77,7 +77,7 @@ fn empty_replica_accepts_only_members_of_the_cluster_that_it_has_dialed() {
 fn replica_gets_no_invitation_from_another_set() {
     run(async {
         let seed = replica(1, "db.live", LIVE).await;
-        let invitation = Invitation { founding: bootstrap_config(), members: Vec::new(), free: 3 };
+        let invitation = Invitation { bootstrap: bootstrap_config(), members: Vec::new(), free: 3 };
         seed.peers(|peers| peers.set_invitation(invitation.encode()));
         let (security, names) = (Security::with_password(None), Names::default());
         for (dns_name, is_invited) in [("db.test", false), ("db.live", true), ("", true)] {

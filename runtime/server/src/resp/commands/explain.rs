@@ -13,8 +13,7 @@ pub(super) fn explain(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
     let view = cluster.view();
     let key = checks::key(request.own(1))?;
     let placement = view.place(&key).ok_or("ERR no keyspace matches this key")?;
-    let KeyPlacement { keyspace, slot, partition, epoch, homes: ref replicas, stand_ins: ref fallbacks, .. } =
-        placement;
+    let KeyPlacement { keyspace, slot, partition, epoch, ref replicas, ref fallbacks, .. } = placement;
     exchange.reply(|writer| {
         writer.map(6);
         writer.bulk(b"keyspace");

@@ -430,7 +430,7 @@ fn options_reach_the_node() {
     let KeyRequest { id, timeout, consistency, command, .. } = test.in_flight[0].node_request();
     assert_eq!(id.as_ref().unwrap().sequence, 7);
     assert_eq!(*timeout, Some(Duration::from_millis(250)));
-    assert_eq!(*consistency, quorate_core::types::keyspace::Consistency::Homes(2));
+    assert_eq!(*consistency, quorate_core::types::keyspace::Consistency::Replicas(2));
     let value = Bytes::from_static(b"v");
     assert_eq!(*command, NodeCommand::Put { value, ttl: Lifetime::Forever, context: None, presented: Some(version()) });
 }
@@ -457,12 +457,12 @@ fn connection_levels_apply_only_to_keyspaces_with_levels() {
     for (line, expected) in [
         ("get k", local),
         ("mget k", local),
-        ("set k v", Consistency::Homes(2)),
-        ("expire k 9", Consistency::Homes(2)),
-        ("del k", Consistency::Homes(2)),
+        ("set k v", Consistency::Replicas(2)),
+        ("expire k 9", Consistency::Replicas(2)),
+        ("del k", Consistency::Replicas(2)),
         ("q.put k v level one", Consistency::One),
         ("set reg/k v", Consistency::Keyspace),
-        ("q.get k r 1", Consistency::Homes(1)),
+        ("q.get k r 1", Consistency::Replicas(1)),
         ("get reg/k", Consistency::Keyspace),
     ] {
         test.feed(format!("{line}\r\n").as_bytes());

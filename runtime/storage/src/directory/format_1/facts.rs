@@ -36,7 +36,7 @@ pub(super) enum Fact {
 pub(super) struct Identity {
     me: NodeId,
     incarnation: Incarnation,
-    founding: Bootstrap,
+    bootstrap: Bootstrap,
     complete: bool,
 }
 
@@ -92,9 +92,9 @@ impl Facts {
     /// Translates the facts. Returns `None` if the node never stored its identity.
     pub(super) fn translate(self) -> Result<Option<NodeState>, ConfigError> {
         let Self { identity, boot, leases, peers } = self;
-        let Some(Identity { me, incarnation, founding: bootstrap, complete }) = identity else { return Ok(None) };
-        let stage = if complete { IdentityStage::Member } else { IdentityStage::Founding };
-        let identity = IdentityRecord { me, incarnation, founding: bootstrap.translate()?, stage };
+        let Some(Identity { me, incarnation, bootstrap, complete }) = identity else { return Ok(None) };
+        let stage = if complete { IdentityStage::Member } else { IdentityStage::Bootstrapping };
+        let identity = IdentityRecord { me, incarnation, bootstrap: bootstrap.translate()?, stage };
         Ok(Some(NodeState { identity, boot, leases, peers }))
     }
 }
@@ -121,7 +121,7 @@ impl NodeState {
         use storage_op::Fact;
         let own = [Fact::Identity(self.identity.clone()), Fact::Boot(self.boot), Fact::Leases(self.leases)];
         let peers = self.peers.iter().map(|(&peer, &known)| Fact::Peer { peer, known });
-        own.into_iter().chain(peers).chain(placement_rows(&self.identity.founding).into_iter().map(Fact::Cluster))
+        own.into_iter().chain(peers).chain(placement_rows(&self.identity.bootstrap).into_iter().map(Fact::Cluster))
     }
 }
 
@@ -142,7 +142,7 @@ fn placement_rows(bootstrap: &config::BootstrapConfig) -> Vec<ClusterRow> {
             let current_replicas: BTreeSet<_> =
                 cluster.replicas(group, partition).replicas().map(|replica| replica.node).collect();
             if holders.iter().any(|node| !current_replicas.contains(node)) {
-                let replica = |&node| ReplicaSlot { node, life: ClusterState::BOOTSTRAP_EPOCH, counted: true };
+                let replica = |&node| ReplicaSlot { node, generation: ClusterState::BOOTSTRAP_EPOCH, counted: true };
                 let old = holders.iter().map(replica).collect();
                 rows.push(ClusterRow::Partition(PartitionConfig {
                     group,

@@ -75,7 +75,7 @@ impl TreeWriter {
         let mut tree = open_tree(&layout.new_tree, &options.tree)?;
         // Positions continue above the old log's, since a node's durable position never goes back.
         tree.apply(TreeBatch { applied: summary.last, ..TreeBatch::default() }).map_err(io::Error::other)?;
-        let cluster = ClusterState::bootstrapped(node.identity.founding.clone());
+        let cluster = ClusterState::bootstrapped(node.identity.bootstrap.clone());
         let progress = Progress::new("copied", summary.records);
         Ok(Self { tree, cluster, memtable_bytes: options.memtable_bytes, rows: 0, progress })
     }

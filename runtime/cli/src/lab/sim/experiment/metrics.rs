@@ -58,7 +58,7 @@ pub(super) fn of_run(setup: &Setup, plan: &Plan, measurement: &Measurement) -> V
             let mut metrics = vec![("throughput", Some(per_second(served.count() as u64, phase)))];
             metrics.extend(request_metrics(own, phase));
             let stable_from = if phase.from == 0 { 0 } else { phase.from + SETTLE_TIME };
-            let stable = between(stable_from, phase.to.saturating_sub(plan.shape.patience.request).max(stable_from));
+            let stable = between(stable_from, phase.to.saturating_sub(plan.shape.timeouts.request).max(stable_from));
             // A retry that succeeds after the phase says nothing about it.
             let is_served = |request: &Request| request.done.is_some_and(|done| done <= phase.to);
             metrics.push(("ok_stable", percent(stable.iter().map(is_served))));

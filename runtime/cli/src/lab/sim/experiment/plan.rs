@@ -50,7 +50,7 @@ pub(super) fn build(setup: &Setup, seed: u64) -> Plan {
     plan.ops.sort_by_key(|op| op.at);
     (1..).zip(&mut plan.ops).for_each(|(number, op)| op.op = number);
     // Faults that last until the end, and slow hardware, also outlast the requests in flight and their retries.
-    let until = start + workload.time + failover_time.unwrap_or(plan.shape.patience.request);
+    let until = start + workload.time + failover_time.unwrap_or(plan.shape.timeouts.request);
     let nodes = setup.deployment.cluster.nodes;
     let slow = |n| FaultRecord { at: start, fault: Fault::SlowNode { n: NodeId(n), by: setup.service_time, until } };
     plan.faults.extend((1..=nodes).filter(|_| setup.service_time > 0).map(slow));
