@@ -19,7 +19,7 @@
 //! | [`types`] | ids, time, configuration, keyspaces, versions, rows |
 //! | [`cluster`] | cluster metadata, replica placement, quorum rules |
 //! | [`io`] | inputs, effects, timers, storage operations, peer messages |
-//! | [`v2`] | the released types, which are also the schema of the stored formats, and their conversions |
+//! | [`stored`] | the bytes of metadata rows, Raft entries, chain updates and chain frames |
 //! | [`wire`] | the wire format |
 //! | [`storage`] | the write-ahead log and the store built on it; used by hosts |
 //! | `state` | state that the protocols share: clocks, reachability, read leases, Merkle hashes |
@@ -30,7 +30,8 @@
 //!
 //! [`types::coverage`] lists the rare branches that a simulator sweep should reach.
 //!
-//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. To follow a request, read `node/inputs.rs`,
+//! To write a host, start with [`Node`], [`Input`] and [`Effect`]. A host also keeps the version of its disk's format: see
+//! [`Node::with_disk_version`], [`Node::wanted_disk_version`] and [`cluster::ClusterState::finalization`]. To follow a request, read `node/inputs.rs`,
 //! `router.rs` and `protocol/coordinator/mod.rs`, in that order.
 #![no_std]
 extern crate alloc;
@@ -44,8 +45,8 @@ mod protocol;
 mod router;
 mod state;
 pub mod storage;
+pub mod stored;
 pub mod types;
-pub mod v2;
 pub mod wire;
 
 pub use io::effect::{Effect, Effects};

@@ -4,7 +4,7 @@ mod inputs;
 pub mod saved;
 
 use crate::cluster::availability::WriteLimits;
-use crate::cluster::{ClusterState, ClusterVersion, Metadata};
+use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::effect::FenceReason;
 use crate::io::message::Sender;
 use crate::io::storage_op::{DurableState, IdentityRecord, IdentityStage, Leases};
@@ -57,13 +57,12 @@ use crate::state::write_times::WriteTimes;
 use crate::types::chain_position::ChainPosition;
 use crate::types::config::{BootstrapConfig, Config};
 use crate::types::id::{
-    Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, StoreToken, Term,
+    Boot, EntryId, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, PartitionRef, StoreToken, Term,
 };
 use crate::types::limits::Limits;
 use crate::types::row::RowValue;
 use crate::types::time::{ClockStatus, Duration, Instant, Now};
 use crate::types::version::Hlc;
-use crate::v2;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -194,7 +193,6 @@ impl Node {
             recoveries,
             round_trips: RoundTrips::default(),
             restart: Restart::recover(durable),
-            down_after: Duration::ZERO,
             stream_windows: StreamWindows::new(),
             full_disks: FullDisks::default(),
             outages: Outages::default(),
@@ -203,12 +201,9 @@ impl Node {
             one_way_peers: OneWayPeers::default(),
             link_queues: LinkQueues::default(),
             unstored_chains: BTreeMap::new(),
-            chain_members_min: crate::cluster::CHAIN_MEMBERS_MIN_DEFAULT,
-            limits: Limits::default(),
             straggler_deadlines: BTreeMap::new(),
             damaged_values: Default::default(),
             last_request_at: None,
-            slow_write: None,
             broken_disks: Outages::default(),
             is_disk_avoided: false,
             heartbeat_answers: BTreeMap::new(),
@@ -321,9 +316,9 @@ impl Node {
             node.protocols.identity.scan(&node.shared);
             node.protocols.repair.check_invariants(&node.shared);
             node.protocols.scan_coordinator.check_invariants(&node.shared);
-            node.protocols.scan_replica.check_invariants(&node.shared.limits);
+            node.protocols.scan_replica.check_invariants(&node.shared.config.limits);
             node.protocols.gc.check_invariants();
-            node.protocols.streams.check_invariants(&node.shared.limits);
+            node.protocols.streams.check_invariants(&node.shared.config.limits);
             node.shared.local_partitions.check_invariants(&node.shared.cluster, node.shared.me);
         }
     }
@@ -379,7 +374,7 @@ impl Node {
             useless_links: slow_links.iter().copied().filter(|peer| shared.is_link_too_slow(*peer)).collect(),
             slow_links,
             is_disk_avoided: shared.is_disk_avoided,
-            chain_members_min: crate::cluster::chain_members_min(&shared.cluster, shared.chain_members_min),
+            chain_members_min: crate::cluster::chain_members_min(&shared.cluster, shared.config.chain_members_min),
         }
     }
 
@@ -492,64 +487,26 @@ impl Node {
         }
     }
 
-    /// Sets the age from which this node collects tombstones. At zero, which is the default, it only takes part in the
-    /// rounds of other nodes. GC needs cluster version 2 and the Raft log.
+    /// Changes [`Config::gc_delay`] at run time.
     pub fn set_gc_delay(&mut self, delay: Duration) {
         if let Role::Initialized(node) = &mut self.role {
-            node.protocols.gc.set_delay(delay);
+            node.shared.config.gc_delay = delay;
+            node.protocols.gc.on_delay_changed();
             node.protocols.update_timers(&mut node.shared);
         }
     }
 
-    /// Sets how long a member may be down, or its disk broken, before its replicas are restored on other members: the Raft leader then
-    /// starts the moves, and their targets do without that member. Zero, the default, leaves that to an operator.
-    pub fn set_down_after(&mut self, down_after: Duration) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.shared.down_after = down_after;
-        }
-    }
-
-    /// Sets the time from which a write counts as slow. The default, and the most, is a quarter of the request timeout.
-    pub fn set_slow_write(&mut self, limit: Duration) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.shared.slow_write = Some(limit);
-        }
-    }
-
-    /// Sets the fewest members with which a chain acknowledges a write, unless it has fewer replicas. The default is two.
-    /// From cluster version 4 on, the highest setting of any member applies.
-    pub fn set_chain_members_min(&mut self, members: u8) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.shared.chain_members_min = members;
-        }
-    }
-
-    /// Lowers fixed limits, so that a short simulated run crosses them. It must precede the first input.
+    /// Changes [`Config::limits`] at run time. A host that has loaded a saved node shares their crossings with it again.
     pub fn set_limits(&mut self, limits: Limits) {
         if let Role::Initialized(node) = &mut self.role {
-            node.shared.limits = limits;
+            node.shared.config.limits = limits;
         }
     }
 
-    /// Returns the fixed limits, unless the node has no identity.
-    pub fn limits(&self) -> Option<&Limits> {
+    /// Returns the node's settings, unless it has no identity.
+    pub fn config(&self) -> Option<&Config> {
         let Role::Initialized(node) = &self.role else { return None };
-        Some(&node.shared.limits)
-    }
-
-    /// Lets most reads ask only as many replicas as they need. By default every read asks all, so that a recording of an
-    /// earlier release replays, and a host's lost message needs no timer.
-    pub fn enable_partial_reads(&mut self) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.protocols.coordinator.enable_partial_reads();
-        }
-    }
-
-    /// Limits the bytes per second that this node pulls for rebuilds and moves. Zero, the default, means no limit.
-    pub fn set_rebuild_rate(&mut self, bytes_per_second: u64) {
-        if let Role::Initialized(node) = &mut self.role {
-            node.shared.rebuilds.rate = bytes_per_second;
-        }
+        Some(&node.shared.config)
     }
 
     /// Returns the bytes of keys and values that streams have sent and received since this node started.
@@ -643,14 +600,12 @@ impl Node {
 
     /// Returns what the node knows about its wall clock at `now`. That changes only with time, with the membership, and
     /// with the inputs that cause a clock notice.
-    #[doc(hidden)]
     pub fn clock_status(&self, now: Now) -> ClockStatus {
         let Role::Initialized(node) = &self.role else { return ClockStatus::Unconfirmed };
         node.shared.clock_status(now, node.shared.restart.regional_clock)
     }
 
     /// Returns how far the chain of `key` is known here to have committed, or `None` if it is not a chain key.
-    #[doc(hidden)]
     pub fn chain_position(&self, key: &Key) -> Option<ChainPosition> {
         let Role::Initialized(node) = &self.role else { return None };
         node.protocols.chain.position(&node.shared.cluster, key)
@@ -691,24 +646,6 @@ impl Node {
             }
             Role::Fenced { .. } => false,
         }
-    }
-
-    /// Returns the token of the operation in flight that a released host knows by this one.
-    pub fn token_of_released(&self, released: v2::storage::StoreToken) -> StoreToken {
-        let Role::Initialized(node) = &self.role else { return released.into() };
-        let Protocols { scan_replica, gc, streams, prefix_check, backfill, value_repair, .. } = &node.protocols;
-        let token = |owner| StoreToken { owner, number: released.number };
-        let awaited = [
-            Some(token(Owner::Scan)).filter(|token| scan_replica.awaits(*token)),
-            Some(token(Owner::Gc)).filter(|token| gc.awaits(*token)),
-            Some(token(Owner::ChainGc)).filter(|token| gc.awaits(*token)),
-            Some(token(Owner::Stream)).filter(|token| streams.awaits(*token)),
-            Some(token(Owner::PrefixCheck)).filter(|token| prefix_check.awaits(*token)),
-            Some(token(Owner::Backfill)).filter(|token| backfill.awaits(*token)),
-            Some(token(Owner::ValueRepair)).filter(|token| value_repair.awaits(*token)),
-            Some(token(Owner::ChainValueRepair)).filter(|token| value_repair.awaits(*token)),
-        ];
-        awaited.into_iter().flatten().next().unwrap_or(released.into())
     }
 
     /// Returns the number of client requests in progress.

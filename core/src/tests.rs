@@ -28,8 +28,7 @@ pub(crate) const VALUE: Bytes = Bytes::from_static(b"red");
 /// Asserts that a section of the file has exactly these lines.
 #[track_caller]
 pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item = (&'a str, Bytes)>) {
-    let read =
-        |name| std::fs::read_to_string(format!("{}/../tests/golden/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let read = |name| std::fs::read_to_string(format!("{}/tests/golden/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let file = ["8616ce8.txt", "753466d5.txt", "c465294b.txt", "version4.txt"].map(read).concat();
     let is_in_section = |line: &&str| line.split('.').next() == Some(section);
     let golden: String = file.split_inclusive('\n').filter(is_in_section).collect();
@@ -40,7 +39,6 @@ pub(crate) fn assert_golden<'a>(section: &str, examples: impl IntoIterator<Item 
 /// Returns the frame of a message, and asserts that it decodes to the same message.
 pub(crate) fn frame(body: Body) -> Bytes {
     let message = message(body);
-    assert_eq!(Message::from(crate::v2::message::Message::from(message.clone())), message);
     let frame = wire::encode(CLUSTER, 0, &message).into_bytes();
     assert_eq!(wire::decode_whole(CLUSTER, frame.clone()), Ok(message));
     frame

@@ -1,5 +1,6 @@
 //! The core's integration tests, in one executable.
 
+mod host;
 mod membership;
 mod models;
 mod protocol;

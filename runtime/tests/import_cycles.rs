@@ -202,7 +202,7 @@ fn modules_have_no_import_cycles() {
 
 #[test]
 fn core_layers_import_only_lower_layers() {
-    const LAYERS: [&str; 8] = ["types", "cluster", "io", "v2", "wire", "storage", "state", "protocol"];
+    const LAYERS: [&str; 8] = ["types", "cluster", "io", "stored", "wire", "storage", "state", "protocol"];
     let mut modules = BTreeMap::new();
     read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src"), &[], &mut modules);
     let re_exports = root_reexports(&modules[&Vec::new()], &modules);

@@ -64,18 +64,18 @@ pub(crate) fn config_of(shape: &Shape, steps: &PlanSteps) -> Result<Config, Stri
         hint_bytes_max: timeout.hint_bytes_max as usize,
         hint_age_max: micros(timeout.hint_age_max),
         hint_window_bytes: timeout.hint_window_bytes,
-        refill_share: Config::default().refill_share,
         repair_interval: micros(timeout.repair),
         election_timeout: micros(timeout.election),
         lease: micros(node_settings::shortest_lease(timeout)),
         voters_max: timeout.voters_max,
         moves_max: if steps.realistic.is_some() { Config::default().moves_max } else { MOVES_MAX },
         probe_interval: micros(timeout.probe),
-        local_health_max: Config::default().local_health_max,
         // Half of the WAL's record limit. The rest is left for the causal context, which lists the writers.
         record_bytes_max: disk.batch_bytes_max / 4,
         counters_from: *counters_from,
         epochs_from: *epochs_from,
+        // Each machine adds its own settings when it starts a node.
+        ..Config::default()
     };
     config.checked().map_err(|error| format!("invalid timeouts or limits in the plan: {error}"))
 }

@@ -127,7 +127,7 @@ impl LiveRun {
     /// Gives a node an input. Its process may crash meanwhile.
     pub fn submit(&mut self, node: usize, input: Input) {
         let at = self.world.cx.now;
-        let input = FrontendInput { at, n: NodeId(node as u32 + 1), input: Box::new(input.into()) };
+        let input = FrontendInput { at, n: NodeId(node as u32 + 1), input: Box::new(input) };
         Arc::make_mut(&mut self.calls().inputs).push(input);
         schedule_next(&mut self.world.cx);
         self.advance(at);

@@ -2,10 +2,8 @@
 //! a trace file.
 
 use crate::scaled::scaled;
-use quorate_core::Effects;
-use quorate_core::io::effect::PhaseKind;
-use quorate_core::v2::host::Effect;
-use quorate_core::v2::notice::{CoordinatorNotice, Notice};
+use quorate_core::io::effect::{CoordinatorNotice, Notice, PhaseKind};
+use quorate_core::{Effect, Effects};
 use quorate_sim::generate::Scenario;
 use quorate_sim::{GenerateOptions, generate, record, run};
 use quorate_traces::{Expect, NodeTrace, Origin, PlanTrace, VerdictWord};
@@ -78,7 +76,7 @@ fn plan_runs_identically_after_trace_round_trip() {
 #[test]
 fn disabling_tracing_effects_changes_nothing_else() {
     let is_tracing_effect = |effect: &Effect| match effect {
-        Effect::Notice(Notice::Mark(_) | Notice::Chain(_)) => true,
+        Effect::Notice(Notice::CoveragePoint(_) | Notice::Chain(_)) => true,
         Effect::Notice(Notice::Coordinator(notice)) => {
             use CoordinatorNotice::{PhaseDone, RepairedInBackground};
             !matches!(notice, PhaseDone { phase: PhaseKind::WriteBack, .. } | RepairedInBackground)
@@ -91,17 +89,9 @@ fn disabling_tracing_effects_changes_nothing_else() {
         let Some(trace) = trace else { continue };
         let (mut node, mut effects) = (trace.start.clone(), Effects::without_tracing());
         for step in &trace.steps {
-            let mut input = quorate_core::Input::from(step.input.clone());
-            if let quorate_core::Input::Stored { token, .. } = &mut input {
-                *token = node.token_of_released((*token).into());
-            }
-            node.handle(step.now, input, &mut effects);
+            node.handle(step.now, step.input.clone(), &mut effects);
             let results: Vec<&Effect> = step.effects.iter().filter(|effect| !is_tracing_effect(effect)).collect();
-            assert_eq!(
-                effects.drain().map(Effect::from).collect::<Vec<_>>().iter().collect::<Vec<_>>(),
-                results,
-                "seed {seed}"
-            );
+            assert_eq!(effects.drain().collect::<Vec<_>>().iter().collect::<Vec<_>>(), results, "seed {seed}");
             omitted += step.effects.len() - results.len();
         }
         assert_eq!(
@@ -115,8 +105,7 @@ fn disabling_tracing_effects_changes_nothing_else() {
 
 #[test]
 fn grouping_messages_and_completions_changes_nothing() {
-    use quorate_core::Input;
-    use quorate_core::v2::host::Input::{Message, Stored};
+    use quorate_core::Input::{Message, Stored};
 
     let (mut grouped_messages, mut grouped_completions) = (0, 0);
     for seed in 0..scaled(6, 40) {
@@ -133,16 +122,12 @@ fn grouping_messages_and_completions_changes_nothing() {
         });
         for group in groups {
             let (now, mut messages, mut completions) = (group[0].now, Vec::new(), Vec::new());
-            let [mut expected, mut effects] = [(); 2].map(|()| quorate_core::Effects::default());
+            let [mut expected, mut effects] = [(); 2].map(|()| Effects::default());
             for step in group {
-                let mut input = Input::from(step.input.clone());
-                if let (Input::Stored { token, .. }, Stored { token: released, .. }) = (&mut input, &step.input) {
-                    *token = single.token_of_released(*released);
-                }
-                single.handle(now, input.clone(), &mut expected);
-                match input {
-                    Input::Message { message, .. } => messages.push(message),
-                    Input::Stored { token, outcome, .. } => completions.push((token, outcome)),
+                single.handle(now, step.input.clone(), &mut expected);
+                match step.input.clone() {
+                    Message { message, .. } => messages.push(message),
+                    Stored { token, outcome, .. } => completions.push((token, outcome)),
                     other => grouped.accept(now, other, &mut effects),
                 }
             }
@@ -168,7 +153,9 @@ fn recorded_node_replays_identically() {
         let (report, trace) = record(&plan, quorate_core::types::id::NodeId(1));
         assert_eq!(report, run(&plan), "recording does not change the run");
         let Some(trace) = trace else { continue };
-        let mut trace = NodeTrace::read(&trace.write()).expect("a written trace can be read back");
+        let written = trace;
+        let mut trace = NodeTrace::read(&written.write()).expect("a written trace can be read back");
+        assert!(trace.steps == written.steps, "seed {seed}");
         trace.replay().unwrap_or_else(|divergence| panic!("seed {seed} diverges: {divergence:?}"));
         // A modified recording must be reported as a divergence.
         let is_send = |effect: &Effect| matches!(effect, Effect::Send { .. });

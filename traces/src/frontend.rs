@@ -4,9 +4,9 @@
 //! nodes, and the result that they reached. That result stands for a replay only if the nodes answer as they did.
 
 use crate::names;
+use quorate_core::Input;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Regional;
-use quorate_core::v2::host::Input;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -46,6 +46,7 @@ pub struct FrontendInput {
     #[serde(with = "names::node")]
     pub n: NodeId,
     /// The input, as in a node trace.
+    #[serde(deserialize_with = "crate::recording::format1::deserialize_input")]
     pub input: Box<Input>,
 }
 

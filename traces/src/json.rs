@@ -39,7 +39,7 @@ macro_rules! impl_json {
 impl_json! {
     Plan, NetworkPlan, ScanPlan, FaultRecord, Directive, Option<LayoutPlan>, Option<MessageDelays>,
     Vec<Op>, Vec<OperatorStep>, Vec<KeyStep>, BTreeMap<u32, TransactionPlan>,
-    FrontendPlan, Vec<FrontendInput>, quorate_core::v2::host::Input, quorate_core::v2::host::Effect,
+    FrontendPlan, Vec<FrontendInput>, quorate_core::Input, quorate_core::Effect,
 }
 
 pub(crate) fn to_text<T: Serialize>(value: &T) -> String {

@@ -15,7 +15,7 @@
 //! | plan steps | `step_encoding` | how a plan stores operator and workload steps among its directives |
 //! | faults | `fault`, `kind`, `words` | faults, the kinds that sweeps count, and one-line descriptions |
 //! | plan traces | `trace`, `corpus` | the file format; loading and indexing a directory of regression traces |
-//! | node traces | `node`, `node_log` | recording and replay; the steps of a trace from any build, as untyped JSON |
+//! | node traces | `recording` | recording and replay, also of format 1; the steps of a trace from any build, as untyped JSON |
 //!
 //! This crate neither runs clusters nor generates plans. A generated plan is plain data and stays valid when the
 //! generator changes.
@@ -31,11 +31,10 @@ mod json;
 mod kind;
 mod lines;
 pub mod names;
-mod node;
-mod node_log;
 mod op;
 mod operator;
 mod plan;
+mod recording;
 mod step_encoding;
 mod trace;
 mod trigger;
@@ -46,14 +45,13 @@ pub use directive::{Act, Directive, MessageName};
 pub use fault::{CrashPoint, DiskFate, Fault, FaultRecord};
 pub use kind::FaultKind;
 pub use lines::{LineError, TraceError};
-pub use node::{Divergence, NodeTrace, Step};
-pub use node_log::{LoggedStep, NodeLog};
 pub use op::{Level, Op, OpKind, Retry, Ttl};
 pub use operator::{OperatorAction, OperatorStep};
 pub use plan::{
     ClockPlan, Cluster, DiskPlan, KeyspacePlan, LastReads, Latency, NetworkPlan, Phases, Plan, Scheduler, ServicePlan,
     Shape, Timeouts,
 };
+pub use recording::{Divergence, LoggedStep, NodeLog, NodeTrace, Step};
 pub use trace::{Checkpoint, End, Expect, Origin, PlanTrace, VerdictWord};
 pub use trigger::{Transition, TriggerPlan, TriggeredFault};
 pub use workload::{KeyCondition, KeyStep, ScanPlan, TransactionPlan, WorkloadStep};

@@ -125,7 +125,7 @@ fn is_ignored(line: &mut Value, pointer: &str, is_valid: fn(&str) -> bool) -> bo
 }
 
 /// Formats a parser error without its line number, which is always 1.
-fn format_parse_error(error: &serde_json::Error) -> String {
+pub(crate) fn format_parse_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {
         Some(at) => format!("{} (column {})", &text[..at], error.column()),

@@ -141,6 +141,7 @@ fn malformed_node_trace_error_names_line() {
     for (text, expected) in [
         ("", "line 1: the file is empty"),
         (HEADER, "line 1: a node trace must begin with"),
+        (r#"{"quorate_node":3}"#, "line 1: the node trace has format 3, and this build reads formats 1 to 2"),
         (r#"{"quorate_node":1}"#, "line 1: missing field `node`"),
         (r#"{"quorate_node":1,"node":"?"}"#, "line 1: the node's state is not base64"),
         (r#"{"quorate_node":1,"node":"////"}"#, "line 1: the node's state is corrupt"),

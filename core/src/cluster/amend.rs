@@ -1,7 +1,7 @@
 //! Validation and application of amendments. Like any change, an amendment yields the same rows on every node.
 
 use super::amendment::{Amendment, AmendmentError};
-use super::layout::{ClusterVersion, GroupShape, Layout, NEWEST_VERSION, Reservation, has_valid_quorums};
+use super::layout::{ClusterVersion, GroupShape, Layout, Reservation, has_valid_quorums};
 use super::{Change, ClusterRow, ClusterState, MemberRow, MemberStage, PartitionConfig};
 use crate::types::config::{BootstrapConfig, Member};
 use crate::types::id::{Epoch, Key, NodeId};
@@ -60,10 +60,10 @@ impl ClusterState {
 
     /// Returns the amendment that commits a higher cluster version, once every member has durably raised its disk
     /// format. `disk_version` is `None` for a member that does not answer: it may return with an older build.
-    ///
-    /// The version is at most [`ClusterVersion::LATEST`].
     pub fn finalization(&self, disk_version: impl Fn(NodeId) -> Option<ClusterVersion>) -> Option<Amendment> {
-        finalization_up_to(self, ClusterVersion::LATEST, disk_version)
+        let lowest = self.members().map(|member| disk_version(member.id)).min()??;
+        let version = lowest.min(ClusterVersion::LATEST);
+        (version > self.version()).then_some(Amendment::Finalize { version })
     }
 
     /// Returns the row that voids planned amendments and collected confirmations, for a change of the members.
@@ -143,7 +143,7 @@ impl ClusterState {
     }
 
     fn finalize(&self, layout: &mut Layout, version: ClusterVersion) -> Result<(), AmendmentError> {
-        if version <= self.version() || version > NEWEST_VERSION {
+        if version <= self.version() || version > ClusterVersion::LATEST {
             return Err(AmendmentError::Version(version));
         }
         let is_id_free =
@@ -219,18 +219,6 @@ impl ClusterState {
         }
         Ok(())
     }
-}
-
-/// Returns the amendment that commits the highest version, up to `limit`, that the disk of every member allows. See
-/// [`ClusterState::finalization`].
-pub fn finalization_up_to(
-    cluster: &ClusterState,
-    limit: ClusterVersion,
-    disk_version: impl Fn(NodeId) -> Option<ClusterVersion>,
-) -> Option<Amendment> {
-    let lowest = cluster.members().map(|member| disk_version(member.id)).min()??;
-    let version = lowest.min(limit);
-    (version > cluster.version()).then_some(Amendment::Finalize { version })
 }
 
 fn require(holds: bool, rule: &str) -> Result<(), AmendmentError> {

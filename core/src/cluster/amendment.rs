@@ -1,6 +1,6 @@
 //! Amendments: the changes that an operator can make to a running cluster, other than adding and removing members.
 
-use super::layout::{ClusterVersion, NEWEST_VERSION};
+use super::layout::ClusterVersion;
 use crate::types::id::NodeId;
 use crate::types::keyspace::{Keyspace, Regional};
 use alloc::collections::BTreeMap;
@@ -106,7 +106,11 @@ impl fmt::Display for AmendmentError {
             Self::Stale => f.write_str("the members or the layout have changed since this change was planned"),
             Self::NeedsUpgrade => f.write_str("this change needs cluster version 2; run quorate cluster upgrade first"),
             Self::Version(version) => {
-                write!(f, "cluster version {version} must be above the current version, and at most {}", NEWEST_VERSION)
+                write!(
+                    f,
+                    "cluster version {version} must be above the current version, and at most {}",
+                    ClusterVersion::LATEST
+                )
             }
             Self::NotAMember(node) => write!(f, "{node} is not a member"),
             Self::NoSuchKeyspace(prefix) => write!(f, "no keyspace has the prefix \"{}\"", prefix.escape_ascii()),

@@ -27,7 +27,7 @@ pub struct WriteLimits {
     pub useless_links: Vec<NodeId>,
     /// Whether clients should avoid the node because of its own disk.
     pub is_disk_avoided: bool,
-    /// See [`crate::Node::set_chain_members_min`].
+    /// See [`crate::types::config::Config::chain_members_min`].
     pub chain_members_min: u8,
 }
 

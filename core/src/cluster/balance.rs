@@ -9,7 +9,6 @@ use super::planner::Planner;
 use super::{
     Change, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step,
 };
-use crate::cluster::Metadata;
 use crate::types::config::Member;
 use crate::types::id::PartitionRef;
 use crate::types::id::{GroupId, NodeId};
@@ -42,11 +41,8 @@ impl ClusterState {
     /// Returns the next change toward equal shares and drained leaving members, or `None` if there is nothing to do. A
     /// member takes part in at most `moves_max` moves at a time; at cluster version 1, that limit is for the whole
     /// cluster. Only members that are up receive replicas.
-    pub(crate) fn plan_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
-        self.next_moves_with_grace(moves_max, is_up, |_| false, &Impaired::default())
-    }
-
-    /// Like [`Self::next_moves`], but keeps the moves to a target that `may_return`, if requests can do without it.
+    ///
+    /// The moves to a target that `may_return` are kept, if requests can do without it.
     pub(crate) fn next_moves_with_grace(
         &self,
         moves_max: usize,
@@ -240,6 +236,14 @@ impl ClusterState {
             && self.rows.partitions.values().all(has_bootstrap_nodes)
             && layout.weights.is_empty()
             && !layout.was_resized
+    }
+}
+
+#[cfg(test)]
+impl ClusterState {
+    /// Plans the moves of a cluster whose members are either healthy or down for good.
+    pub(super) fn plan_moves(&self, moves_max: usize, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+        self.next_moves_with_grace(moves_max, is_up, |_| false, &Impaired::default())
     }
 }
 

@@ -18,7 +18,6 @@ use super::{
     Change, ChangeError, ClusterRow, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot,
     Replicas, Stage, Step,
 };
-use crate::cluster::Metadata;
 use crate::types::id::PartitionRef;
 use crate::types::id::{Epoch, NodeId};
 use alloc::collections::BTreeSet;

@@ -6,11 +6,8 @@
 
 use super::layout::ClusterVersion;
 use super::{Change, ClusterRow, ClusterState};
-use crate::types::config::BootstrapConfig;
+use crate::types::config::{BootstrapConfig, CHAIN_MEMBERS_MIN_DEFAULT};
 use crate::types::id::{Epoch, NodeId};
-
-/// With two members, no acknowledged write is on one disk alone.
-pub const CHAIN_MEMBERS_MIN_DEFAULT: u8 = 2;
 
 /// Returns the fewest members with which a chain acknowledges a write, on a node whose own setting is `own`.
 pub fn chain_members_min(cluster: &ClusterState, own: u8) -> u8 {

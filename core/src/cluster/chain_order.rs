@@ -11,8 +11,7 @@
 //! the voters lose their majority between the two steps. An exclusion cancels the reordering.
 
 use super::{
-    Change, ClusterState, ClusterVersion, Metadata, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage,
-    Step,
+    Change, ClusterState, ClusterVersion, PartitionChange, PartitionConfig, ReplicaSlot, Replicas, Stage, Step,
 };
 use crate::types::id::{Epoch, NodeId, PartitionRef};
 use crate::types::limits::{Limit, Limits};

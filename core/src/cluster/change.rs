@@ -133,6 +133,7 @@ pub enum Step {
     WriteBoth {
         /// The new replica set in order of preference: distinct members, as many as in the old set. From cluster
         /// version 2 on, it can also be the old set with one member more or less.
+        #[serde(rename = "homes")]
         replicas: Vec<NodeId>,
     },
     /// Completes the move: the new replica set replaces the old one.
@@ -144,6 +145,7 @@ pub enum Step {
         /// The replica's node.
         node: NodeId,
         /// The replica's generation. A copy that was lost in the meantime has a different one.
+        #[serde(rename = "life")]
         generation: Epoch,
     },
     /// Marks a replica as out of sync, so that the others continue without it. Used for an unresponsive chain member,
@@ -156,6 +158,7 @@ pub enum Step {
 
 /// The reason why a change is invalid. It advanced the epoch and had no other effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum ChangeError {
     /// The cluster already has the maximum number of members.
     TooManyMembers,
@@ -225,12 +228,7 @@ impl ClusterState {
     ///
     /// # Panics
     /// If `entry` is not at the next epoch. Changes must be applied in order.
-    pub(crate) fn rows_for(
-        &self,
-        entry: EntryId,
-        known: Epoch,
-        change: &Change,
-    ) -> (Vec<ClusterRow>, Option<ChangeError>) {
+    pub fn rows_for(&self, entry: EntryId, known: Epoch, change: &Change) -> (Vec<ClusterRow>, Option<ChangeError>) {
         assert!(entry.epoch == self.epoch().next(), "changes must be applied in order, without gaps");
         let result =
             if self.is_stale(known, change) { Err(ChangeError::Stale) } else { self.change_rows(entry.epoch, change) };

@@ -3,7 +3,7 @@
 //! Such a partition continues from the replica that went out of sync last, and in a chain the others discard their copies.
 //! It therefore waits while that replica's member is down, until the member returns or an operator declares it lost.
 
-use super::{Change, ClusterState, Metadata, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
+use super::{Change, ClusterState, PartitionChange, ReplicaSlot, Replicas, Stage, Step};
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionRef};
 use crate::types::limits::Limit;
 use alloc::vec::Vec;
@@ -12,7 +12,7 @@ impl ClusterState {
     /// Returns a change that marks one replica of each such partition as in sync, up to the size limit of a change. A move
     /// that replaces a lost member is completed with the data that its target has; any other move is aborted first. For
     /// an operator who accepts that acknowledged writes may be lost.
-    pub(crate) fn plan_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
+    pub fn plan_data_loss(&self, is_up: impl Fn(NodeId) -> bool) -> Option<Change> {
         let steps = self.stuck_partitions().filter_map(|(PartitionRef { group, id: partition }, replicas)| {
             let step = match replicas.stage() {
                 Stage::WriteBoth if self.is_chain_awaiting_recovery(group, replicas) => Step::Abort,

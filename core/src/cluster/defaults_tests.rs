@@ -47,7 +47,7 @@ fn record_minimum(state: &mut ClusterState, id: u32, members: u8) {
 #[test]
 fn chain_minimum_is_the_highest_of_any_member() {
     let state = &mut cluster(3, 4);
-    assert_eq!(chain_minimum_change(state, NodeId(1), CHAIN_MEMBERS_MIN_DEFAULT), None);
+    assert_eq!(chain_minimum_change(state, NodeId(1), crate::types::config::CHAIN_MEMBERS_MIN_DEFAULT), None);
     for id in 1..=3 {
         assert_eq!(chain_members_min(state, 1), 2, "n{id} has not asked for less");
         record_minimum(state, id, 1);

@@ -17,7 +17,7 @@
 //! the cluster depend on another. The restore then waits, unless an operator removes or drains the member.
 
 use super::spread::gained_majority;
-use super::{ClusterState, DomainKind, Metadata, ReplicaSlot, Replicas};
+use super::{ClusterState, DomainKind, ReplicaSlot, Replicas};
 use crate::types::config::Member;
 use crate::types::id::{GroupId, NodeId, PartitionRef};
 use crate::types::keyspace::{Consistency, Keyspace, Need, Regional};
@@ -72,7 +72,6 @@ impl ClusterState {
     }
 
     /// Returns a member and the kind of its domain, if a voter that is down stays one because of that domain's majority.
-    #[doc(hidden)]
     pub fn voter_kept_by(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<(&Member, DomainKind)> {
         self.voters()
             .iter()
@@ -81,7 +80,6 @@ impl ClusterState {
     }
 
     /// Like [`Self::voter_kept_by`], for any replica that `down_after` would restore.
-    #[doc(hidden)]
     pub fn replica_kept_by(&self, down: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<(&Member, DomainKind)> {
         let is_local = |member: &&Member| self.region(member.id) == self.region(down);
         let targets: Vec<&Member> =

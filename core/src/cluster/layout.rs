@@ -26,18 +26,15 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The version of release 0.1.0, and of any node that names none.
     pub const INITIAL: Self = Self(1);
-    /// The highest version that a host built on `quorate-core` supports. Version 2 adds [`super::Amendment`].
-    pub const LATEST: Self = Self(2);
+    /// The highest version that this build supports. Version 2 adds [`super::Amendment`], version 3 the messages and rows
+    /// that keep regions available, and version 4 those that keep acknowledged writes under the default settings.
+    pub const LATEST: Self = Self(4);
 
     /// Returns version 2 if a value uses one of its features, and otherwise version 1.
     pub(crate) const fn needed_if(uses_version_2: bool) -> Self {
         if uses_version_2 { Self(2) } else { Self::INITIAL }
     }
 }
-
-/// The highest version that this build supports. Version 3 adds the messages and rows that keep regions available,
-/// and version 4 those that keep acknowledged writes under the default settings.
-pub const NEWEST_VERSION: ClusterVersion = ClusterVersion(4);
 
 impl Default for ClusterVersion {
     fn default() -> Self {
@@ -236,7 +233,7 @@ impl Layout {
         let has_group = |keyspace: &Keyspace, id: &GroupId| {
             self.groups.get(usize::from(id.0)).is_some_and(|group| group.is_chain == GroupShape::of(keyspace).is_chain)
         };
-        self.version <= NEWEST_VERSION
+        self.version <= ClusterVersion::LATEST
             && self.groups.iter().all(GroupShape::is_valid)
             && self.keyspaces.iter().all(|(keyspace, id)| is_valid(keyspace) && has_group(keyspace, id))
             && self.count_origins.keys().all(|group| usize::from(group.0) < self.groups.len())
@@ -269,9 +266,9 @@ pub(super) fn has_valid_quorums(keyspace: &Keyspace) -> bool {
 
 impl ClusterState {
     /// The weight of a member until an amendment sets another.
-    pub const DEFAULT_WEIGHT: u16 = 100;
+    pub(crate) const DEFAULT_WEIGHT: u16 = 100;
     /// The highest weight.
-    pub const WEIGHT_LIMIT: u16 = 10_000;
+    pub(crate) const WEIGHT_LIMIT: u16 = 10_000;
 
     pub(super) fn layout(&self) -> &Layout {
         &self.resolved.layout

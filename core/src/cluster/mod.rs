@@ -32,7 +32,6 @@ mod down_members;
 mod floor;
 mod layout;
 mod level;
-mod metadata;
 mod move_slots;
 mod partition;
 pub mod placement;
@@ -46,19 +45,17 @@ mod resize;
 mod spread;
 mod voters;
 
-pub use amend::finalization_up_to;
 pub use amendment::{Amendment, AmendmentError};
 pub(crate) use balance::{Impaired, sources_needed};
 pub use chain::ChainMembers;
-pub use chain_minimum::{CHAIN_MEMBERS_MIN_DEFAULT, chain_members_min, chain_minimum_change};
+pub use chain_minimum::{chain_members_min, chain_minimum_change};
 pub use change::{Change, ChangeError, PartitionChange, Step};
 pub use critical_domains::{CriticalDomain, DomainKind, critical_domains};
 pub use default_counts::{REPLICAS_DEFAULT, default_counts_change};
 pub use floor::Fence;
-pub use layout::{ClusterVersion, LayoutRow, NEWEST_VERSION, Reservation};
+pub use layout::{ClusterVersion, LayoutRow, Reservation};
 pub use level::ForwardedLevel;
 pub(crate) use level::Scaling;
-pub use metadata::Metadata;
 pub use partition::{PartitionConfig, ReplicaSlot, Replicas, Stage};
 pub use preview::Preview;
 pub use voters::{Voter, Voters};
@@ -292,7 +289,7 @@ impl ClusterRows {
     }
 
     /// Merges a row. A row older than the current one is ignored.
-    pub(crate) fn merge_row(&mut self, row: ClusterRow) {
+    pub fn merge_row(&mut self, row: ClusterRow) {
         match row {
             ClusterRow::Applied(applied) => {
                 if self.last_applied.epoch < applied.epoch {
@@ -339,7 +336,7 @@ impl ClusterRows {
 
     /// Returns a snapshot: all rows except those learned from peers. Merging them reproduces the metadata without
     /// replaying the changes. The applied index comes last.
-    pub(crate) fn snapshot(&self) -> impl Iterator<Item = ClusterRow> + '_ {
+    pub fn snapshot(&self) -> impl Iterator<Item = ClusterRow> + '_ {
         let members = self.members.values().cloned().map(ClusterRow::Member);
         let partitions = self.partitions.values().cloned().map(ClusterRow::Partition);
         let voters = self.voters.iter().cloned().map(ClusterRow::Voters);
@@ -442,12 +439,12 @@ impl ClusterState {
     }
 
     /// See [`ClusterRows::snapshot`].
-    pub(crate) fn snapshot(&self) -> impl Iterator<Item = ClusterRow> + '_ {
+    pub fn snapshot(&self) -> impl Iterator<Item = ClusterRow> + '_ {
         self.rows.snapshot()
     }
 
     /// Merges a row; see [`ClusterRows::merge_row`].
-    pub(crate) fn merge_row(&mut self, row: ClusterRow) {
+    pub fn merge_row(&mut self, row: ClusterRow) {
         let is_layout = matches!(row, ClusterRow::Layout(_));
         let is_member = matches!(row, ClusterRow::Member(_));
         self.rows.make_mut().merge_row(row);
@@ -576,7 +573,7 @@ impl ClusterState {
     }
 
     /// Returns whether no change has been applied or learned from a peer since bootstrap.
-    pub fn is_unchanged_since_bootstrap(&self) -> bool {
+    pub(crate) fn is_unchanged_since_bootstrap(&self) -> bool {
         *self.rows == ClusterRows::default()
     }
 
@@ -643,8 +640,18 @@ impl ClusterState {
         Replicas::bootstrapped(group.map_or(&[], |group| group.placement.replicas(partition)))
     }
 
+    /// Returns all partitions of all groups.
+    pub fn each_partition(&self) -> impl Iterator<Item = PartitionRef> {
+        self.groups().flat_map(|(group, _)| self.partitions_in(group))
+    }
+
+    /// Returns the partitions whose replicas have been changed since bootstrap.
+    pub fn each_changed_partition(&self) -> impl Iterator<Item = PartitionRef> {
+        self.rows.partitions.keys().copied()
+    }
+
     /// Returns a partition's configuration as an owned value.
-    pub(crate) fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
+    pub fn config_of(&self, group: GroupId, partition: PartitionId) -> PartitionConfig {
         self.replicas(group, partition).config(group, partition)
     }
 

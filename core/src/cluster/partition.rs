@@ -245,7 +245,7 @@ impl<'a> Replicas<'a> {
     }
 
     /// Returns whether each replica set has at least `needed` in-sync replicas.
-    pub fn can_reach_quorum(self, needed: u8) -> bool {
+    pub(crate) fn can_reach_quorum(self, needed: u8) -> bool {
         self.can_reach_quorum_by_size(|_| needed)
     }
 

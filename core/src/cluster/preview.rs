@@ -4,7 +4,6 @@
 
 use super::amendment::{Amendment, AmendmentError};
 use super::{ClusterState, PartitionChange, ReplicaSlot, Step};
-use crate::cluster::Metadata;
 use crate::types::id::NodeId;
 use crate::types::id::PartitionRef;
 use alloc::collections::BTreeMap;

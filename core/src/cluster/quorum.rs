@@ -69,7 +69,7 @@ pub enum Verdict {
 impl Tally {
     /// Maximum number of targets per phase: the old and new replica sets of a move, both at the maximum replication
     /// factor.
-    pub const TARGETS_MAX: usize = 32;
+    pub(crate) const TARGETS_MAX: usize = 32;
 
     /// Creates a tally that needs every requirement to be met. A requirement that needs more acks than its set has
     /// targets is unreachable.
@@ -98,7 +98,7 @@ impl Tally {
 
     /// Adds `node` as a fallback whose ack counts for the given replica. Returns false if the tally is full, `node` is
     /// already a target, or the replica is not one.
-    pub fn add_fallback(&mut self, node: NodeId, replica: NodeId) -> bool {
+    pub(crate) fn add_fallback(&mut self, node: NodeId, replica: NodeId) -> bool {
         if self.targets.len() == Self::TARGETS_MAX || self.is_target(node) || !self.is_target(replica) {
             return false;
         }
@@ -150,7 +150,7 @@ impl Tally {
     }
 
     /// Records a nack. A nack that follows an ack is stale and is ignored.
-    pub fn nack(&mut self, from: NodeId) -> Verdict {
+    pub(crate) fn nack(&mut self, from: NodeId) -> Verdict {
         if let Some(bit) = self.bit(from) {
             self.nacks |= bit & !self.acks;
         }
@@ -219,7 +219,7 @@ impl Tally {
     }
 
     /// Returns whether a node's response counts toward a requirement.
-    pub fn counts_toward_quorum(&self, node: NodeId) -> bool {
+    pub(crate) fn counts_toward_quorum(&self, node: NodeId) -> bool {
         self.bit(node).is_some_and(|bit| self.requirements().any(|requirement| requirement.set & bit != 0))
     }
 
@@ -238,7 +238,7 @@ impl Tally {
     }
 
     /// Returns the replicas that have not acked and have no fallback, in order.
-    pub fn unfilled(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn unfilled(&self) -> impl Iterator<Item = NodeId> + '_ {
         let taken = self.fallback_bits().fold(0, |taken, (_, replica)| taken | replica);
         self.missing().filter(move |&replica| self.bit(replica).is_some_and(|bit| taken & bit == 0))
     }
@@ -249,7 +249,7 @@ impl Tally {
     }
 
     /// Returns the number of replica slots that these nodes cover only through a fallback.
-    pub fn hints_among(&self, nodes: impl Iterator<Item = NodeId>) -> u8 {
+    pub(crate) fn hints_among(&self, nodes: impl Iterator<Item = NodeId>) -> u8 {
         if self.fallback_count == 0 { 0 } else { self.hinted_slots(self.bits_of(nodes)) }
     }
 

@@ -19,7 +19,7 @@ impl ClusterState {
     }
 
     /// Returns whether a node's replica is out of sync, but in sync for its region.
-    pub(crate) fn is_in_sync_for_region(&self, partition: PartitionRef, node: NodeId) -> bool {
+    pub fn is_in_sync_for_region(&self, partition: PartitionRef, node: NodeId) -> bool {
         let replica = self.replicas(partition.group, partition.id).old_replicas().find(|replica| replica.node == node);
         replica.is_some_and(|replica| !replica.counted && self.counts_in_region(partition, replica))
     }

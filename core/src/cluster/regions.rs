@@ -153,7 +153,7 @@ impl ClusterState {
     }
 
     /// Returns whether the coordinator's region has a replica of the partition, on either side of a move.
-    pub fn has_local_replica(&self, (group, partition): (GroupId, PartitionId), coordinator: NodeId) -> bool {
+    pub(crate) fn has_local_replica(&self, (group, partition): (GroupId, PartitionId), coordinator: NodeId) -> bool {
         let local_region = self.region(coordinator);
         self.replicas(group, partition).replicas().any(|replica| self.region(replica.node) == local_region)
     }

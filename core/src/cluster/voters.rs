@@ -93,11 +93,7 @@ impl ClusterState {
 
     /// Returns the next single-voter step toward a set of at most `voters_max` current members, or `None` if none is
     /// needed. The `leader` is never removed, and only members that are up are added.
-    pub fn next_voters(&self, voters_max: usize, leader: NodeId, is_up: impl Fn(NodeId) -> bool) -> Option<Vec<Voter>> {
-        self.next_voters_avoiding(voters_max, leader, is_up, |_| false)
-    }
-
-    /// Like [`Self::next_voters`], but a member that `is_slow` is added only to fill a vacancy that no other can.
+    /// A member that `is_slow` is added only to fill a vacancy that no other can.
     pub(crate) fn next_voters_avoiding(
         &self,
         voters_max: usize,
@@ -222,6 +218,19 @@ impl ClusterState {
             true => Ok([ClusterRow::Voters(Voters { epoch, all: all.to_vec() })].into()),
             false => Err(ChangeError::Voters),
         }
+    }
+}
+
+#[cfg(test)]
+impl ClusterState {
+    /// Plans the voters of a cluster without slow members.
+    pub(super) fn next_voters(
+        &self,
+        voters_max: usize,
+        leader: NodeId,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> Option<Vec<Voter>> {
+        self.next_voters_avoiding(voters_max, leader, is_up, |_| false)
     }
 }
 

@@ -6,4 +6,4 @@ pub mod message;
 mod request_timers;
 pub mod scan;
 pub mod storage_op;
-pub mod timers;
+pub(crate) mod timers;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// A timer, grouped by the protocol that owns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Timer {
+pub(crate) enum Timer {
     /// A timer of the identity protocol.
     Identity(IdentityTimer),
     /// A timer for applying configuration changes.
@@ -55,21 +55,21 @@ pub enum Timer {
 
 /// Timers of the identity protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum IdentityTimer {
+pub(crate) enum IdentityTimer {
     /// Resends the introduction to members that have not accepted this boot yet.
     Introduce,
 }
 
 /// Timers for applying configuration changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ConfigurationTimer {
+pub(crate) enum ConfigurationTimer {
     /// Retries persisting an entry's rows after the disk was full.
     File,
 }
 
 /// Coordinator timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CoordinatorTimer {
+pub(crate) enum CoordinatorTimer {
     /// Retries writes that wait for the clock: the restart hold has ended, or wall-clock trust may have changed.
     Wall,
     /// Resends a request to replicas that have not responded, or fails it at its deadline.
@@ -78,7 +78,7 @@ pub enum CoordinatorTimer {
 
 /// Hinted handoff timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum HintTimer {
+pub(crate) enum HintTimer {
     /// Checks whether a replica with pending hints is reachable again.
     Look,
     /// Requests more of the hints that other nodes hold for this one.
@@ -87,7 +87,7 @@ pub enum HintTimer {
 
 /// Anti-entropy timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RepairTimer {
+pub(crate) enum RepairTimer {
     /// Starts a comparison with the next replica.
     Round,
     /// Rechecks the differences found.
@@ -96,14 +96,14 @@ pub enum RepairTimer {
 
 /// TTL expiry timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ExpiryTimer {
+pub(crate) enum ExpiryTimer {
     /// Removes expired values.
     Look,
 }
 
 /// Raft timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ConfigLogTimer {
+pub(crate) enum ConfigLogTimer {
     /// Starts an election unless a message from the leader arrives first.
     Election,
     /// Sends the leader's heartbeats.
@@ -114,7 +114,7 @@ pub enum ConfigLogTimer {
 
 /// SWIM timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum MembershipTimer {
+pub(crate) enum MembershipTimer {
     /// Sends indirect probes for a member that has not responded, or probes the next member.
     Probe,
     /// Fires when the earliest suspicion times out.
@@ -125,28 +125,28 @@ pub enum MembershipTimer {
 
 /// Replica rebuild timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RebuildTimer {
+pub(crate) enum RebuildTimer {
     /// Repeats the data requests for out-of-sync replicas.
     Look,
 }
 
 /// Timers for cleaning up moved partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CleanupTimer {
+pub(crate) enum CleanupTimer {
     /// Deletes the local data of partitions that have moved away.
     Look,
 }
 
 /// Chain replication timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ChainTimer {
+pub(crate) enum ChainTimer {
     /// Checks for pending work and unresponsive members.
     Look,
 }
 
 /// Data-loss handling timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum LossTimer {
+pub(crate) enum LossTimer {
     /// Checks which damaged replicas can be abandoned and rebuilt.
     Look,
 }
@@ -253,7 +253,7 @@ impl Timer {
 
 /// The set of pending timers.
 #[derive(Clone, Default, Debug)]
-pub struct Timers {
+pub(crate) struct Timers {
     /// Timers with a single instance. Invariant checks query them often.
     singles: [[Option<Instant>; KINDS_MAX]; PROTOCOLS],
     /// The earliest is last. The number sorts like the timer, and is faster to compare.
@@ -264,7 +264,7 @@ pub struct Timers {
 impl Timers {
     /// Sets or moves a timer.
     #[inline]
-    pub fn set(&mut self, timer: impl Into<Timer>, at: Instant) {
+    pub(crate) fn set(&mut self, timer: impl Into<Timer>, at: Instant) {
         let timer = timer.into();
         match timer.slot() {
             Slot::Single(protocol, kind) => self.replace_single(timer, (protocol, kind), Some(at)),
@@ -288,7 +288,7 @@ impl Timers {
     /// Sets a timer, or cancels it for `None`. It is cheap if nothing changes.
     // Several calls follow every batch of inputs. Inlined with a constant timer, each is one comparison.
     #[inline(always)]
-    pub fn update(&mut self, timer: Timer, at: Option<Instant>) {
+    pub(crate) fn update(&mut self, timer: Timer, at: Option<Instant>) {
         match at {
             _ if self.deadline(timer) == at => {}
             Some(at) => self.set(timer, at),
@@ -298,7 +298,7 @@ impl Timers {
 
     /// Cancels a timer. Does nothing if it is not set.
     #[inline]
-    pub fn cancel(&mut self, timer: impl Into<Timer>) {
+    pub(crate) fn cancel(&mut self, timer: impl Into<Timer>) {
         let timer = timer.into();
         match timer.slot() {
             Slot::Single(protocol, kind) => self.replace_single(timer, (protocol, kind), None),
@@ -307,7 +307,7 @@ impl Timers {
     }
 
     /// Returns whether a timer is set.
-    pub fn is_set(&self, timer: impl Into<Timer>) -> bool {
+    pub(crate) fn is_set(&self, timer: impl Into<Timer>) -> bool {
         self.deadline(timer.into()).is_some()
     }
 
@@ -320,13 +320,13 @@ impl Timers {
     }
 
     /// Returns the earliest deadline.
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let single = self.singles_by_deadline.last().map(|(at, ..)| *at);
         single.into_iter().chain(self.requests.earliest().map(|(at, _)| at)).min()
     }
 
     /// Removes and returns the earliest timer that is due.
-    pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
+    pub(crate) fn pop_due(&mut self, now: Instant) -> Option<Timer> {
         let (_, timer) = self.earliest().filter(|(at, _)| *at <= now)?;
         self.cancel(timer);
         Some(timer)

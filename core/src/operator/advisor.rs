@@ -6,7 +6,7 @@ use super::obstacle::Obstacle;
 use super::refusal::Refusal;
 use super::shrink;
 use super::survey::{Link, MemberReport, Newcomer, Survey};
-use crate::cluster::{Amendment, ClusterVersion, NEWEST_VERSION};
+use crate::cluster::{Amendment, ClusterVersion};
 use crate::types::id::NodeId;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -113,7 +113,7 @@ fn for_lost_members(survey: &Survey, down: &[&MemberReport]) -> Vec<Advice> {
 fn possible_upgrade(survey: &Survey) -> Option<ClusterVersion> {
     let supported =
         |member: &MemberReport| Some(member.node.as_ref().filter(|_| member.is_serving())?.supported_version);
-    let version = survey.members.iter().map(supported).min()??.min(NEWEST_VERSION);
+    let version = survey.members.iter().map(supported).min()??.min(ClusterVersion::LATEST);
     (survey.state.as_ref()?.version() < version).then_some(version)
 }
 

@@ -2,7 +2,6 @@
 
 use super::host::host_of;
 use super::refusal::Refusal;
-use crate::cluster::Metadata;
 use crate::cluster::{ClusterState, ClusterVersion};
 use crate::protocol::identity::IdentityStatus;
 use crate::state::history::EPOCHS_PER_HISTORY;
@@ -219,7 +218,7 @@ impl Survey {
     }
 
     /// Returns the member with this id.
-    pub fn member_with_id(&self, id: NodeId) -> Option<&MemberReport> {
+    pub(crate) fn member_with_id(&self, id: NodeId) -> Option<&MemberReport> {
         self.members.iter().find(|member| member.id == id)
     }
 

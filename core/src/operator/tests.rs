@@ -1,7 +1,7 @@
 //! Tests of the procedures against a model cluster, in which a test decides which proposals are committed.
 
 use super::*;
-use crate::cluster::{Amendment, AmendmentError, Change, ClusterState, ClusterVersion, NEWEST_VERSION};
+use crate::cluster::{Amendment, AmendmentError, Change, ClusterState, ClusterVersion};
 use crate::protocol::identity::IdentityStatus;
 use crate::state::history::EPOCHS_PER_HISTORY;
 use crate::types::config::{BootstrapConfig, Member};
@@ -26,7 +26,7 @@ fn initial_cluster(size: u32) -> ClusterState {
 }
 
 fn cluster(size: u32) -> ClusterState {
-    amend(&initial_cluster(size), Amendment::Finalize { version: NEWEST_VERSION })
+    amend(&initial_cluster(size), Amendment::Finalize { version: ClusterVersion::LATEST })
 }
 
 fn commit(state: &ClusterState, change: Change) -> ClusterState {
@@ -50,8 +50,10 @@ fn admit(state: &ClusterState, id: u32) -> ClusterState {
 fn survey(state: &ClusterState, down: &[u32]) -> Survey {
     let report = |&Member { id, .. }: &Member| {
         let silent = MemberReport::new(id, id.to_string(), format!("{id}:1"), Link::Down);
-        let node =
-            NodeReport { supported_version: NEWEST_VERSION, ..NodeReport::new(Condition::Serving, state.epoch()) };
+        let node = NodeReport {
+            supported_version: ClusterVersion::LATEST,
+            ..NodeReport::new(Condition::Serving, state.epoch())
+        };
         if down.contains(&id.0) { silent } else { MemberReport { link: Link::Up, node: Some(node), ..silent } }
     };
     let mut survey =
@@ -206,7 +208,7 @@ fn member_of_another_history_is_reported_as_a_separate_cluster() {
 
 #[test]
 fn upgrade_finalizes_only_after_every_disk_is_raised() {
-    let (state, version) = (initial_cluster(3), NEWEST_VERSION);
+    let (state, version) = (initial_cluster(3), ClusterVersion::LATEST);
     let start = || Run::new(Command::Upgrade(version));
     assert_eq!(start().poll(&survey(&state, &[3])), Outcome::Refused(Refusal::MemberUnavailable("n3".into())));
     let (mut run, mut all_up) = (start(), survey(&state, &[]));
@@ -223,7 +225,7 @@ fn upgrade_finalizes_only_after_every_disk_is_raised() {
 #[test]
 fn add_waits_briefly_for_a_new_cluster_to_finalize_its_version() {
     let mut new_cluster = survey(&initial_cluster(3), &[]);
-    (0..3).for_each(|at| node(&mut new_cluster, at).disk_version = NEWEST_VERSION);
+    (0..3).for_each(|at| node(&mut new_cluster, at).disk_version = ClusterVersion::LATEST);
     let admission = [Instruction::AdmitNew("n4".into())];
 
     for next in [survey(&cluster(3), &[]), new_cluster.clone()] {

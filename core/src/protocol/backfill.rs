@@ -6,7 +6,6 @@
 //!
 //! State: the partitions to check, and the one being checked or indexed.
 
-use crate::cluster::Metadata;
 use crate::io::storage_op::{Backfill, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::storage::store::{header_scan, is_index_complete};
@@ -59,7 +58,7 @@ impl IndexBackfill {
             }
             Activity::Paused(partition, until) if until <= cx.instant() => {
                 let bytes_max =
-                    cx.shared.config.hint_window_bytes.min(cx.shared.limits.get(Limit::BackfillBytes) as u32);
+                    cx.shared.config.hint_window_bytes.min(cx.shared.config.limits.get(Limit::BackfillBytes) as u32);
                 let step = Step::Backfill(Backfill { partition, seed: hash_seed(cx.shared, partition), bytes_max });
                 self.activity = Activity::InFlight(partition, cx.store(Owner::Backfill, StoreOp::step(step)));
             }
@@ -118,7 +117,7 @@ impl IndexBackfill {
             StoreOutcome::Applied { done, .. } => {
                 let has_more = matches!(done.first, StepOutcome::Cleared { resume: Some(_) });
                 sometimes!(cx, has_more, "backfill: a partition takes several steps");
-                cx.shared.limits.record(Limit::BackfillBytes, has_more).then_some(PAUSE)
+                cx.shared.config.limits.record(Limit::BackfillBytes, has_more).then_some(PAUSE)
             }
             // The write-off of those rows starts the backfill again.
             StoreOutcome::Failed { error: StoreError::Corrupt } => None,

@@ -13,7 +13,6 @@
 //! State: the partitions still to be deleted, and the deletion in flight. After a restart, every changed partition that
 //! this node does not replicate is cleared again; clearing an empty one costs almost nothing.
 
-use crate::cluster::Metadata;
 use crate::cluster::{Change, ClusterVersion};
 use crate::io::storage_op::{SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome};
 use crate::io::timers::CleanupTimer;
@@ -134,7 +133,7 @@ impl Cleanup {
         let is_first = after.is_none();
         let is_paced = cx.shared.cluster.version() > ClusterVersion::INITIAL;
         let chunk_bytes =
-            if is_paced { cx.shared.limits.chunk_bytes(Limit::CleanupBytes, !is_first) } else { SCAN_BYTES_MAX };
+            if is_paced { cx.shared.config.limits.chunk_bytes(Limit::CleanupBytes, !is_first) } else { SCAN_BYTES_MAX };
         let clear = |range, after, bytes_max| Step::DeleteRange { range, after, bytes_max };
         let mut steps = NonEmpty::one(clear(RowRange::data(partition.group, partition.id), after, chunk_bytes));
         if with_log {
@@ -142,7 +141,7 @@ impl Cleanup {
             steps.more.push(clear(
                 update_range(partition.group, partition.id),
                 None,
-                cx.shared.limits.get(Limit::ChainLogBytes) as u32,
+                cx.shared.config.limits.get(Limit::ChainLogBytes) as u32,
             ));
         }
         let token = cx.store(Owner::Cleanup, StoreOp::Apply { steps });

@@ -102,7 +102,7 @@ impl Configuration {
 
     /// Returns whether the queue can accept another change.
     pub(crate) fn has_capacity(&self, shared: &NodeState) -> bool {
-        !shared.limits.is_reached(Limit::QueuedChanges, self.queue.len())
+        !shared.config.limits.is_reached(Limit::QueuedChanges, self.queue.len())
     }
 
     /// Returns the epoch of the next expected change.
@@ -291,7 +291,7 @@ impl Configuration {
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
         assert!(
-            self.queue.len() <= shared.limits.get(Limit::QueuedChanges) + 2,
+            self.queue.len() <= shared.config.limits.get(Limit::QueuedChanges) + 2,
             "the queue may exceed its bound only by one failed write and one snapshot"
         );
         let will_progress = || self.persisting.is_some() || shared.timers.is_set(ConfigurationTimer::File);

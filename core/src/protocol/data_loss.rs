@@ -25,7 +25,6 @@
 //!
 //! Source: riak_kv#679 shows what goes wrong when a node keeps its identity after losing data.
 
-use crate::cluster::Metadata;
 use crate::cluster::{Change, PartitionChange, ReplicaSlot, Step as ClusterStep};
 use crate::io::storage_op::{LostRows, Step, StoreOp, StoreOutcome, WrittenOff};
 use crate::io::timers::LossTimer;
@@ -106,7 +105,7 @@ impl DataLoss {
             let step = ClusterStep::Out { node: cx.shared.me };
             PartitionChange { group, partition, step }
         };
-        let steps: Vec<PartitionChange> = cx.shared.limits.take(Limit::ChangePartitions, steps.map(mark_out));
+        let steps: Vec<PartitionChange> = cx.shared.config.limits.take(Limit::ChangePartitions, steps.map(mark_out));
         (!steps.is_empty()).then_some(Change::Partitions(steps))
     }
 
@@ -130,7 +129,7 @@ impl DataLoss {
             .iter()
             .filter(|(partition_ref, generation)| can_write_off(**partition_ref, **generation))
             .map(|(partition_ref, _)| (*partition_ref).into());
-        let partitions: Vec<_> = cx.shared.limits.take(Limit::ChangePartitions, ready);
+        let partitions: Vec<_> = cx.shared.config.limits.take(Limit::ChangePartitions, ready);
         let is_all = partitions.len() == lost.len();
         (is_all || !partitions.is_empty()).then_some(WrittenOff { up_to, partitions, is_all })
     }

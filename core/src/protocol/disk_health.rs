@@ -14,7 +14,7 @@
 //!
 //! Limits: the reports need cluster version 3. An idle node writes nothing, so it notices a hung disk only with its next write.
 
-use crate::cluster::{ClusterVersion, Metadata};
+use crate::cluster::ClusterVersion;
 use crate::io::message::{Body, DiskHealth, DiskMessage};
 use crate::state::context::{Context, NodeState};
 use crate::state::faulty_disks::check_interval;
@@ -85,7 +85,7 @@ fn is_outvoted(shared: &NodeState) -> bool {
 
 fn measure(cx: &mut Context<'_>) {
     let (now, interval) = (cx.instant(), check_interval(&cx.shared.config));
-    let limit = cx.shared.slow_write.map_or(interval, |limit| limit.min(interval));
+    let limit = cx.shared.config.slow_write.map_or(interval, |limit| limit.min(interval));
     let time = cx.shared.write_times.estimate(now);
     let is_recent = cx.shared.write_times.has_completed_within(interval.times(MEASUREMENT_INTERVALS), now);
     let disks = &mut cx.shared.faulty_disks;

@@ -27,7 +27,6 @@
 //!
 //! Source: riak_kv#679 shows what goes wrong when a rebuilt copy carries on as if it were the old one.
 
-use crate::cluster::Metadata;
 use crate::cluster::{Change, PartitionChange, ReplicaSlot, Replicas, Stage, Step, sources_needed};
 use crate::io::message::{Body, HintMessage};
 use crate::io::timers::RebuildTimer;
@@ -161,7 +160,7 @@ impl Rebuild {
             }
             if all.len() >= needed
                 && completed_count >= needed
-                && cx.shared.limits.is_reached(Limit::ChangePartitions, completed.len())
+                && cx.shared.config.limits.is_reached(Limit::ChangePartitions, completed.len())
             {
                 continue;
             }
@@ -179,12 +178,12 @@ impl Rebuild {
             let is_stalled = all.len() < needed
                 || all.iter().any(|source| is_awaited(source) && !cx.shared.reachability.is_healthy(*source));
             if is_stalled
-                && completed_in_region.len() < cx.shared.limits.get(Limit::ChangePartitions)
+                && completed_in_region.len() < cx.shared.config.limits.get(Limit::ChangePartitions)
                 && pending_replica.has_read_region(cx.shared, partition_ref)
             {
                 completed_in_region.push((partition_ref, pending_replica.generation));
             }
-            if cx.shared.limits.is_reached(Limit::RebuildPartitions, active) {
+            if cx.shared.config.limits.is_reached(Limit::RebuildPartitions, active) {
                 break;
             }
             (active, last) = (active + 1, Some(PartitionRef::new(group, partition)));

@@ -95,18 +95,18 @@ impl Expiry {
                 break;
             }
 
-            if cx.shared.limits.is_reached(Limit::ExpiryPartitions, examined) {
+            if cx.shared.config.limits.is_reached(Limit::ExpiryPartitions, examined) {
                 break;
             }
             // The time of a chain is that of its next sweep, not that of its first value.
             let lag = overdue_by(cx, expires_at).max(self.lags.get(&partition).copied().unwrap_or(Duration::ZERO));
             let intervals = (lag.as_micros() / cx.shared.config.resend_interval.as_micros()) as usize;
-            let intervals = cx.shared.limits.cap(Limit::ExpiryOperations, intervals);
+            let intervals = cx.shared.config.limits.cap(Limit::ExpiryOperations, intervals);
             if self.in_flight.len() >= intervals.max(1) {
                 return;
             }
             let limit = if is_chain { Limit::ChainExpiryBytes } else { Limit::ExpiryBytes };
-            let bytes_max = CHUNK_BYTES_MAX.min((cx.shared.limits.get(limit) as u32) << intervals);
+            let bytes_max = CHUNK_BYTES_MAX.min((cx.shared.config.limits.get(limit) as u32) << intervals);
 
             // Writes issued from now on record their expiry times again; the outcome reports the earliest remaining one.
             cx.shared.next_expiry.forget(partition);
@@ -159,14 +159,17 @@ impl Expiry {
                 let StepOutcome::Expired { next, .. } = done.first else {
                     unreachable!("an expire step must return an `Expired` result")
                 };
-                cx.shared.limits.record(Limit::ExpiryBytes, next.is_some_and(|at| overdue_by(cx, at) > Duration::ZERO));
+                cx.shared
+                    .config
+                    .limits
+                    .record(Limit::ExpiryBytes, next.is_some_and(|at| overdue_by(cx, at) > Duration::ZERO));
                 self.record_lag(cx, partition, next);
                 if let Some(expires_at) = next {
                     cx.shared.next_expiry.record(partition, expires_at);
                 }
             }
             StoreOutcome::Scanned { rows, resume, .. } if cx.shared.cluster.is_chain(partition.group) => {
-                cx.shared.limits.record(Limit::ChainExpiryBytes, resume.is_some());
+                cx.shared.config.limits.record(Limit::ChainExpiryBytes, resume.is_some());
                 let entries = rows.iter().filter_map(|(index_key, _)| decode_expiry_entry(index_key));
                 let earliest = entries.clone().next().map(|(expires_at, _)| expires_at);
                 chain.on_entries(cx, partition, entries.collect());

@@ -6,7 +6,7 @@
 //!
 //! State: the version of the disk, which the host reports, and the highest version that was dropped.
 
-use crate::cluster::{Change, ClusterState, ClusterVersion, NEWEST_VERSION};
+use crate::cluster::{Change, ClusterState, ClusterVersion};
 use crate::io::message::{Body, ChainMessage, ConfigLogMessage};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ impl VersionGate {
 
     /// Returns whether a message of another protocol may be handled. From version 3 on, any may lead to a row of its version.
     pub(crate) fn admits_other(&mut self, body: &Body) -> bool {
-        if self.disk >= NEWEST_VERSION || matches!(body, Body::ConfigLog(_) | Body::Chain(_)) {
+        if self.disk >= ClusterVersion::LATEST || matches!(body, Body::ConfigLog(_) | Body::Chain(_)) {
             return true;
         }
         let version = body.min_version();
@@ -55,7 +55,7 @@ impl VersionGate {
     /// Returns whether a chain message may be handled. Handling one of version 2 can store a value with a TTL.
     pub(crate) fn admits_chain(&mut self, message: &ChainMessage) -> bool {
         // An answer stores nothing.
-        if self.disk >= NEWEST_VERSION || matches!(message, ChainMessage::Answer { .. }) {
+        if self.disk >= ClusterVersion::LATEST || matches!(message, ChainMessage::Answer { .. }) {
             return true;
         }
         self.admits_version(message.min_version())

@@ -30,7 +30,6 @@ use crate::types::coverage::CoveragePoint;
 use crate::types::id::{
     Boot, CallId, Epoch, Incarnation, Key, LogPosition, NodeId, Owner, PartitionId, PartitionRef, RequestId, StoreToken,
 };
-use crate::types::limits::Limits;
 use crate::types::non_empty::NonEmpty;
 use crate::types::time::{Duration, Instant, Now};
 use crate::types::version::{Actor, Hlc, Version};
@@ -88,8 +87,6 @@ pub(crate) struct NodeState {
     pub(crate) recoveries: Recoveries,
     pub(crate) round_trips: RoundTrips,
     pub(crate) restart: Restart,
-    /// See [`crate::Node::set_down_after`].
-    pub(crate) down_after: Duration,
     pub(crate) stream_windows: StreamWindows,
     pub(crate) full_disks: FullDisks,
     pub(crate) outages: Outages,
@@ -99,18 +96,12 @@ pub(crate) struct NodeState {
     pub(crate) link_queues: LinkQueues,
     /// See `protocol/chain/faulty_disk.rs`.
     pub(crate) unstored_chains: BTreeMap<PartitionRef, PartitionConfig>,
-    /// See [`crate::Node::set_chain_members_min`].
-    pub(crate) chain_members_min: u8,
     pub(crate) straggler_deadlines: StragglerDeadlines,
     /// The keys whose stored value awaits `protocol/value_repair.rs`.
     pub(crate) damaged_values: BTreeSet<(PartitionRef, Key)>,
     pub(crate) value_waits: super::value_waits::ValueWaits,
     /// When this node last coordinated or served a client's request.
     pub(crate) last_request_at: Option<Instant>,
-    /// See [`crate::Node::set_limits`].
-    pub(crate) limits: Limits,
-    /// See [`crate::Node::set_slow_write`].
-    pub(crate) slow_write: Option<Duration>,
     /// The members whose disk is broken, this node included; see [`FaultyDisks::broken`].
     pub(crate) broken_disks: Outages,
     /// Whether the local disk is faulty, and clients are better served by other members.
@@ -213,8 +204,8 @@ impl Context<'_> {
 
     /// Returns the members that this node has seen down, or with a broken disk, for `down_after`.
     pub(crate) fn abandoned_members(&self) -> impl Iterator<Item = NodeId> {
-        let NodeState { outages, broken_disks, down_after, cluster, me, .. } = &*self.shared;
-        let all = [outages, broken_disks].into_iter().flat_map(|it| it.abandoned(*down_after, self.instant()));
+        let NodeState { outages, broken_disks, config, cluster, me, .. } = &*self.shared;
+        let all = [outages, broken_disks].into_iter().flat_map(|it| it.abandoned(config.down_after, self.instant()));
         all.filter(move |node| node != me && cluster.is_member(*node))
     }
 

@@ -1,7 +1,6 @@
 //! The partitions that this node replicates, cached so that background work need not visit all of the cluster's.
 
 use crate::cluster::ClusterState;
-use crate::cluster::Metadata;
 use crate::types::id::{NodeId, PartitionRef};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

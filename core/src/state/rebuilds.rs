@@ -3,24 +3,21 @@
 use crate::types::id::{Epoch, PartitionRef};
 use crate::types::time::{Duration, Instant};
 use alloc::collections::BTreeMap;
-use serde::{Deserialize, Serialize};
 
 /// How far ahead of the rate a node may receive. It makes up for coarse timers.
 const BURST: Duration = Duration::from_millis(100);
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Rebuilds {
     /// The generation of each rebuilding replica that has been screened; see `protocol/gc/screening.rs`.
     pub(crate) screened: BTreeMap<PartitionRef, Epoch>,
-    /// The limit in bytes per second, or 0 for none.
-    pub(crate) rate: u64,
-    /// The time that the bytes received so far would have taken at that rate.
-    paid_at: Instant,
+    /// The time that the bytes received so far would have taken at `Config::rebuild_rate`.
+    pub(crate) paid_at: Instant,
 }
 
 impl Rebuilds {
-    pub(crate) fn on_received(&mut self, now: Instant, bytes: usize) {
-        if let Some(micros) = (bytes as u64 * 1_000_000).checked_div(self.rate) {
+    pub(crate) fn on_received(&mut self, now: Instant, rate: u64, bytes: usize) {
+        if let Some(micros) = (bytes as u64 * 1_000_000).checked_div(rate) {
             self.paid_at = self.paid_at.max(now) + Duration::from_micros(micros);
         }
     }

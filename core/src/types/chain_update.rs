@@ -20,9 +20,6 @@ use serde::{Deserialize, Serialize};
 
 /// Number of stubs kept per partition.
 pub const STUBS: u64 = Limit::ChainStubs.server_value() as u64;
-/// An update whose key and value take at most this many bytes is kept whole, since rewriting it as a stub would cost
-/// more than it saves.
-pub const STUB_BYTES_MAX: usize = Limit::WholeUpdateBytes.server_value();
 
 /// A hash of a request's key and operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,11 +223,6 @@ impl Attempt {
     /// Creates an unconditional write that does not return the previous value.
     pub const fn unconditional(then: Edit) -> Self {
         Self { when: Condition::Always, then, tells: false }
-    }
-
-    /// Returns whether the key's current state must be read first.
-    pub fn needs_read(&self) -> bool {
-        self.tells || self.when != Condition::Always || matches!(self.then, Edit::Add(_) | Edit::Append(_))
     }
 
     /// Returns the lengths of the value to compare with and of the value to write.

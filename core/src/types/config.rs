@@ -6,6 +6,7 @@
 
 use crate::types::id::{ClusterId, NodeId};
 use crate::types::keyspace::{Keyspace, Levels};
+use crate::types::limits::Limits;
 use crate::types::shared::Shared;
 use crate::types::time::Duration;
 use alloc::collections::BTreeSet;
@@ -94,6 +95,32 @@ pub struct Config {
     /// Initial value of epochs and terms, for the same purpose: bootstrap members start as if this many leaders had
     /// each committed one no-op entry. Must be equal on all of them.
     pub epochs_from: u64,
+
+    // The saved form of a node holds the fields from here on in other places; see `node/saved`.
+    /// The age from which this node collects tombstones. At zero it only takes part in the rounds of other nodes. GC needs
+    /// the Raft log.
+    #[serde(skip)]
+    pub gc_delay: Duration,
+    /// How long a member may be down, or its disk broken, before its replicas are restored on other members: the Raft
+    /// leader then starts the moves, and their targets do without that member. Zero leaves that to an operator.
+    #[serde(skip)]
+    pub down_after: Duration,
+    /// The time from which a write counts as slow. A quarter of the request timeout applies if that is less, or for `None`.
+    #[serde(skip)]
+    pub slow_write: Option<Duration>,
+    /// The fewest members with which a chain acknowledges a write, unless it has fewer replicas. From cluster version 4
+    /// on, the highest setting of any member applies.
+    #[serde(skip)]
+    pub chain_members_min: u8,
+    /// The bytes per second that this node pulls for rebuilds and moves, or zero for no limit.
+    #[serde(skip)]
+    pub rebuild_rate: u64,
+    /// Whether most reads ask only as many replicas as they need. If not, every read asks all.
+    #[serde(skip)]
+    pub has_partial_reads: bool,
+    /// The fixed limits. The simulator lowers them, so that a short run crosses them.
+    #[serde(skip)]
+    pub limits: Limits,
 }
 
 impl Default for Config {
@@ -123,6 +150,13 @@ impl Default for Config {
             local_health_max: 8,
             counters_from: 0,
             epochs_from: 0,
+            gc_delay: Duration::ZERO,
+            down_after: Duration::ZERO,
+            slow_write: None,
+            chain_members_min: CHAIN_MEMBERS_MIN_DEFAULT,
+            rebuild_rate: 0,
+            has_partial_reads: true,
+            limits: Limits::default(),
         }
     }
 }
@@ -132,10 +166,10 @@ impl Config {
     pub const VALUE_BYTES_LIMIT: usize = 1 << 20;
     /// Hard limit on the size of a record: 16 MiB, enough for one maximum-size value from each of fifteen mutually
     /// isolated replicas, plus their metadata.
-    pub const RECORD_BYTES_LIMIT: usize = 16 << 20;
+    pub(crate) const RECORD_BYTES_LIMIT: usize = 16 << 20;
     /// Factor by which writes admitted by peers may exceed `waiting_bytes_max`, so that a node saturated by its own
     /// clients does not fail its peers' writes.
-    pub const REPLICA_SHARE: usize = 2;
+    pub(crate) const REPLICA_SHARE: usize = 2;
     /// Hard limit on any request timeout: 60 s.
     pub const REQUEST_TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
 
@@ -244,7 +278,10 @@ pub fn server_defaults(has_regions: bool) -> Config {
     }
 }
 
-/// The server's default for [`crate::Node::set_slow_write`].
+/// The default of [`Config::chain_members_min`]. With two members, no acknowledged write is on one disk alone.
+pub const CHAIN_MEMBERS_MIN_DEFAULT: u8 = 2;
+
+/// The server's default for [`Config::slow_write`].
 pub const SLOW_WRITE_DEFAULT: Duration = Duration::from_millis(100);
 
 /// A member as listed in the bootstrap configuration.
@@ -290,11 +327,11 @@ impl BootstrapConfig {
     /// Maximum replication factor.
     pub const RF_LIMIT: u8 = 15;
     /// Maximum number of members.
-    pub const MEMBERS_LIMIT: usize = 4_096;
+    pub(crate) const MEMBERS_LIMIT: usize = 4_096;
     /// Maximum number of placement groups (sets of keyspaces that share their replicas).
-    pub const GROUPS_LIMIT: usize = 255;
+    pub(crate) const GROUPS_LIMIT: usize = 255;
     /// Maximum number of keyspaces.
-    pub const KEYSPACES_LIMIT: usize = 1_024;
+    pub(crate) const KEYSPACES_LIMIT: usize = 1_024;
 
     /// Validates the arguments and builds a bootstrap configuration.
     ///

@@ -199,17 +199,6 @@ impl Results {
     }
 }
 
-/// The result of looking up a request id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Remembered {
-    /// The request has not been seen before.
-    New,
-    /// The request was applied, with this result.
-    Done(Verdict),
-    /// The result was evicted; the request may have been applied.
-    Forgotten,
-}
-
 /// The deduplication table of one replica of a partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Clients(BTreeMap<ClientId, Results>);
@@ -218,19 +207,6 @@ pub struct Clients(BTreeMap<ClientId, Results>);
 pub type ClientChanges = BTreeMap<ClientId, Option<Results>>;
 
 impl Clients {
-    /// Looks up a request id. `forgotten` identifies the clients that have been evicted entirely.
-    pub fn recall(&self, named: &NamedRequest, forgotten: &Forgotten) -> Remembered {
-        match self.0.get(&named.client) {
-            Some(results) => match results.recent.get(&named.sequence) {
-                Some(result) => Remembered::Done(result.verdict),
-                None if named.sequence <= results.evicted_up_to => Remembered::Forgotten,
-                None => Remembered::New,
-            },
-            None if is_evicted(forgotten, &named.client) => Remembered::Forgotten,
-            None => Remembered::New,
-        }
-    }
-
     /// Returns the result of a request id, if it is kept.
     pub(crate) fn result(&self, named: &NamedRequest) -> Option<RecordedResult> {
         self.0.get(&named.client)?.recent.get(&named.sequence).copied()
@@ -254,7 +230,7 @@ impl Clients {
     }
 
     /// Returns the changes that result from applying `updates` in order. The new results have no fingerprints yet.
-    pub(crate) fn plan_changes<'a>(
+    pub fn plan_changes<'a>(
         &self,
         updates: impl Iterator<Item = &'a Update>,
         forgotten: &mut Forgotten,
@@ -339,7 +315,6 @@ mod tests {
     use crate::types::chain_update::{row_at, update_range};
     use crate::types::id::{Epoch, GroupId, Key, PartitionId, RequestId};
     use crate::types::version::{Actor, Content};
-    use core::assert_matches;
 
     fn client(number: u64) -> ClientId {
         ClientId { incarnation: Incarnation(7), boot: Boot(1), number }
@@ -386,27 +361,23 @@ mod tests {
         for sequence in 1..=RESULTS_MAX as u64 + 1 {
             add(&mut clients, sequence, NamedRequest { client: client(5), sequence });
         }
-        let recall = |clients: &Clients, forgotten: &Forgotten, number, sequence| {
-            clients.recall(&NamedRequest { client: client(number), sequence }, forgotten)
-        };
-        let none = Forgotten::new();
-        assert_eq!(recall(&clients, &none, 5, 1), Remembered::Forgotten);
-        assert_matches!(recall(&clients, &none, 5, 2), Remembered::Done(verdict) if verdict.version.hlc.as_ticks() == 2);
-        assert_eq!((recall(&clients, &none, 5, 18), recall(&clients, &none, 4, 1)), (Remembered::New, Remembered::New));
+        let no_changes = ClientChanges::new();
+        let request = |sequence| NamedRequest { client: client(5), sequence };
+        let result = |sequence| clients.result(&request(sequence)).map(|result| result.verdict.sequence());
+        assert_eq!([1, 2, 18].map(result), [None, Some(2), None]);
+        assert_eq!(
+            [1, 2, 18].map(|sequence| clients.has_forgotten(&request(sequence), &no_changes)),
+            [true, false, false]
+        );
+        assert!(!clients.has_evicted(&client(4), &no_changes, &Forgotten::new()));
+
         let last = (0..CLIENTS_MAX as u64)
             .map(|at| add(&mut clients, 100 + at, NamedRequest { client: client(100 + at), sequence: 1 }));
         let forgotten = last.last().unwrap();
-        assert_eq!(
-            recall(&clients, &forgotten, 5, 18),
-            Remembered::Forgotten,
-            "the least recently active client is evicted"
-        );
-        assert_eq!(
-            recall(&clients, &forgotten, 4, 1),
-            Remembered::Forgotten,
-            "an older client id may have been evicted too"
-        );
-        assert_eq!(recall(&clients, &forgotten, 100, 2), Remembered::New);
+        let is_evicted = |number| clients.has_evicted(&client(number), &no_changes, &forgotten);
+        assert!(is_evicted(5), "the least recently active client is evicted");
+        assert!(is_evicted(4), "an older client id may have been evicted too");
+        assert!(!is_evicted(100));
     }
 
     #[test]

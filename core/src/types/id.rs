@@ -193,7 +193,7 @@ pub struct OperationId {
 
 impl OperationId {
     /// Maximum length of a client name, in bytes.
-    pub const CLIENT_BYTES_MAX: usize = 64;
+    pub(crate) const CLIENT_BYTES_MAX: usize = 64;
 
     /// Creates an id. Returns `None` if the client name is empty or longer than [`Self::CLIENT_BYTES_MAX`].
     pub fn checked(client: Bytes, sequence: u64) -> Option<Self> {
@@ -307,7 +307,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// A partition within a placement group. Stored and sent as a pair, which is also what released signatures take.
+/// A partition within a placement group. Stored and sent as a pair.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "(GroupId, PartitionId)", into = "(GroupId, PartitionId)")]
 pub struct PartitionRef {

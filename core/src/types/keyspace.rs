@@ -350,7 +350,7 @@ impl Keyspace {
     }
 
     /// Returns whether a read with this requirement blocks until as many replicas hold its result.
-    pub fn read_blocks_on_repair(&self, need: Need) -> bool {
+    pub(crate) fn read_blocks_on_repair(&self, need: Need) -> bool {
         match (self.rules().repair, need) {
             (Repair::Always, _) => true,
             (Repair::FromMajority, Need::Replicas(replicas)) => replicas >= self.majority(),

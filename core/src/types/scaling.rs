@@ -215,6 +215,15 @@ fn take(flag: &AtomicBool) -> bool {
 }
 
 // Limits are saved by name, so that a saved state outlasts a change of the table.
+/// Compares the values, whatever has been crossed.
+impl<L: FixedLimit> PartialEq for ScaledLimits<L> {
+    fn eq(&self, other: &Self) -> bool {
+        L::ALL.iter().all(|&limit| self.get(limit) == other.get(limit))
+    }
+}
+
+impl<L: FixedLimit> Eq for ScaledLimits<L> {}
+
 impl<L: FixedLimit> Serialize for ScaledLimits<L> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let all = self.0.iter().flat_map(|lowered| &lowered.limits);

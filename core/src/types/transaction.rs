@@ -85,7 +85,6 @@ impl Transaction {
 
     /// Like [`Self::watching`], for the version of a read that found no value, and also across a purge. `since` must
     /// have been taken before the client got the result of that read.
-    #[doc(hidden)]
     #[must_use]
     pub fn watching_missing(self, version: Version, since: ChainPosition) -> Self {
         Self { watched: Some(version), missing_since: Some(since), ..self }

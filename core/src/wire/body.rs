@@ -5,8 +5,8 @@ use super::fields::{Outgoing, Payload};
 use super::frame::{Encoded, FrameKind};
 use super::{chain, config_log, configuration, disk, forward, hint, identity, membership, overlap, repair, replica};
 use crate::io::message::{Body, Kind, Message};
+use crate::stored::chain::ChainFrame;
 use crate::types::id::ClusterId;
-use crate::v2::chain::ChainMessage;
 
 /// Encodes a message as the frames of one stream.
 pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message) -> Encoded {
@@ -25,9 +25,9 @@ pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message)
         Body::Disk(message) => disk::encode(&outgoing, message),
         Body::Overlap(message) => overlap::encode(&outgoing, message),
         Body::Chain(message) => chain::encode_chain(&outgoing, message),
-        Body::Scan(message) => chain::encode(&outgoing, &ChainMessage::of_scan(message)),
-        Body::Gc(message) => chain::encode(&outgoing, &ChainMessage::of_gc(message)),
-        Body::Stream(message) => chain::encode(&outgoing, &ChainMessage::of_stream(message)),
+        Body::Scan(message) => chain::encode(&outgoing, &ChainFrame::of_scan(message)),
+        Body::Gc(message) => chain::encode(&outgoing, &ChainFrame::of_gc(message)),
+        Body::Stream(message) => chain::encode(&outgoing, &ChainFrame::of_stream(message)),
     }
 }
 
@@ -39,8 +39,8 @@ pub(super) fn encode_message(cluster: ClusterId, stream: u32, message: &Message)
 pub(super) fn decode_message(kind: FrameKind, payload: Payload) -> Result<Message, FrameError> {
     match kind {
         FrameKind::Hello | FrameKind::Heartbeat | FrameKind::Batch
- // These travel in chain frames.
- | FrameKind::Message(Kind::Scan(_) | Kind::Gc(_) | Kind::Stream(_)) => {
+        // These travel in chain frames.
+        | FrameKind::Message(Kind::Scan(_) | Kind::Gc(_) | Kind::Stream(_)) => {
             Err(FrameError::UnexpectedKind { theirs: kind.number() })
         }
         FrameKind::Message(Kind::Identity(kind)) => identity::decode(kind, payload),

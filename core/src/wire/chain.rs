@@ -1,4 +1,4 @@
-//! Wire codec for chains, scans, GC and streams, which all travel as a released [`ChainMessage`].
+//! Wire codec for chains, scans, GC and streams, which all travel as a [`ChainFrame`].
 //!
 //! The message follows the meta in its on-disk encoding. What that encoding lacks, such as the fingerprints of a
 //! deduplication table, is in the meta, because peers skip unknown fields only there.
@@ -7,13 +7,13 @@ use super::error::{Fault, FrameError};
 use super::fields::{Outgoing, Payload, build_message, decode_tail, encode_tail, malformed};
 use super::format::META_BYTES_MAX;
 use super::frame::Encoded;
-use crate::io::message::{self, Body, ChainAnswer, ChainKind, Message};
+use crate::io::message::{Body, ChainAnswer, ChainKind, ChainMessage, Kind, Message};
+use crate::stored::chain::ChainFrame;
 use crate::types::chain_update::Update;
 use crate::types::config::Config;
 use crate::types::dedup::{CLIENTS_MAX, RESULTS_MAX};
 use crate::types::fingerprint::Fingerprint;
 use crate::types::version::Hlc;
-use crate::v2::chain::ChainMessage;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -25,62 +25,60 @@ const _: () = assert!(
     "the fingerprints of a full table must fit in the meta, beside its head"
 );
 
-pub(super) fn encode_chain(outgoing: &Outgoing, message: &message::ChainMessage) -> Encoded {
+pub(super) fn encode_chain(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
     let mut meta = meta::Chain { head: outgoing.head, ..meta::Chain::default() };
     match message {
-        message::ChainMessage::Answer { answer, .. } => {
+        ChainMessage::Answer { answer, .. } => {
             meta.is_id_reused = matches!(answer, ChainAnswer::IdReused);
             meta.is_client_evicted = matches!(answer, ChainAnswer::ClientEvicted);
             meta.is_result_forgotten = matches!(answer, ChainAnswer::ResultForgotten);
         }
-        message::ChainMessage::Read { is_for_metadata, .. } => meta.is_for_metadata = *is_for_metadata,
-        message::ChainMessage::Append { update, .. } => {
+        ChainMessage::Read { is_for_metadata, .. } => meta.is_for_metadata = *is_for_metadata,
+        ChainMessage::Append { update, .. } => {
             meta.request_hash = update.request_hash.map_or_default(|hash| encode_tail(&hash));
         }
         _ => {}
     }
 
-    let mut message = ChainMessage::from(message.clone());
+    let mut message = ChainFrame::from(message.clone());
     meta.fingerprints = take_fingerprints(&mut message);
     outgoing.to_frames(&meta, encode_tail(&message))
 }
 
-/// Encodes a message of another protocol, in its released form.
-pub(super) fn encode(outgoing: &Outgoing, message: &ChainMessage) -> Encoded {
+/// Encodes a message of another protocol.
+pub(super) fn encode(outgoing: &Outgoing, message: &ChainFrame) -> Encoded {
     outgoing.to_frames(&meta::Chain { head: outgoing.head, ..meta::Chain::default() }, encode_tail(message))
 }
 
 /// Removes the fingerprints from a message and returns their encoding, which is empty if there are none.
-fn take_fingerprints(message: &mut ChainMessage) -> Bytes {
-    let ChainMessage::Rows { base, .. } = message else { return Bytes::new() };
+fn take_fingerprints(message: &mut ChainFrame) -> Bytes {
+    let ChainFrame::Rows { base, .. } = message else { return Bytes::new() };
     let all: Fingerprints = base.clients.iter_mut().map(|(_, results)| results.take_fingerprints()).collect();
     if all.iter().flatten().any(|it| *it != Fingerprint::Missing) { encode_tail(&all) } else { Bytes::new() }
 }
 
 pub(super) fn decode(kind: ChainKind, payload: Payload) -> Result<Message, FrameError> {
     let (meta, tail): (meta::Chain, _) = payload.read()?;
-    let mut message: ChainMessage = decode_tail(&tail, "chain")?;
-    if message.kind().number() != kind.number() {
-        return Err(malformed("chain", Fault::Unexpected));
-    }
-    if let (ChainMessage::Rows { base, .. }, false) = (&mut message, meta.fingerprints.is_empty()) {
+    let mut message: ChainFrame = decode_tail(&tail, "chain")?;
+    if let (ChainFrame::Rows { base, .. }, false) = (&mut message, meta.fingerprints.is_empty()) {
         let all: Fingerprints = decode_tail(&meta.fingerprints, "fingerprints")?;
         base.clients.iter_mut().zip(all).for_each(|((_, results), of_client)| results.set_fingerprints(of_client));
     }
 
     let mut body = message.into_body();
+    if body.kind().in_frames() != Kind::Chain(kind) {
+        return Err(malformed("chain", Fault::Unexpected));
+    }
     match &mut body {
-        Body::Chain(message::ChainMessage::Answer { answer, .. }) if meta.is_id_reused => {
-            *answer = ChainAnswer::IdReused
-        }
-        Body::Chain(message::ChainMessage::Answer { answer, .. }) if meta.is_client_evicted => {
+        Body::Chain(ChainMessage::Answer { answer, .. }) if meta.is_id_reused => *answer = ChainAnswer::IdReused,
+        Body::Chain(ChainMessage::Answer { answer, .. }) if meta.is_client_evicted => {
             *answer = ChainAnswer::ClientEvicted;
         }
-        Body::Chain(message::ChainMessage::Answer { answer, .. }) if meta.is_result_forgotten => {
+        Body::Chain(ChainMessage::Answer { answer, .. }) if meta.is_result_forgotten => {
             *answer = ChainAnswer::ResultForgotten;
         }
-        Body::Chain(message::ChainMessage::Read { is_for_metadata, .. }) => *is_for_metadata = meta.is_for_metadata,
-        Body::Chain(message::ChainMessage::Append { update, .. }) => {
+        Body::Chain(ChainMessage::Read { is_for_metadata, .. }) => *is_for_metadata = meta.is_for_metadata,
+        Body::Chain(ChainMessage::Append { update, .. }) => {
             if !meta.request_hash.is_empty() {
                 update.request_hash = Some(decode_tail(&meta.request_hash, "request_hash")?);
             }

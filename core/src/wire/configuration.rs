@@ -5,9 +5,9 @@ use super::fields::{Outgoing, Payload, build_message, malformed};
 use super::frame::Encoded;
 use crate::cluster::{PartitionConfig, ReplicaSlot};
 use crate::io::message::{Body, ConfigurationKind, ConfigurationMessage, Message};
+use crate::stored::cluster_row::StoredConfig;
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{Epoch, GroupId, NodeId, PartitionId};
-use crate::v2;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -43,7 +43,7 @@ pub(super) fn decode(kind: ConfigurationKind, payload: Payload) -> Result<Messag
 }
 
 pub(super) fn encode_partition_config(config: &PartitionConfig) -> Partition {
-    let config = v2::cluster::PartitionConfig::from(config.clone());
+    let config = StoredConfig::from(config.clone());
     let replicas = |replicas: &[ReplicaSlot]| {
         let meta = |replica: &ReplicaSlot| meta::ReplicaSlot {
             node: replica.node.0,
@@ -73,8 +73,7 @@ pub(super) fn decode_partition_config(meta: Partition) -> Result<PartitionConfig
         replicas.into_iter().map(replica).collect()
     };
     let (old, new) = (replicas(meta.old), replicas(meta.new));
-    let config =
-        PartitionConfig::from(v2::cluster::PartitionConfig { group, partition, epoch: Epoch(meta.epoch), old, new });
+    let config = PartitionConfig::from(StoredConfig { group, partition, epoch: Epoch(meta.epoch), old, new });
     if config.old.len().max(config.new.len()) > usize::from(BootstrapConfig::RF_LIMIT) {
         return Err(malformed("config.replicas", Fault::OutOfRange));
     }

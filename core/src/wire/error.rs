@@ -8,6 +8,7 @@ use core::fmt;
 
 /// The input is not valid for this cluster and version. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum FrameError {
     /// The input is not a Quorate frame: it is another protocol, or the reader is out of sync.
     BadMagic {

@@ -75,6 +75,7 @@ pub struct Hello {
 
 /// The peer's hello is incompatible with this node. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum HelloError {
     /// The peer belongs to another cluster.
     OtherCluster {

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use quorate_core::io::storage_op::StoreError;
-use quorate_core::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
+use quorate_core::storage::store::{MapTree, Piece, Tree, TreeBatch};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::types::version::RecordMetadata;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 

@@ -236,7 +236,12 @@ fn lease_allows_local_reads_and_blocks_writes_until_it_expires() {
 
 #[test]
 fn any_member_resumes_after_whole_chain_crashes() {
-    let mut cluster = TestCluster::with_raft(5);
+    assert_matches!(write_to_resumed_member(2), Outcome::Unavailable(_), "it would be on one disk");
+    assert_eq!(write_to_resumed_member(1), Outcome::Stored);
+}
+
+fn write_to_resumed_member(chain_members_min: u8) -> Outcome {
+    let mut cluster = TestCluster::with(5, Config { chain_members_min, ..Config::default() });
     cluster.run_for(Duration::from_secs(1));
     let chain = serving(&cluster, 1);
     let outside: Vec<u32> = (1..=5).filter(|id| !chain.contains(id)).collect();
@@ -253,9 +258,7 @@ fn any_member_resumes_after_whole_chain_crashes() {
     cluster.run_for(Duration::from_secs(4));
     assert_eq!(serving(&cluster, outside[0]), [chain[2]]);
     assert_eq!(value(&cluster.get(outside[1], KEY)), "kept");
-    assert_matches!(cluster.put(outside[1], KEY, "new").outcome, Outcome::Unavailable(_), "it would be on one disk");
-    cluster.hosts.values_mut().for_each(|host| host.node.set_chain_members_min(1));
-    assert_eq!(cluster.put(outside[1], KEY, "new").outcome, Outcome::Stored);
+    cluster.put(outside[1], KEY, "new").outcome
 }
 
 #[test]

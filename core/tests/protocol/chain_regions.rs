@@ -6,7 +6,7 @@ use super::harness::{TestCluster, get, key, put, value};
 use super::online_changes::amend;
 use bytes::Bytes;
 use quorate_core::Input;
-use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, Metadata, PartitionChange, Step};
+use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion, PartitionChange, Step};
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::input::{Command, KeyRequest};
 use quorate_core::io::message::{Body, ChainKind, ChainMessage, Kind};

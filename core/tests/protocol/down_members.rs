@@ -42,8 +42,8 @@ impl Scene {
     fn with(keyspaces: Vec<Keyspace>, config: Config) -> Self {
         let members = (1..=5).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 8, 3, keyspaces).unwrap();
-        let mut cluster = finalized(TestCluster::from_bootstrap_config(bootstrap, config));
-        cluster.hosts.values_mut().for_each(|host| host.node.set_down_after(DOWN_AFTER));
+        let config = Config { down_after: DOWN_AFTER, ..config };
+        let cluster = finalized(TestCluster::from_bootstrap_config(bootstrap, config));
         let replicas = cluster.replicas(KEYS[0]);
         let spares = (1..=5).filter(|id| !replicas.contains(id)).collect();
         Self { cluster, down: replicas[0], second: replicas[1], third: replicas[2], spares }
@@ -76,11 +76,6 @@ impl Scene {
         self.wait(1);
     }
 
-    fn restart(&mut self, id: u32) {
-        self.cluster.restart(id);
-        self.cluster.hosts.get_mut(&id).unwrap().node.set_down_after(DOWN_AFTER);
-    }
-
     /// Keeps hints, anti-entropy, rebuilds and moves from copying anything.
     fn block_transfers(&mut self) {
         self.cluster.hold(|_, body| matches!(body, Body::Hint(_) | Body::Repair(_) | Body::Stream(_)));
@@ -99,7 +94,7 @@ impl Scene {
             assert_eq!(run(&mut self.cluster, self.second, put(name, "v")).outcome, Outcome::Stored);
         }
         self.cluster.crash(self.down);
-        self.restart(self.third);
+        self.cluster.restart(self.third);
         self.wait(ABANDONED);
         assert_eq!(self.replicas().stage(), Stage::WriteBoth);
     }
@@ -121,7 +116,7 @@ fn restored_replica_has_the_writes_of_the_member_which_later_gets_its_share_back
     assert_eq!(scene.in_sync(), [target, scene.second, scene.third]);
     assert!(KEYS.iter().all(|name| scene.cluster.stored_record(target, name).is_some()));
 
-    scene.restart(scene.down);
+    scene.cluster.restart(scene.down);
     scene.wait(20);
     assert!(scene.state().is_balanced());
     scene.assert_served();
@@ -132,7 +127,7 @@ fn member_that_returns_during_its_restore_counts_at_once() {
     let mut scene = Scene::new();
     scene.begin_restore();
     scene.cluster.crash(scene.second);
-    scene.restart(scene.down);
+    scene.cluster.restart(scene.down);
     scene.wait(10);
     scene.assert_served();
 }
@@ -146,7 +141,7 @@ fn restore_waits_for_the_member_once_another_replica_has_lost_its_disk() {
     scene.wait(20);
     assert_eq!((scene.replicas().stage(), scene.in_sync()), (Stage::Settled, vec![scene.down, scene.third]));
 
-    scene.restart(scene.down);
+    scene.cluster.restart(scene.down);
     scene.wait(20);
     assert_eq!(scene.in_sync().len(), 3);
     scene.assert_served();
@@ -159,7 +154,7 @@ fn target_that_has_lost_its_disk_costs_no_quorum() {
     let target = scene.target();
     replace_disk(&mut scene.cluster, target, scene.third);
     scene.cluster.crash(scene.second);
-    scene.restart(scene.down);
+    scene.cluster.restart(scene.down);
     assert!(scene.replicas().replicas().all(|slot| slot.counted));
     scene.wait(10);
     scene.assert_served();
@@ -170,12 +165,12 @@ fn target_without_the_setting_waits_for_the_member() {
     let mut scene = Scene::new();
     scene.begin_restore();
     let target = scene.target();
-    scene.cluster.hosts.get_mut(&target).unwrap().node.set_down_after(Duration::ZERO);
+    scene.cluster.restart_with(target, Config::default());
     scene.allow_transfers();
     scene.wait(15);
     assert_eq!((scene.target(), scene.in_sync()), (target, vec![scene.down, scene.second, scene.third]));
 
-    scene.restart(scene.down);
+    scene.cluster.restart(scene.down);
     scene.wait(20);
     assert!(scene.state().is_balanced());
     scene.assert_served();

@@ -5,10 +5,10 @@ use std::assert_matches;
 use super::harness::{TestCluster, delete, get, put, value};
 use super::online_changes::amend;
 use quorate_core::Input;
-use quorate_core::cluster::{Amendment, ClusterVersion, Metadata};
+use quorate_core::cluster::{Amendment, ClusterVersion};
 use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_core::io::input::KeyRequest;
-use quorate_core::types::config::{BootstrapConfig, Member, server_defaults};
+use quorate_core::types::config::{BootstrapConfig, Config, Member, server_defaults};
 use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::Duration;
@@ -22,7 +22,9 @@ fn cluster(size: u32, version: u32) -> TestCluster {
     let modes = [Mode::Lww, Mode::Siblings, Mode::Register, Mode::Chain];
     let keyspaces = KEYS.into_iter().zip(modes).map(keyspace).collect();
     let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 8, n, keyspaces).unwrap();
-    let mut cluster = TestCluster::from_bootstrap_config(bootstrap, server_defaults(false));
+    // Below version 3, members do not report their full disks, so those that have left a chain do not count for a delete.
+    let config = Config { chain_members_min: if version < 3 { 1 } else { 2 }, ..server_defaults(false) };
+    let mut cluster = TestCluster::from_bootstrap_config(bootstrap, config);
     cluster.settle();
     cluster.run_for(Duration::from_secs(2));
     let version = ClusterVersion(version as _);
@@ -73,10 +75,6 @@ fn full_disks_refuse_values_and_serve_reads_and_deletes() {
 fn value_that_a_chain_has_failed_to_store_does_not_block_deletes() {
     for (size, version) in [(1, 3), (3, 3), (3, 2)] {
         let mut cluster = cluster(size, version);
-        if version < 3 {
-            // Members do not report their full disks, so those that have left do not count for a delete.
-            cluster.hosts.values_mut().for_each(|host| host.node.set_chain_members_min(1));
-        }
         cluster.hosts.values_mut().for_each(|host| host.is_full = true);
         let call = cluster.submit(1, put("cas/k", "new"));
         let all = cluster.ids();

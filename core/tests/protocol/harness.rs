@@ -124,8 +124,10 @@ pub(crate) struct TestCluster {
 const WALL_CLOCK_START_MICROS: u64 = 1_700_000_000_000_000;
 
 /// Returns a configuration without Raft elections or failure detection, for tests that commit changes themselves.
+/// Its reads ask every replica.
 pub(crate) fn scripted_config() -> Config {
-    Config { election_timeout: Duration::ZERO, probe_interval: Duration::ZERO, ..Config::default() }
+    let (election_timeout, probe_interval) = (Duration::ZERO, Duration::ZERO);
+    Config { election_timeout, probe_interval, has_partial_reads: false, ..Config::default() }
 }
 
 impl TestCluster {

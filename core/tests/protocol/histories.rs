@@ -4,7 +4,6 @@ use super::harness::{TestCluster, key, put, value};
 use super::recovery::{admit, assert_recovers, cluster_with_data, forced_recovery, node, state, wipe_the_others};
 use quorate_core::IdentityStatus;
 use quorate_core::cluster::Change;
-use quorate_core::cluster::Metadata;
 use quorate_core::io::effect::FenceReason;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::time::Duration;

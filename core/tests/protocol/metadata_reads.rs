@@ -10,7 +10,6 @@ use quorate_core::types::chain_update::STUBS;
 use quorate_core::types::keyspace::{Consistency, Mode};
 use quorate_core::types::row::RowKind;
 use quorate_core::types::time::Duration;
-use quorate_core::types::version::RecordMetadata;
 
 const KEY: &str = "{p64}k";
 const A_WHILE: Duration = Duration::from_secs(3);

@@ -16,11 +16,14 @@ pub(crate) const BATCH_BYTES: u32 = 2_000;
 impl TestCluster {
     /// Creates four nodes and three replicas. The rebalancer is paused, and there is no anti-entropy.
     pub(crate) fn one_partition(mode: Mode, sloppy: bool) -> Self {
+        Self::one_partition_with(mode, sloppy, Config::default())
+    }
+
+    pub(crate) fn one_partition_with(mode: Mode, sloppy: bool, config: Config) -> Self {
         let members = (1..=4).map(|id| Member::new(NodeId(id), "z", format!("r{id}"))).collect();
         let keyspace = Keyspace { sloppy, ..Keyspace::new(Bytes::new(), mode, [3, 2, 2]) };
         let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 16, 3, vec![keyspace]).unwrap();
-        let config =
-            Config { hint_window_bytes: BATCH_BYTES, repair_interval: Duration::from_secs(3_600), ..Config::default() };
+        let config = Config { hint_window_bytes: BATCH_BYTES, repair_interval: Duration::from_secs(3_600), ..config };
         let mut cluster = Self::from_bootstrap_config(bootstrap, config);
         cluster.settle();
         cluster.run_for(Duration::from_secs(1));

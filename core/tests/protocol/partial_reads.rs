@@ -1,16 +1,21 @@
 //! Tests of reads that ask only as many replicas as their level needs.
 
+use super::harness::scripted_config;
 use super::harness::{TestCluster, get, key, value};
 use quorate_core::cluster::{Change, PartitionChange, Step};
 use quorate_core::io::storage_op::StoreError;
+use quorate_core::types::config::Config;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::row::RowKind;
 use quorate_core::types::time::Duration;
 
+fn with_partial_reads(nodes: u32) -> TestCluster {
+    TestCluster::with(nodes, Config { has_partial_reads: true, ..scripted_config() })
+}
+
 /// Returns three nodes that all have the key, and the peers that node 1 asks and leaves out.
 fn cluster_with_spare(key: &str) -> (TestCluster, u32, u32) {
-    let mut cluster = TestCluster::new(3);
-    cluster.hosts.get_mut(&1).unwrap().node.enable_partial_reads();
+    let mut cluster = with_partial_reads(3);
     cluster.put(1, key, "old");
     let peers: Vec<u32> = cluster.replicas(key).into_iter().filter(|id| *id != 1).collect();
     cluster.delivered_routes.clear();
@@ -67,7 +72,7 @@ fn refusal_brings_in_the_spare_without_delay() {
 #[test]
 fn refusal_brings_in_the_spare_together_with_a_fallback() {
     for k in ["any/x", "anysib/x"] {
-        let mut cluster = TestCluster::new(5);
+        let mut cluster = with_partial_reads(5);
         let [local, asked, spare] = cluster.replicas(k)[..] else { panic!("there are three replicas") };
         let target = (1..=5).find(|id| ![local, asked, spare].contains(id)).unwrap();
         cluster.put(local, k, "old");
@@ -81,7 +86,6 @@ fn refusal_brings_in_the_spare_together_with_a_fallback() {
             let change = PartitionChange { group, partition, step };
             cluster.commit(&cluster.ids(), epoch, &Change::Partitions(vec![change]));
         }
-        cluster.hosts.get_mut(&local).unwrap().node.enable_partial_reads();
         cluster.hosts.get_mut(&asked).unwrap().failing_reads = Some((RowKind::Data, StoreError::Io));
 
         let response = cluster.get(local, k);

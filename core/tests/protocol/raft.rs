@@ -1,7 +1,6 @@
 //! Raft tests for the configuration log: committed changes survive leader crashes and network partitions.
 
 use super::harness::{TestCluster, value};
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Change, ClusterRow, ClusterState, Entry};
 use quorate_core::io::message::{Body, ConfigLogMessage};
 use quorate_core::types::config::{Config, Member};
@@ -272,7 +271,8 @@ fn wiped_node_votes_again_after_readmission() {
 #[test]
 fn wiped_replica_is_rebuilt_and_counts_toward_quorums() {
     for k in ["plain", "reg/x", "sib/x"] {
-        let mut cluster = TestCluster::with_raft(5);
+        // The last read must not wait for a replica that has crashed.
+        let mut cluster = TestCluster::with(5, Config { has_partial_reads: false, ..Config::default() });
         cluster.run_for(SECOND);
         let replicas = cluster.replicas(k);
         let wiped_node = replicas[2];

@@ -5,7 +5,6 @@ use std::assert_matches;
 
 use super::harness::{TestCluster, get, key, put, value};
 use quorate_core::IdentityStatus;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Stage, Step};
 use quorate_core::io::effect::{ConfigurationNotice, FenceReason, IdentityNotice, Notice, Outcome, Unavailable};
 use quorate_core::io::input::KeyRequest;

@@ -3,10 +3,9 @@
 use super::harness::{TestCluster, get, key, put, value};
 use crate::scaled::scaled;
 use proptest::prelude::*;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Change, ClusterState, ClusterVersion, Step};
 use quorate_core::io::message::{Body, ConfigLogMessage};
-use quorate_core::types::config::Member;
+use quorate_core::types::config::{Config, Member};
 use quorate_core::types::id::{GroupId, NodeId, PartitionId};
 use quorate_core::types::keyspace::Mode;
 use quorate_core::types::time::Duration;
@@ -65,7 +64,7 @@ fn run_operator_round(cluster: &mut TestCluster) -> bool {
     let non_members: Vec<u32> =
         [2, 3].into_iter().filter(|&id| node(cluster, id).standing() != IdentityStatus::Member).collect();
     non_members.iter().for_each(|&id| admit(cluster, id));
-    if let Some(change) = state(cluster).accept_data_loss(|_| true) {
+    if let Some(change) = state(cluster).plan_data_loss(|_| true) {
         cluster.propose(1, &change.into());
     }
     non_members.is_empty() && [1, 2, 3].into_iter().all(|id| node(cluster, id).rebuilding_partitions() == 0)
@@ -295,7 +294,7 @@ fn shrink_to_three(cluster: &mut TestCluster, size: u32) -> Vec<(String, bool)> 
     }
     for _ in 0..12 {
         cluster.run_for(Duration::from_secs(5));
-        if let Some(change) = state(cluster).accept_data_loss(|node| node.0 <= 3) {
+        if let Some(change) = state(cluster).plan_data_loss(|node| node.0 <= 3) {
             cluster.propose(1, &change.into());
         }
     }
@@ -384,8 +383,6 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
         cluster.submit(behind, put(key, value));
         cluster.run_for(SECOND);
     };
-    // `behind` takes writes as the only member.
-    cluster.hosts.values_mut().for_each(|host| host.node.set_chain_members_min(1));
     write(cluster, kept, "old");
     cluster.dropped_kind = Some("Knock");
     cluster.change_partition(lost, Step::Out { node: NodeId(behind) });
@@ -416,7 +413,9 @@ fn recover_chain_from_older_replica(cluster: &mut TestCluster, [lost, behind, ah
 fn chain_replica_drops_the_updates_that_a_forced_recovery_lost() {
     // With five writes, the chain has passed the position of the returning replica.
     for [first, second] in [[1, 5], [5, 1]] {
-        let mut cluster = TestCluster::one_partition(Mode::Chain, false);
+        // The replica that the chain continues from takes writes as its only member.
+        let config = Config { chain_members_min: 1, ..Config::default() };
+        let mut cluster = TestCluster::one_partition_with(Mode::Chain, false, config);
         let [a, b, c, _] = cluster.roles();
         recover_chain_from_older_replica(&mut cluster, [a, b, c], first);
         // The other members rejoin the chain meanwhile.

@@ -5,7 +5,7 @@ use std::assert_matches;
 use super::harness::{TestCluster, get, key, put, value};
 use super::regions::{A, B, at_level, isolate_region_a};
 use bytes::Bytes;
-use quorate_core::cluster::{Amendment, Change, ClusterState, Metadata, NEWEST_VERSION};
+use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
 use quorate_core::io::effect::{ClientResponse, Outcome, Unavailable};
 use quorate_core::io::input::KeyRequest;
 use quorate_core::io::message::{Kind, ReplicaKind};
@@ -30,11 +30,11 @@ fn service(cluster: &TestCluster, on: u32) -> Service {
 pub(crate) fn finalized(mut cluster: TestCluster) -> TestCluster {
     cluster.settle();
     wait(&mut cluster, 3);
-    cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(NEWEST_VERSION)));
-    let change = Change::amend(Amendment::Finalize { version: NEWEST_VERSION }, state(&cluster, 1).epoch());
+    cluster.ids().into_iter().for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion::LATEST)));
+    let change = Change::amend(Amendment::Finalize { version: ClusterVersion::LATEST }, state(&cluster, 1).epoch());
     cluster.propose(1, &change);
     wait(&mut cluster, 5);
-    assert!(cluster.ids().into_iter().all(|id| state(&cluster, id).version() == NEWEST_VERSION));
+    assert!(cluster.ids().into_iter().all(|id| state(&cluster, id).version() == ClusterVersion::LATEST));
     cluster
 }
 
@@ -43,14 +43,14 @@ fn three_regions() -> TestCluster {
 }
 
 /// Creates nodes in the regions that the letters name, with one `lww` keyspace that has these replicas per region.
-fn with_regions(regions: &str, replicas: &[(&str, u8)], w: u8) -> TestCluster {
+fn with_regions(regions: &str, replicas: &[(&str, u8)], w: u8, config: Config) -> TestCluster {
     let member = |(id, region): (u32, char)| Member { region: region.into(), ..Member::new(NodeId(id), "z", "r") };
     let n = replicas.iter().map(|(_, count)| count).sum();
     let counts = replicas.iter().map(|&(region, count)| (region.to_owned(), count)).collect();
     let keyspace = Keyspace { regions: counts, ..Keyspace::new(Bytes::new(), Mode::Lww, [n, n + 1 - w, w]) };
     let members = (1..).zip(regions.chars()).map(member).collect();
     let bootstrap = BootstrapConfig::checked(ClusterId(7), members, 4, n, vec![keyspace]).unwrap();
-    finalized(TestCluster::from_bootstrap_config(bootstrap, Config::default()))
+    finalized(TestCluster::from_bootstrap_config(bootstrap, config))
 }
 
 pub(crate) fn run(cluster: &mut TestCluster, on: u32, request: KeyRequest) -> ClientResponse {
@@ -103,7 +103,7 @@ fn node_or_region_that_restarts_during_a_partition_serves_local_levels() {
 
 #[test]
 fn node_confirmed_only_by_its_region_does_not_count_toward_a_global_quorum() {
-    let mut cluster = with_regions("aaabbb", &[("a", 3), ("b", 2)], 3);
+    let mut cluster = with_regions("aaabbb", &[("a", 3), ("b", 2)], 3, Config::default());
     cluster.partition(&[1, 2, 3], &[4, 5, 6]);
     assert_eq!(run(&mut cluster, 2, put("k", "v")).outcome, Outcome::Stored);
     restart(&mut cluster, &[1]);
@@ -178,7 +178,7 @@ fn lone_survivor_answers_only_reads_at_one() {
 
 pub(crate) fn replace_disk(cluster: &mut TestCluster, id: u32, on: u32) {
     cluster.restart_wiped(id, 900 + u64::from(id));
-    cluster.handle(id, Input::DiskVersionRaised(NEWEST_VERSION));
+    cluster.handle(id, Input::DiskVersionRaised(ClusterVersion::LATEST));
     wait(cluster, 3);
     let member = cluster.bootstrap.members()[id as usize - 1].clone();
     let incarnation = cluster.hosts[&id].node.sender().unwrap().incarnation;
@@ -188,7 +188,7 @@ pub(crate) fn replace_disk(cluster: &mut TestCluster, id: u32, on: u32) {
 
 #[test]
 fn disks_are_replaced_one_after_another_while_a_remote_replica_is_down() {
-    let mut cluster = with_regions("aaabbc", &[("a", 3), ("b", 2), ("c", 1)], 4);
+    let mut cluster = with_regions("aaabbc", &[("a", 3), ("b", 2), ("c", 1)], 4, Config::default());
     cluster.crash(6);
     assert_eq!(local(&mut cluster, 1, put("k", "v")).outcome, Outcome::Stored);
     for id in [1, 2] {
@@ -207,7 +207,7 @@ fn disks_are_replaced_one_after_another_while_a_remote_replica_is_down() {
 
 #[test]
 fn lost_member_is_removed_while_a_remote_replica_is_down() {
-    let mut cluster = with_regions("aaaabbc", &[("a", 3), ("b", 2), ("c", 1)], 4);
+    let mut cluster = with_regions("aaaabbc", &[("a", 3), ("b", 2), ("c", 1)], 4, Config::default());
     cluster.put(1, "k", "v");
     let holders: Vec<u32> = cluster.replicas("k").into_iter().filter(|id| *id <= 4).collect();
     [7, holders[0]].into_iter().for_each(|id| cluster.crash(id));
@@ -222,8 +222,8 @@ fn lost_member_is_removed_while_a_remote_replica_is_down() {
 #[test]
 fn dead_member_is_restored_only_if_others_hold_its_writes_and_its_region_is_up() {
     for (w, dead, is_restored) in [(2, &[5][..], true), (1, &[5], false), (2, &[3, 4, 5], false)] {
-        let mut cluster = with_regions("aaaaabbbbccc", &[("a", 3)], w);
-        cluster.hosts.values_mut().for_each(|host| host.node.set_down_after(Duration::from_secs(20)));
+        let config = Config { down_after: Duration::from_secs(20), ..Config::default() };
+        let mut cluster = with_regions("aaaaabbbbccc", &[("a", 3)], w, config);
         dead.iter().for_each(|&id| cluster.crash(id));
         let holds_replica = |cluster: &TestCluster| {
             let known = state(cluster, 1);

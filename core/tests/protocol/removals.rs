@@ -2,7 +2,7 @@
 
 use super::harness::{TestCluster, get, put};
 use super::online_changes::amend;
-use quorate_core::cluster::{Amendment, NEWEST_VERSION};
+use quorate_core::cluster::{Amendment, ClusterVersion};
 use quorate_core::io::effect::Outcome;
 use quorate_core::io::input::{Command, Input, KeyRequest};
 use quorate_core::io::message::{Body, ReplicaReply, ReplicaRequest};
@@ -14,8 +14,8 @@ const SECOND: Duration = Duration::from_secs(1);
 fn cluster_of(size: u32) -> TestCluster {
     let mut cluster = TestCluster::with_raft(size);
     cluster.run_for(SECOND);
-    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(NEWEST_VERSION)));
-    amend(&mut cluster, Amendment::Finalize { version: NEWEST_VERSION });
+    (1..=size).for_each(|id| cluster.handle(id, Input::DiskVersionRaised(ClusterVersion::LATEST)));
+    amend(&mut cluster, Amendment::Finalize { version: ClusterVersion::LATEST });
     cluster
 }
 

@@ -5,7 +5,6 @@ use std::assert_matches;
 use super::harness::{TestCluster, delete, key, put, with_ttl};
 use bytes::Bytes;
 use quorate_core::Input;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Amendment, Change, ClusterState, ClusterVersion};
 use quorate_core::io::effect::{Outcome, RequestRefusal, Unavailable};
 use quorate_core::io::input::Lifetime;

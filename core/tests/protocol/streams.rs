@@ -5,6 +5,7 @@ use super::one_partition::BATCH_BYTES;
 use quorate_core::cluster::{Change, PartitionChange, Step};
 use quorate_core::io::input::KeyRequest;
 use quorate_core::io::storage_op::StoreError;
+use quorate_core::types::config::Config;
 use quorate_core::types::id::{GroupId, NodeId, PartitionId};
 use quorate_core::types::keyspace::{Consistency, Mode};
 use quorate_core::types::row::RowKind;
@@ -21,22 +22,16 @@ fn name(number: usize) -> String {
 
 /// Returns a cluster whose partition has started to move to the fourth node.
 fn moving(mode: Mode) -> (TestCluster, [u32; 4]) {
-    let mut cluster = TestCluster::one_partition(mode, false);
+    let mut cluster = TestCluster::one_partition_with(mode, false, Config { rebuild_rate: RATE, ..Config::default() });
     let roles @ [a, b, _, d] = cluster.roles();
     (0..KEYS).for_each(|number| drop(cluster.execute(a, put(&name(number), &"v".repeat(VALUE_BYTES)))));
     cluster.run_for(Duration::from_secs(1));
-    cluster.hosts.get_mut(&d).unwrap().node.set_rebuild_rate(RATE);
     cluster.move_to([a, b, d]);
     (cluster, roles)
 }
 
 fn run_until_copied(cluster: &mut TestCluster, target: u32, number: usize) {
     cluster.run_until(|cluster| cluster.stored_record(target, &name(number)).is_some());
-}
-
-fn restart(cluster: &mut TestCluster, id: u32) {
-    cluster.restart(id);
-    cluster.hosts.get_mut(&id).unwrap().node.set_rebuild_rate(RATE);
 }
 
 /// Completes the move, and checks that the target has all keys and has stored at most `merges_max` records.
@@ -73,7 +68,7 @@ fn transfer_resumes_after_crashes_of_its_target() {
             cluster.run_for(Duration::from_millis(250));
             cluster.complete_storage_before_merge(d);
             cluster.crash(d);
-            restart(&mut cluster, d);
+            cluster.restart(d);
         }
         finish(cluster, KEYS + 2 * KEYS_PER_BATCH);
     }
@@ -86,7 +81,7 @@ fn stream_continues_from_another_source() {
         run_until_copied(&mut cluster, d, number);
         cluster.crash(source);
         run_until_copied(&mut cluster, d, number + 150);
-        restart(&mut cluster, source);
+        cluster.restart(source);
     }
     finish(cluster, KEYS);
 }

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::wire::version2::io::wire::Batch;
+use quorate_core::wire::Batch;
 
 const BATCH_KIND: u8 = 3;
 const HEADER_BYTES: usize = 40;
@@ -103,9 +103,9 @@ fn decoding_all_at_once_keeps_the_messages_before_an_error() {
             BytesMut::from(&[&valid[..], &Raw::of(BATCH_KIND, &[], &payload[..length]).bytes(), &valid].concat()[..]);
         let (mut single, mut rest, mut expected) = (decoder(), input.clone(), Vec::new());
         while let Ok(Some(message)) = single.next(&mut rest) {
-            expected.push(quorate_core::io::message::Message::from(message));
+            expected.push(message);
         }
-        let (mut decoder, mut messages) = (quorate_core::wire::Decoder::new(CLUSTER, Limits::default()), Vec::new());
+        let (mut decoder, mut messages) = (decoder(), Vec::new());
         let result = decoder.decode_all(&mut input, &mut messages);
         assert_eq!((result, messages), (single.next(&mut rest).map(drop), expected));
         assert_eq!(decoder.next(&mut input).map(drop), result, "an error is permanent");

@@ -1,16 +1,14 @@
 //! Proptest strategies and fixed examples for chain replication messages.
 
-use crate::wire::version2::io::message::{ChainAnswer, ChainId, ChainMessage, JoinBase, ObservedValue};
-use crate::wire::version2::types::chain_update::{Attempt, Condition, Edit, Forgotten, Update};
-use crate::wire::version2::types::dedup::{Clients, Results};
-use crate::wire::version2::types::id::{
-    Boot, ClientId, Epoch, GroupId, Incarnation, Key, NamedRequest, PartitionId, RequestId,
-};
-use crate::wire::version2::types::time::Duration;
-use crate::wire::version2::types::version::{Content, Expiry, Hlc, Record, Version};
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
 use proptest::prelude::*;
+use quorate_core::io::message::{ChainAnswer, ChainId, ChainMessage, JoinBase, ObservedValue};
+use quorate_core::types::chain_update::{Attempt, Condition, Edit, Forgotten, Update};
+use quorate_core::types::dedup::{Clients, Results};
+use quorate_core::types::id::{Boot, ClientId, Epoch, GroupId, Incarnation, Key, NamedRequest, PartitionId, RequestId};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Content, Expiry, Hlc, Record, Version};
 
 fn chain() -> impl Strategy<Value = ChainId> {
     (any::<u8>(), any::<u16>(), any::<u64>()).prop_map(|(group, partition, epoch)| ChainId {
@@ -36,7 +34,7 @@ fn named() -> impl Strategy<Value = NamedRequest> {
 }
 /// Returns the deduplication state of the update's client.
 fn dedup_state(update: &Update) -> Vec<(ClientId, Results)> {
-    let changes = Clients::default().changes_for([update].into_iter(), &mut Default::default());
+    let changes = Clients::default().plan_changes([update].into_iter(), &mut Default::default(), &Default::default());
     changes.into_iter().filter_map(|(client, results)| Some((client, results?))).collect()
 }
 
@@ -76,12 +74,10 @@ pub(crate) fn message(
     ];
     let positioned = version.clone().prop_filter("update positions start at 1", |version| version.hlc > Hlc::ZERO);
     let update = (positioned, request(), perhaps(named()), key.clone(), perhaps(content.clone()), any::<bool>())
-        .prop_map(|(version, once, named, key, content, is_met)| {
-            // Content without `is_met` is the envelope of a record with a TTL.
-            let expiry = Some(Expiry { said: Hlc::ZERO, ends: Some(version.hlc) });
-            let enveloped = |content| Content::Value(Record::versioned(version, content).with_expiry(expiry).encode());
-            let content = if is_met { content } else { content.map(enveloped) };
-            Update { version, once, named, key, content, is_met }
+        .prop_map(|(version, request_id, named, key, content, is_met)| {
+            let expiry = (content.is_some() && !is_met).then_some(Expiry { said: Hlc::ZERO, ends: Some(version.hlc) });
+            let is_met = is_met || content.is_some();
+            Update { version, request_id, named, request_hash: None, key, content, expiry, is_met }
         })
         .boxed();
     let row =
@@ -95,13 +91,25 @@ pub(crate) fn message(
     let optional_key = perhaps(key.clone()).boxed();
     prop_oneof![
         (chain(), request(), perhaps(named()), any::<u64>(), key.clone(), attempt).prop_map(
-            |(of, once, named, within, key, attempt)| {
-                ChainMessage::Order { of, once, named, within: Duration::from_micros(within), key, attempt }
+            |(of, request_id, named, within, key, attempt)| {
+                ChainMessage::Order {
+                    of,
+                    request_id,
+                    named,
+                    within: Duration::from_micros(within),
+                    key,
+                    write: Box::new(attempt.into()),
+                }
             }
         ),
-        (chain(), request(), key).prop_map(|(of, request, key)| ChainMessage::Read { of, request, key }),
+        (chain(), request(), key, any::<bool>()).prop_map(|(of, request, key, is_for_metadata)| ChainMessage::Read {
+            of,
+            request,
+            key,
+            is_for_metadata
+        }),
         (request(), answer).prop_map(|(request, answer)| ChainMessage::Answer { request, answer }),
-        (chain(), update).prop_map(|(of, update)| ChainMessage::Append { of, update }),
+        (chain(), update).prop_map(|(of, update)| ChainMessage::Append { of, update: Box::new(update) }),
         (chain(), any::<u64>()).prop_map(|(of, up_to)| ChainMessage::Committed { of, up_to }),
         (chain(), any::<[u64; 2]>()).prop_map(|(of, [up_to, stored])| ChainMessage::Ready { of, up_to, stored }),
         (chain(), any::<u64>()).prop_map(|(of, round)| ChainMessage::Confirm { of, round }),
@@ -126,13 +134,31 @@ pub(crate) fn examples(key: &Key, version: Version, request: RequestId) -> Vec<C
     let attempt = Attempt { when: Condition::Version(version), then: Edit::Put(value()), tells: true };
     let client = ClientId { incarnation: request.incarnation, boot: request.boot, number: 3 };
     let named = Some(NamedRequest { client, sequence: 2 });
-    let (key, update) =
-        (|| key.clone(), |content| Update { version, once: request, named, key: key.clone(), content, is_met: true });
+    let (key, update) = (
+        || key.clone(),
+        |content| Update {
+            version,
+            request_id: request,
+            named,
+            request_hash: None,
+            key: key.clone(),
+            content,
+            expiry: None,
+            is_met: true,
+        },
+    );
     vec![
-        ChainMessage::Order { of, once: request, named, within: Duration::from_millis(900), key: key(), attempt },
-        ChainMessage::Read { of, request, key: key() },
+        ChainMessage::Order {
+            of,
+            request_id: request,
+            named,
+            within: Duration::from_millis(900),
+            key: key(),
+            write: Box::new(attempt.into()),
+        },
+        ChainMessage::Read { of, request, key: key(), is_for_metadata: false },
         ChainMessage::Answer { request, answer: ChainAnswer::Done { version, before: Some(current) } },
-        ChainMessage::Append { of, update: update(Some(Content::Value(value()))) },
+        ChainMessage::Append { of, update: Box::new(update(Some(Content::Value(value())))) },
         ChainMessage::Committed { of, up_to: 300 },
         ChainMessage::Ready { of, up_to: 299, stored: 298 },
         ChainMessage::Confirm { of, round: 7 },

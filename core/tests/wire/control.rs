@@ -1,17 +1,17 @@
 //! Proptest strategies and fixed examples for Raft and SWIM messages.
 
-use crate::wire::version2::cluster::{
-    AdmittedIncarnation, Change, ClusterRow, Entry, MemberRow, MemberStage, PartitionChange, PartitionConfig, Step,
-    Voter, Voters,
-};
-use crate::wire::version2::io::message::{Body, ConfigLogMessage, MembershipMessage};
-use crate::wire::version2::types::config::Member;
-use crate::wire::version2::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
-use crate::wire::version2::types::member_state::{MemberState, Rank, Rumour};
-use crate::wire::version2::types::time::{Duration, Instant};
 use proptest::collection::vec;
 use proptest::option::of as perhaps;
 use proptest::prelude::*;
+use quorate_core::cluster::{
+    AdmittedIncarnation, Change, ClusterRow, Entry, MemberRow, MemberStage, PartitionChange, PartitionConfig, Step,
+    Voter, Voters,
+};
+use quorate_core::io::message::{Body, ConfigLogMessage, MembershipMessage};
+use quorate_core::types::config::Member;
+use quorate_core::types::id::{Boot, EntryId, Epoch, GroupId, Incarnation, NodeId, PartitionId, Term};
+use quorate_core::types::member_state::{MemberState, Rank, Rumour};
+use quorate_core::types::time::{Duration, Instant};
 
 fn node() -> impl Strategy<Value = NodeId> {
     any::<u32>().prop_map(NodeId)
@@ -41,10 +41,10 @@ fn member() -> impl Strategy<Value = Member> {
 }
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        vec(node(), 0..5).prop_map(|replicas| Step::WriteBoth { homes: replicas }),
+        vec(node(), 0..5).prop_map(|replicas| Step::WriteBoth { replicas }),
         Just(Step::UseNew),
         Just(Step::Abort),
-        (node(), epoch()).prop_map(|(node, incarnation)| Step::Count { node, life: incarnation }),
+        (node(), epoch()).prop_map(|(node, incarnation)| Step::Count { node, generation: incarnation }),
         node().prop_map(|node| Step::Out { node }),
     ]
 }
@@ -86,7 +86,7 @@ fn row(config: impl Strategy<Value = PartitionConfig>) -> impl Strategy<Value = 
             ClusterRow::Member(MemberRow { member, address, admission: incarnation, stage })
         }),
         any::<(u32, u64)>().prop_map(|(node, raw)| ClusterRow::Replaced(NodeId(node), Incarnation(raw))),
-        entry_id().prop_map(ClusterRow::Read),
+        entry_id().prop_map(ClusterRow::Applied),
         (epoch(), voters()).prop_map(|(epoch, all)| ClusterRow::Voters(Voters { epoch, all })),
     ]
 }
@@ -99,13 +99,13 @@ pub(crate) fn config_log(
         (term(), entry_id(), any::<[bool; 2]>()).prop_map(|(term, last, [is_pre_vote, is_called])| Say::RequestVote {
             term,
             last,
-            is_trial: is_pre_vote,
+            pre_vote: is_pre_vote,
             is_called
         }),
         (term(), term(), any::<[bool; 2]>()).prop_map(|(term, asked, [is_pre_vote, is_given])| Say::Vote {
             term,
             asked,
-            is_trial: is_pre_vote,
+            pre_vote: is_pre_vote,
             is_given
         }),
         (term(), entry_id(), entries(), epoch()).prop_map(|(term, before, entries, committed)| Say::Append {
@@ -169,8 +169,8 @@ pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     let address = "10.0.0.3:7400".to_owned();
     let admit =
         Change::Admit { member: member.clone(), address: address.clone(), incarnation: incarnation.incarnation };
-    let steps = [Step::UseNew, Step::Abort, Step::WriteBoth { homes: vec![NodeId(1), NodeId(300)] }];
-    let steps = steps.into_iter().chain([Step::Count { node: NodeId(300), life: Epoch(6) }]);
+    let steps = [Step::UseNew, Step::Abort, Step::WriteBoth { replicas: vec![NodeId(1), NodeId(300)] }];
+    let steps = steps.into_iter().chain([Step::Count { node: NodeId(300), generation: Epoch(6) }]);
     let steps = steps.map(|step| PartitionChange { group: GroupId(1), partition: PartitionId(12), step });
     let remove = Change::Remove { node: NodeId(2) };
     let changes = [Change::Nothing, admit.clone(), remove, Change::Partitions(steps.collect())];
@@ -179,15 +179,15 @@ pub(crate) fn examples(config: PartitionConfig) -> Vec<Body> {
     let rows = vec![
         ClusterRow::Partition(config),
         ClusterRow::Member(MemberRow { member, address, admission: incarnation, stage: MemberStage::Here }),
-        ClusterRow::Read(before),
+        ClusterRow::Applied(before),
         ClusterRow::Voters(Voters { epoch: Epoch(7), all: voters }),
     ];
     let rank = Rank { admitted: Epoch(6), boot: Boot(3), denials: 2 };
     let rumours = vec![Rumour { of: NodeId(300), rank, presence: MemberState::Suspect, by: NodeId(1) }];
     let sent = Instant::ZERO + Duration::from_millis(70);
     let config_log = [
-        Say::RequestVote { term, last: before, is_trial: true, is_called: false },
-        Say::Vote { term, asked: term, is_trial: true, is_given: false },
+        Say::RequestVote { term, last: before, pre_vote: true, is_called: false },
+        Say::Vote { term, asked: term, pre_vote: true, is_given: false },
         Say::Append { term, before, entries: entries.clone(), committed: Epoch(7) },
         Say::Appended { term, is_fitting: true, up_to: Epoch(9) },
         Say::Heartbeat { term, committed: Epoch(9), sent },

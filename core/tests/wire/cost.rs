@@ -1,8 +1,8 @@
 //! Tests the allocations and value copies made by encoding and decoding.
 
 use super::*;
-use crate::wire::version2::io::wire::Encoded;
-use crate::wire::version2::types::version::VersionedValue;
+use quorate_core::types::version::VersionedValue;
+use quorate_core::wire::Encoded;
 
 #[test]
 fn long_message_allocates_one_buffer_after_first_complete_frame() {

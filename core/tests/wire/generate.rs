@@ -1,22 +1,18 @@
 //! Proptest strategies for messages of every kind, with lengths around every boundary.
 
 use super::{PAYLOAD_MAX, chain, control, value};
-use crate::wire::version2::cluster::{PartitionConfig, ReplicaSlot};
-use crate::wire::version2::io::message::{
+use proptest::prelude::*;
+use quorate_core::cluster::{ForwardedLevel, PartitionConfig, ReplicaSlot};
+use quorate_core::io::message::{
     Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
     Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use crate::wire::version2::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
-use crate::wire::version2::types::config::BootstrapConfig;
-use crate::wire::version2::types::id::{
-    Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
-};
-use crate::wire::version2::types::keyspace::{Need, Regional};
-use crate::wire::version2::types::time::Duration;
-use crate::wire::version2::types::version::{
-    Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version,
-};
-use proptest::prelude::*;
+use quorate_core::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
+use quorate_core::types::config::BootstrapConfig;
+use quorate_core::types::id::{Boot, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId};
+use quorate_core::types::keyspace::{Need, Regional};
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Put, Record, Siblings, Summary, Version};
 
 fn hlc() -> impl Strategy<Value = Hlc> {
     (0..=Hlc::MAX.as_ticks()).prop_map(|ticks| Hlc::from_ticks(ticks).unwrap())
@@ -55,7 +51,7 @@ fn identity() -> impl Strategy<Value = IdentityMessage> {
             nonce,
             lineage,
             recovered: LogPosition(recovered),
-            founding: bootstrap
+            bootstrap
         }),
         any::<[u64; 2]>().prop_map(|[boot, nonce]| IdentityMessage::Known { boot: Boot(boot), nonce }),
         (any::<[u64; 2]>(), reason).prop_map(|([boot, nonce], reason)| IdentityMessage::Refused {
@@ -63,7 +59,7 @@ fn identity() -> impl Strategy<Value = IdentityMessage> {
             nonce,
             reason
         }),
-        any::<u64>().prop_map(|bootstrap| IdentityMessage::AskIn { founding: bootstrap }),
+        any::<u64>().prop_map(|bootstrap| IdentityMessage::AskIn { bootstrap }),
         any::<u64>().prop_map(|boot| IdentityMessage::Stranger { boot: Boot(boot) }),
     ]
 }
@@ -84,10 +80,13 @@ fn partition() -> impl Strategy<Value = PartitionConfig> {
         counted,
     });
     let replicas = || prop::collection::vec(replica.clone(), 0..=usize::from(BootstrapConfig::RF_LIMIT));
-    (any::<u8>(), any::<u16>(), any::<u64>(), replicas(), replicas()).prop_map(|(group, partition, epoch, old, new)| {
-        let (group, partition, epoch) = (GroupId(group), PartitionId(partition), Epoch(epoch));
-        PartitionConfig { group, partition, epoch, old, new }
-    })
+    let recovered_at = proptest::option::of((1..1u64 << 63).prop_map(Epoch));
+    (any::<(u8, u16, u64)>(), replicas(), replicas(), hlc(), recovered_at).prop_map(
+        |((group, partition, epoch), old, new, gc_floor, recovered_at)| {
+            let (group, partition, epoch) = (GroupId(group), PartitionId(partition), Epoch(epoch));
+            PartitionConfig { group, partition, epoch, old, new, gc_floor, recovered_at }
+        },
+    )
 }
 fn configuration() -> impl Strategy<Value = ConfigurationMessage> {
     prop_oneof![
@@ -107,7 +106,15 @@ fn replica() -> impl Strategy<Value = ReplicaRequest> {
         }),
         (round(), timeout(), key(), record(), timestamp, replicas(), route()).prop_map(
             |(round, timeout, key, record, timestamp, keep_for, route)| {
-                ReplicaRequest::Store { round, within: timeout, key, record, stamp: timestamp, keep_for, route }
+                ReplicaRequest::Store {
+                    round,
+                    within: timeout,
+                    key,
+                    record,
+                    stamp: timestamp,
+                    keep_for: keep_for.into(),
+                    route,
+                }
             }
         ),
     ]
@@ -119,9 +126,9 @@ fn route() -> impl Strategy<Value = Route> {
         any::<u32>().prop_map(|node| Route::HandedOn { coordinator: NodeId(node) }),
     ]
 }
-fn need() -> impl Strategy<Value = Need> {
+fn need() -> impl Strategy<Value = ForwardedLevel> {
     let regional = (0..Regional::ALL.len()).prop_map(|at| Need::Regional(Regional::ALL[at]));
-    prop_oneof![any::<u8>().prop_map(Need::Replicas), regional]
+    prop_oneof![any::<u8>().prop_map(Need::Replicas), regional].prop_map(ForwardedLevel::from)
 }
 /// Generates a version whose dot a replica could have assigned: sequence numbers start at 1.
 fn assigned_version() -> impl Strategy<Value = Version> {
@@ -174,7 +181,7 @@ fn reply() -> impl Strategy<Value = ReplicaReply> {
         any::<u64>().prop_map(|by_micros| ReplicaRefusal::ClockAhead { by_micros }),
         partition().prop_map(|config| ReplicaRefusal::StaleEpoch { config }),
         any::<u64>().prop_map(|epoch| ReplicaRefusal::Behind { current: Epoch(epoch) }),
-        Just(ReplicaRefusal::NotAHome),
+        Just(ReplicaRefusal::NotAReplica),
         Just(ReplicaRefusal::DiskFull),
         Just(ReplicaRefusal::StorageFailed),
     ];
@@ -205,19 +212,19 @@ fn forward() -> impl Strategy<Value = ForwardMessage> {
             (need(), any::<bool>(), any::<Option<u64>>())
         )
             .prop_map(
-                |(request, once, [incarnation, boot], timeout, key, content, seen, (need, is_sloppy, ttl))| {
+                |(request, request_id, [incarnation, boot], timeout, key, content, seen, (need, is_sloppy, ttl))| {
                     let ttl = ttl.map(Duration::from_micros);
                     let (incarnation, boot) = (Incarnation(incarnation), Boot(boot));
                     ForwardMessage::Write {
                         request,
-                        once,
+                        request_id,
                         incarnation,
                         boot,
                         within: timeout,
                         key,
                         content,
-                        lasts: ttl,
-                        seen,
+                        ttl,
+                        seen: Box::new(seen),
                         need,
                         is_sloppy,
                     }
@@ -231,7 +238,7 @@ fn replicas() -> impl Strategy<Value = Vec<NodeId>> {
 }
 fn hint() -> impl Strategy<Value = HintMessage> {
     prop_oneof![
-        (key(), replicas()).prop_map(|(key, replicas)| HintMessage::Keep { key, homes: replicas }),
+        (key(), replicas()).prop_map(|(key, replicas)| HintMessage::Keep { key, replicas }),
         Just(HintMessage::Offer),
         any::<u32>().prop_map(|bytes| HintMessage::Grant { bytes }),
         (any::<[u64; 2]>(), key(), record(), route()).prop_map(|([number, epoch], key, record, route)| {
@@ -243,15 +250,15 @@ fn hint() -> impl Strategy<Value = HintMessage> {
         (any::<(u8, u16, u64)>(), any::<bool>()).prop_map(|((group, partition, generation), is_filled)| {
             let (group, partition, generation) = (GroupId(group), PartitionId(partition), Epoch(generation));
             match is_filled {
-                true => HintMessage::Filled { group, partition, life: generation },
-                false => HintMessage::Fill { group, partition, life: generation },
+                true => HintMessage::Filled { group, partition, generation },
+                false => HintMessage::Fill { group, partition, generation },
             }
         }),
         compared().prop_map(|of| HintMessage::Weigh { of }),
         (compared(), any::<[u64; 4]>(), any::<Vec<u64>>()).prop_map(|(of, leaves, hashes)| HintMessage::Weighed {
             of,
             leaves,
-            sums: hashes
+            hashes
         }),
     ]
 }
@@ -267,15 +274,15 @@ fn repair() -> impl Strategy<Value = RepairMessage> {
     let keys = proptest::collection::vec((key(), any::<u64>()), 0..9);
     let optional_key = || proptest::option::of(key());
     prop_oneof![
-        any::<Vec<u64>>().prop_map(|hashes| RepairMessage::Compare { sums: hashes }),
+        any::<Vec<u64>>().prop_map(|hashes| RepairMessage::Compare { hashes }),
         Just(RepairMessage::Equal),
         (proptest::collection::vec(root, 0..9), any::<bool>())
             .prop_map(|(roots, is_whole)| RepairMessage::Roots { roots, is_whole }),
-        (compared(), any::<Vec<u64>>()).prop_map(|(of, hashes)| RepairMessage::Ask { of, sums: hashes }),
+        (compared(), any::<Vec<u64>>()).prop_map(|(of, hashes)| RepairMessage::Ask { of, hashes }),
         (compared(), any::<u16>(), any::<Vec<u64>>()).prop_map(|(of, branches, hashes)| RepairMessage::Leaves {
             of,
             branches,
-            sums: hashes
+            hashes
         }),
         (compared(), any::<[u64; 4]>(), optional_key(), optional_key(), keys)
             .prop_map(|(of, leaves, after, until, keys)| { RepairMessage::List { of, leaves, after, until, keys } }),

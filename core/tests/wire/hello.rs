@@ -2,9 +2,9 @@
 
 use super::refused::malformed;
 use super::*;
-use crate::wire::version2::io::wire::{Fault, Hello, HelloError, Names};
-use crate::wire::version2::types::config::{BootstrapConfig, Member};
-use crate::wire::version2::types::keyspace::{Keyspace, Mode};
+use quorate_core::types::config::{BootstrapConfig, Member};
+use quorate_core::types::keyspace::{Keyspace, Mode};
+use quorate_core::wire::{Fault, Hello, HelloError, Names};
 
 fn bootstrap(cluster: u64, rf: u8) -> BootstrapConfig {
     let member = |id| Member::new(NodeId(id), "z", "r");

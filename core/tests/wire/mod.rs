@@ -8,25 +8,24 @@ mod generate;
 mod hello;
 mod raw;
 mod refused;
-mod version2;
 
 use self::raw::{Raw, field, meta_of, nested};
 use crate::scaled::scaled;
-use crate::wire::version2::cluster::{PartitionConfig, ReplicaSlot};
-use crate::wire::version2::io::message::{
+use bytes::{Bytes, BytesMut};
+use proptest::prelude::*;
+use quorate_core::cluster::{ForwardedLevel, PartitionConfig, ReplicaSlot};
+use quorate_core::io::message::{
     Body, ConfigurationMessage, ForwardMessage, ForwardOutcome, Found, HintMessage, IdentityMessage, IdentityRefusal,
     Message, PartitionAtEpoch, RepairMessage, ReplicaRefusal, ReplicaReply, Root,
 };
-use crate::wire::version2::io::message::{QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
-use crate::wire::version2::io::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
-use crate::wire::version2::types::id::{
+use quorate_core::io::message::{HintTargets, QueryDetail, ReplicaRequest, Round, Route, Sender, TimestampRule};
+use quorate_core::types::id::{
     Boot, ClusterId, Epoch, GroupId, Incarnation, Key, LogPosition, NodeId, PartitionId, RequestId,
 };
-use crate::wire::version2::types::keyspace::Need;
-use crate::wire::version2::types::time::Duration;
-use crate::wire::version2::types::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
-use bytes::{Bytes, BytesMut};
-use proptest::prelude::*;
+use quorate_core::types::keyspace::Need;
+use quorate_core::types::time::Duration;
+use quorate_core::types::version::{Actor, Content, Dot, Expiry, Hlc, Record, Summary, Version};
+use quorate_core::wire::{self, Decoder, FrameError, Hello, Limits, Priority};
 
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef);
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -49,7 +48,15 @@ fn round() -> Round {
 fn partition() -> PartitionConfig {
     let replica = |id| ReplicaSlot { node: NodeId(id), generation: Epoch(id.into()), counted: id != 2 };
     let (old, new) = ([1, 2, 3].map(replica).into(), [2, 3, 4].map(replica).into());
-    PartitionConfig { group: GroupId(1), partition: PartitionId(12), epoch: Epoch(9), old, new }
+    PartitionConfig {
+        group: GroupId(1),
+        partition: PartitionId(12),
+        epoch: Epoch(9),
+        old,
+        new,
+        gc_floor: Hlc::ZERO,
+        recovered_at: None,
+    }
 }
 fn version() -> Version {
     let actor = Actor { node: NodeId(3), incarnation: Incarnation(0x2222) };
@@ -67,7 +74,7 @@ fn store(content: Content) -> Message {
         key: key(),
         record,
         stamp: timestamp,
-        keep_for: vec![],
+        keep_for: HintTargets::NONE,
         route: Route::Direct,
     }))
 }
@@ -84,15 +91,15 @@ fn forward(content: Content, ttl: Option<Duration>) -> Message {
     let Round { request, .. } = round();
     message(Body::Forward(ForwardMessage::Write {
         request,
-        once: RequestId { counter: 76, ..request },
+        request_id: RequestId { counter: 76, ..request },
         incarnation: Incarnation(0x2222),
         boot: Boot(3),
         within: TIMEOUT,
         key: key(),
         content,
-        lasts: ttl,
-        seen: Summary::of(version()),
-        need: Need::Replicas(2),
+        ttl,
+        seen: Box::new(Summary::of(version())),
+        need: ForwardedLevel::Fixed(Need::Replicas(2)),
         is_sloppy: false,
     }))
 }
@@ -139,11 +146,11 @@ fn every_kind() -> Vec<Message> {
         Record::versioned(version(), Content::Value(Bytes::from_static(b"red"))).with_expiry(Some(expiry));
     let (group, rebuilt_partition, generation) = (GroupId(1), PartitionId(12), Epoch(9));
     let others = vec![
-        identity(IdentityMessage::Introduce { nonce: 6, lineage: 5, recovered: LogPosition(280), founding: 7 }),
+        identity(IdentityMessage::Introduce { nonce: 6, lineage: 5, recovered: LogPosition(280), bootstrap: 7 }),
         identity(IdentityMessage::Known { boot: Boot(2), nonce: 6 }),
         identity(IdentityMessage::Refused { boot: Boot(2), nonce: 6, reason }),
         unknown_peer_message(),
-        identity(IdentityMessage::AskIn { founding: 7 }),
+        identity(IdentityMessage::AskIn { bootstrap: 7 }),
         configuration(ConfigurationMessage::Newer { config: partition() }),
         configuration(ConfigurationMessage::Configured {
             group: GroupId(1),
@@ -166,22 +173,22 @@ fn every_kind() -> Vec<Message> {
         forwarded(ForwardOutcome::Stored { held: Summary::of(version()), acks: 2, hints: 0 }),
         forwarded(ForwardOutcome::NotDone),
         forwarded(ForwardOutcome::TooManySiblings { values: 64 }),
-        hint(HintMessage::Keep { key: key(), homes: vec![NodeId(2), NodeId(300)] }),
+        hint(HintMessage::Keep { key: key(), replicas: vec![NodeId(2), NodeId(300)] }),
         hint(HintMessage::Offer),
         hint(HintMessage::Grant { bytes: 4_096 }),
         hint(HintMessage::Bring { number: 7, epoch: Epoch(5), key: key(), record, route: Route::Direct }),
         hint(HintMessage::Taken { number: 7 }),
         hint(HintMessage::Done),
         hint(HintMessage::Moved { config: partition() }),
-        hint(HintMessage::Fill { group, partition: rebuilt_partition, life: generation }),
-        hint(HintMessage::Filled { group, partition: rebuilt_partition, life: generation }),
+        hint(HintMessage::Fill { group, partition: rebuilt_partition, generation }),
+        hint(HintMessage::Filled { group, partition: rebuilt_partition, generation }),
         hint(HintMessage::Weigh { of }),
-        hint(HintMessage::Weighed { of, leaves: [1, 0, 0, 2], sums: vec![5, 6] }),
-        repair(RepairMessage::Compare { sums: vec![5, 6] }),
+        hint(HintMessage::Weighed { of, leaves: [1, 0, 0, 2], hashes: vec![5, 6] }),
+        repair(RepairMessage::Compare { hashes: vec![5, 6] }),
         repair(RepairMessage::Equal),
         repair(RepairMessage::Roots { roots: vec![Root { of, sum: 5 }], is_whole: false }),
-        repair(RepairMessage::Ask { of, sums: vec![5, 6] }),
-        repair(RepairMessage::Leaves { of, branches: 3, sums: vec![5, 6] }),
+        repair(RepairMessage::Ask { of, hashes: vec![5, 6] }),
+        repair(RepairMessage::Leaves { of, branches: 3, hashes: vec![5, 6] }),
         repair(RepairMessage::List {
             of,
             leaves: [1, 0, 0, 2],

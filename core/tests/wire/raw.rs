@@ -2,8 +2,8 @@
 //! documentation.
 
 use super::{CLUSTER, encode_to_bytes};
-use crate::wire::version2::io::message::Message;
 use bytes::Bytes;
+use quorate_core::io::message::Message;
 
 /// A frame in the documented layout. Any field may be set to an invalid value.
 #[derive(Clone)]

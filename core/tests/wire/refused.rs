@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::wire::version2::io::wire::Fault;
+use quorate_core::wire::Fault;
 
 pub(crate) fn malformed(field: &'static str, fault: Fault) -> FrameError {
     FrameError::Malformed { field, fault }
@@ -217,22 +217,28 @@ fn invalid_field_is_rejected_and_named() {
         (
             "refusal 7",
             50,
-            with(refused(ReplicaRefusal::NotAHome), field(3, 0, &[7])),
+            with(refused(ReplicaRefusal::NotAReplica), field(3, 0, &[7])),
             b"",
             malformed("reason", UnknownNumber),
         ),
-        ("no config", 50, with(refused(ReplicaRefusal::NotAHome), field(3, 0, &[2])), b"", malformed("config", Absent)),
+        (
+            "no config",
+            50,
+            with(refused(ReplicaRefusal::NotAReplica), field(3, 0, &[2])),
+            b"",
+            malformed("config", Absent),
+        ),
         (
             "config",
             50,
-            with(refused(ReplicaRefusal::NotAHome), field(6, 2, &[0])),
+            with(refused(ReplicaRefusal::NotAReplica), field(6, 2, &[0])),
             b"",
             malformed("config", Unexpected),
         ),
         (
             "no current",
             50,
-            with(refused(ReplicaRefusal::NotAHome), field(3, 0, &[6])),
+            with(refused(ReplicaRefusal::NotAReplica), field(3, 0, &[6])),
             b"",
             malformed("current", Absent),
         ),
@@ -255,14 +261,14 @@ fn invalid_field_is_rejected_and_named() {
         (
             "no by_micros",
             50,
-            with(refused(ReplicaRefusal::NotAHome), field(3, 0, &[1])),
+            with(refused(ReplicaRefusal::NotAReplica), field(3, 0, &[1])),
             b"",
             malformed("by_micros", Absent),
         ),
         (
             "current",
             50,
-            with(refused(ReplicaRefusal::NotAHome), field(5, 0, &[1])),
+            with(refused(ReplicaRefusal::NotAReplica), field(5, 0, &[1])),
             b"",
             malformed("current", Unexpected),
         ),

@@ -70,7 +70,7 @@ impl Recorder {
     /// Queues one step for writing. Does not block.
     pub fn record_step(&mut self, now: Now, input: Input, effects: &[Effect]) {
         let Some(lines) = &self.lines else { return };
-        let line = Step { now, input: input.into(), effects: effects.iter().cloned().map(Into::into).collect() }.line();
+        let line = Step { now, input, effects: effects.to_vec() }.line();
         if self.queued_bytes.fetch_add(line.len(), Ordering::Relaxed) > QUEUED_BYTES_MAX {
             let name = self.path.display();
             warn!(

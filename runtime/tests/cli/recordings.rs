@@ -6,8 +6,8 @@
 use std::fs::{self, File};
 use std::path::Path;
 
-use quorate_core::v2::host::Effect;
-use quorate_core::v2::notice::Notice;
+use quorate_core::Effect;
+use quorate_core::io::effect::Notice;
 use quorate_sim::{Session, build_fingerprint};
 use quorate_traces::{NodeTrace, PlanTrace};
 use serde_json::Value;
@@ -261,7 +261,7 @@ fn released_node_recordings_replay_or_name_the_required_build() {
 
 #[test]
 fn replay_compares_every_effect_except_coverage_points() {
-    let is_point = |effect: &Effect| matches!(effect, Effect::Notice(Notice::Mark(_)));
+    let is_point = |effect: &Effect| matches!(effect, Effect::Notice(Notice::CoveragePoint(_)));
     let diverges_at = |trace: &NodeTrace| trace.replay().err().map(|divergence| divergence.step);
     for (commit, name) in RECORDINGS.into_iter().filter(|(commit, _)| *commit != "303aaef") {
         let mut trace = NodeTrace::read(&Release::unpack(commit).text(name)).unwrap();
@@ -269,7 +269,7 @@ fn replay_compares_every_effect_except_coverage_points() {
         let before = diverges_at(&trace);
         for step in &mut trace.steps {
             step.effects.retain(|effect| !is_point(effect));
-            step.effects.insert(0, Effect::Notice(Notice::Mark("a point of another build".into())));
+            step.effects.insert(0, Effect::Notice(Notice::CoveragePoint("a point of another build".into())));
         }
         assert_eq!(diverges_at(&trace), before, "{commit}/{name}");
 

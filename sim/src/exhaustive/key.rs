@@ -125,7 +125,7 @@ impl State {
         let bootstrap = bootstrap.expect("the bootstrap configuration is valid");
         // Disable elections for chains: the schedule decides when the head is removed.
         let election_timeout = if scope.chain { Duration::ZERO } else { Config::default().election_timeout };
-        let config = Config { election_timeout, ..Config::default() };
+        let config = Config { election_timeout, has_partial_reads: false, ..Config::default() };
         let node = |id: u32| Some(Node::bootstrap(NodeId(id), bootstrap.clone(), config.clone(), u64::from(id)));
         let empty = || vec![VecDeque::new(); count as usize];
         let mut state = Self {

@@ -150,7 +150,7 @@ impl Voter {
         let outcome = self.disk.execute(op);
         let durable = store::facts(&self.disk).expect("the model's disk is never corrupt");
         self.entries = durable.entries.iter().map(|(epoch, entry)| (*epoch, entry.term)).collect();
-        if let Some(ClusterRow::Applied(applied)) = durable.cluster.all().last().map(ClusterRow::from) {
+        if let Some(ClusterRow::Applied(applied)) = durable.cluster.snapshot().last() {
             self.applied_epoch = applied.epoch;
         }
         self.handle_input(Input::Stored { token, outcome, synced: SYNCED })

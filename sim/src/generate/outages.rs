@@ -3,7 +3,7 @@
 use super::GenerateOptions;
 use super::chains::is_permanent_damage;
 use crate::rng::{Purpose, Stream};
-use quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT;
+use quorate_core::types::config::CHAIN_MEMBERS_MIN_DEFAULT;
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::Mode;
 use quorate_traces::internal::{OutageKind, OutagePlan};

@@ -6,7 +6,6 @@
 
 use super::property::{CheckResult, Property, fail_check, node_id_at};
 use quorate_core::cluster::ClusterState;
-use quorate_core::cluster::Metadata;
 use quorate_core::types::id::{Epoch, PartitionRef};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -11,7 +11,6 @@ use crate::digest::value_hash;
 use crate::exemption::Exemption;
 use crate::history::{Ending, OpRecord};
 use crate::keys::Keys;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_core::io::effect::{ClientResponse, Outcome, PhaseKind, RequestRefusal, Unavailable};
 use quorate_core::types::id::NodeId;

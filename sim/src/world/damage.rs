@@ -4,7 +4,7 @@ use super::context::Context;
 use super::event::Event;
 use super::machine::hosts::Hosts;
 use quorate_core::Input;
-use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
+use quorate_core::cluster::{ClusterState, ReplicaSlot, Stage};
 use quorate_core::storage::store::Tree;
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::keyspace::Keyspace;

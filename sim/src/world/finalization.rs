@@ -9,7 +9,8 @@ use super::machine::hosts::Hosts;
 use super::service::ConfigService;
 use quorate_core::Input;
 use quorate_core::cluster::Change;
-use quorate_core::cluster::{Amendment, CHAIN_MEMBERS_MIN_DEFAULT, ClusterVersion};
+use quorate_core::cluster::{Amendment, ClusterVersion};
+use quorate_core::types::config::CHAIN_MEMBERS_MIN_DEFAULT;
 use quorate_traces::internal::PlanSteps;
 
 /// The minimum interval between attempts.

@@ -58,7 +58,7 @@ impl FrontendCalls {
     }
 
     pub(crate) fn input(&self, index: u32) -> Input {
-        (*self.inputs[index as usize].input).clone().into()
+        (*self.inputs[index as usize].input).clone()
     }
 
     pub(crate) fn on_request(&mut self, at: u64, op: u32, (node, call): (usize, CallId), request: &KeyRequest) {

@@ -4,7 +4,7 @@ use super::context::{Context, NodeOutput};
 use super::machine::hosts::Hosts;
 use crate::action::Action;
 use crate::oracle::{ChainEvent, Observation, ServiceEvent};
-use quorate_core::cluster::{ClusterState, ClusterVersion, Metadata};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::io::effect::{
     ChainNotice, ClockNotice, ConfigLogNotice, ConfigurationNotice, CoordinatorNotice, IdentityNotice,
     MembershipNotice, Notice, PhaseKind,

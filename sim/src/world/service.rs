@@ -28,7 +28,6 @@ use crate::bootstrap::MOVES_MAX;
 use crate::history::Ending;
 use crate::oracle::Observation;
 use quorate_core::Input;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, ReplicaSlot, Stage, Step};
 use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{EntryId, Epoch, Incarnation, Key, NodeId, PartitionId, PartitionRef, Term};

@@ -49,9 +49,8 @@ fn layout() -> Layout {
 fn changes_have_golden_bytes() {
     let amend = |amendment| Change::Amend { planned_at: Epoch(300), amendment };
     let (node, level) = (NodeId(2), Some(Regional::EachQuorum));
-    let input = crate::v2::host::Input::disk_version_raised(ClusterVersion(2));
-    assert_eq!(crate::Input::from(input.clone()), crate::Input::DiskVersionRaised(ClusterVersion(2)));
-    let crate::v2::host::Input::Propose { change: raised } = input else { panic!("expected a proposal") };
+    let step = crate::cluster::Step::WriteBoth { replicas: vec![NodeId(2), NodeId(2)] };
+    let raised = crate::cluster::PartitionChange { group: GroupId(0), partition: PartitionId(u16::MAX), step };
     let changes = [
         ("finalize", amend(Amendment::Finalize { version: ClusterVersion(2) })),
         ("set_address", amend(Amendment::SetAddress { node, address: "host:7400".into() })),
@@ -64,7 +63,8 @@ fn changes_have_golden_bytes() {
         ("add_keyspace", amend(Amendment::AddKeyspace(keyspace()))),
         ("cancel_keyspace", amend(Amendment::CancelKeyspace { prefix: VALUE })),
         ("confirm", Change::ConfirmPrefix { node, round: Epoch(7), is_empty: true }),
-        ("disk_raised", raised.into()),
+        // The report of a raised disk version, in a node recording of format 1.
+        ("disk_raised", Change::Partitions(vec![raised])),
         ("fence", Change::RaiseFloors(vec![Fence { partition: PARTITION, epoch: Epoch(9), floor: version().hlc }])),
     ];
     let entry = |change: Change| {
@@ -142,7 +142,7 @@ fn forwarded_write(need: ForwardedLevel) -> Bytes {
 fn layout_of_version_3_has_golden_bytes() {
     let region_synced = [((PARTITION, NodeId(2)), Epoch(7))].into();
     let row = Layout { version: ClusterVersion(3), region_synced, ..layout() }.into_row(Epoch(300));
-    assert_eq!(crate::v2::cluster::ClusterRow::from(row.clone()).version(), ClusterVersion(3));
+    assert_eq!(row.min_version(), ClusterVersion(3));
     let read = crate::types::id::EntryId { term: Term(4), epoch: Epoch(300) };
     let state = ConfigLogMessage::State { read, rows: vec![row] };
     assert_golden("row3", [("layout", frame(Body::ConfigLog(state)))]);

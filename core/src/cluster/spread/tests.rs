@@ -1,7 +1,7 @@
 //! The spread of replicas and voters after members join, and the domains that are critical under it.
 
 use super::*;
-use crate::cluster::{Change, ClusterState, Metadata, Step, critical_domains};
+use crate::cluster::{Change, ClusterState, Step, critical_domains};
 use crate::types::config::BootstrapConfig;
 use crate::types::id::{ClusterId, EntryId, Incarnation, NodeId, Term};
 use crate::types::keyspace::{Keyspace, Mode, Regional};

@@ -13,53 +13,42 @@ use crate::protocol;
 use crate::router::Protocols;
 use crate::state::{self, context::NodeState};
 use crate::types::codec::if_present;
-use crate::types::id::{Boot, Epoch, Incarnation, NodeId, PartitionRef};
+use crate::types::config::Config;
+use crate::types::id::{Boot, Epoch, Incarnation, NodeId, Owner, PartitionRef, StoreToken};
+use crate::types::time::{Duration, Instant};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use reader::{Reader, Release};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Derives the serialization of a node from its parts, in their saved order.
+/// Derives the serialization of a node from its parts, in their saved order. Each has a name, a type and its place in the
+/// node. The block at the end puts them together again.
 macro_rules! saved_node {
     (
-        shared { $($shared:ident: $Shared:ty,)* }
-        protocols { $($protocol:ident: $Protocol:ty,)* }
-        later protocols { $($later_protocol:ident: $LaterProtocol:ty,)* }
-        later shared { $($later_shared:ident: $LaterShared:ty,)* }
+        parts { $($part:ident: $Part:ty = $($place:ident).+,)* }
+        later parts { $($later:ident: $Later:ty = $($later_place:ident).+,)* }
+        $node:block
     ) => {
         #[derive(Deserialize)]
         struct SavedNode {
-            $($shared: $Shared,)*
-            $($protocol: $Protocol,)*
-            $(#[serde(default, deserialize_with = "if_present")] $later_protocol: $LaterProtocol,)*
-            $(#[serde(default, deserialize_with = "if_present")] $later_shared: $LaterShared,)*
+            $($part: $Part,)*
+            $(#[serde(default, deserialize_with = "if_present")] $later: $Later,)*
         }
 
         impl<'de> Deserialize<'de> for InitializedNode {
             fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                let SavedNode { $($shared,)* $($protocol,)* $($later_protocol,)* $($later_shared,)* } =
-                    SavedNode::deserialize(from)?;
-                Ok(Self {
-                    shared: NodeState { $($shared,)* $($later_shared,)* local_partitions: Default::default() },
-                    protocols: Protocols { $($protocol,)* $($later_protocol,)* },
-                })
+                let SavedNode { $($part,)* $($later,)* } = SavedNode::deserialize(from)?;
+                Ok($node)
             }
         }
 
         impl Serialize for InitializedNode {
             fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                let names = [
-                    $(stringify!($shared),)*
-                    $(stringify!($protocol),)*
-                    $(stringify!($later_protocol),)*
-                    $(stringify!($later_shared),)*
-                ];
+                let names = [$(stringify!($part),)* $(stringify!($later),)*];
                 let mut parts = to.serialize_struct("SavedNode", names.len())?;
-                $(parts.serialize_field(stringify!($shared), &self.shared.$shared)?;)*
-                $(parts.serialize_field(stringify!($protocol), &self.protocols.$protocol)?;)*
-                $(parts.serialize_field(stringify!($later_protocol), &(&self.protocols.$later_protocol,))?;)*
-                $(parts.serialize_field(stringify!($later_shared), &(&self.shared.$later_shared,))?;)*
+                $(parts.serialize_field(stringify!($part), &self.$($place).+)?;)*
+                $(parts.serialize_field(stringify!($later), &(&self.$($later_place).+,))?;)*
                 parts.end()
             }
         }
@@ -67,80 +56,104 @@ macro_rules! saved_node {
 }
 
 saved_node! {
-    shared {
-        me: NodeId,
-        sender: crate::io::message::Sender,
-        config: crate::types::config::Config,
-        cluster: crate::cluster::ClusterState,
-        fingerprint: u64,
-        accepted_peers: BTreeMap<NodeId, (Incarnation, Boot)>,
-        timestamps: state::timestamps::TimestampAllocator,
-        clock_skew: state::clock_skew::ClockSkew,
-        reported_trust: Option<bool>,
-        reachability: state::reachability::Reachability,
-        lease: state::read_lease::ReadLease,
-        timers: crate::io::timers::Timers,
-        rng: rand_chacha::ChaCha8Rng,
-        stores_issued: u64,
-        store_bytes_waiting: usize,
-        merkle: state::merkle::MerkleHashes,
-        clearing: Option<PartitionRef>,
-        damaged_partitions: BTreeMap<PartitionRef, Epoch>,
-        next_expiry: state::next_expiry::NextExpiry,
-        to_self: VecDeque<state::context::ToSelf>,
+    parts {
+        me: NodeId = shared.me,
+        sender: crate::io::message::Sender = shared.sender,
+        config: Config = shared.config,
+        cluster: crate::cluster::ClusterState = shared.cluster,
+        fingerprint: u64 = shared.fingerprint,
+        accepted_peers: BTreeMap<NodeId, (Incarnation, Boot)> = shared.accepted_peers,
+        timestamps: state::timestamps::TimestampAllocator = shared.timestamps,
+        clock_skew: state::clock_skew::ClockSkew = shared.clock_skew,
+        reported_trust: Option<bool> = shared.reported_trust,
+        reachability: state::reachability::Reachability = shared.reachability,
+        lease: state::read_lease::ReadLease = shared.lease,
+        timers: crate::io::timers::Timers = shared.timers,
+        rng: rand_chacha::ChaCha8Rng = shared.rng,
+        stores_issued: u64 = shared.stores_issued,
+        store_bytes_waiting: usize = shared.store_bytes_waiting,
+        merkle: state::merkle::MerkleHashes = shared.merkle,
+        clearing: Option<PartitionRef> = shared.clearing,
+        damaged_partitions: BTreeMap<PartitionRef, Epoch> = shared.damaged_partitions,
+        next_expiry: state::next_expiry::NextExpiry = shared.next_expiry,
+        to_self: VecDeque<state::context::ToSelf> = shared.to_self,
+        identity: protocol::identity::Identity = protocols.identity,
+        configuration: protocol::config_apply::Configuration = protocols.configuration,
+        config_log: protocol::raft::Raft = protocols.config_log,
+        membership: protocol::swim::Membership = protocols.membership,
+        coordinator: protocol::coordinator::Coordinator = protocols.coordinator,
+        has_partial_reads: bool = shared.config.has_partial_reads,
+        partial_reads: protocol::coordinator::PartialReads = protocols.coordinator.partial_reads,
+        replica: protocol::replica::Replica = protocols.replica,
+        hints: protocol::hints::Hints = protocols.hints,
+        repair: protocol::anti_entropy::Repair = protocols.repair,
+        rebuild: protocol::rebuild::Rebuild = protocols.rebuild,
+        cleanup: protocol::cleanup::Cleanup = protocols.cleanup,
+        expiry: protocol::ttl::Expiry = protocols.expiry,
+        chain: protocol::chain::Chain = protocols.chain,
+        data_loss: protocol::data_loss::DataLoss = protocols.data_loss,
     }
-    protocols {
-        identity: protocol::identity::Identity,
-        configuration: protocol::config_apply::Configuration,
-        config_log: protocol::raft::Raft,
-        membership: protocol::swim::Membership,
-        coordinator: protocol::coordinator::Coordinator,
-        replica: protocol::replica::Replica,
-        hints: protocol::hints::Hints,
-        repair: protocol::anti_entropy::Repair,
-        rebuild: protocol::rebuild::Rebuild,
-        cleanup: protocol::cleanup::Cleanup,
-        expiry: protocol::ttl::Expiry,
-        chain: protocol::chain::Chain,
-        data_loss: protocol::data_loss::DataLoss,
+    later parts {
+        version_gate: protocol::version_gate::VersionGate = protocols.version_gate,
+        prefix_check: protocol::prefix_check::PrefixCheck = protocols.prefix_check,
+        join_contacts: protocol::join_contacts::JoinContacts = protocols.join_contacts,
+        scan_coordinator: protocol::scan::ScanCoordinator = protocols.scan_coordinator,
+        scan_replica: protocol::scan::ScanReplica = protocols.scan_replica,
+        backfill: protocol::backfill::IndexBackfill = protocols.backfill,
+        gc_delay: Duration = shared.config.gc_delay,
+        gc: protocol::gc::Gc = protocols.gc,
+        streams: protocol::stream::Streams = protocols.streams,
+        value_repair: protocol::value_repair::ValueRepair = protocols.value_repair,
+        lease_guard: state::lease_guard::LeaseGuard = shared.lease_guard,
+        screened: BTreeMap<PartitionRef, Epoch> = shared.rebuilds.screened,
+        rebuild_rate: u64 = shared.config.rebuild_rate,
+        paid_at: Instant = shared.rebuilds.paid_at,
+        recoveries: state::history::Recoveries = shared.recoveries,
+        lease_renewals: state::read_lease::LeaseRenewals = shared.lease_renewals,
+        round_trips: state::round_trips::RoundTrips = shared.round_trips,
+        restart: state::restart::Restart = shared.restart,
+        down_after: Duration = shared.config.down_after,
+        stream_windows: state::window::StreamWindows = shared.stream_windows,
+        full_disks: state::full_disks::FullDisks = shared.full_disks,
+        outages: state::outages::Outages = shared.outages,
+        write_times: state::write_times::WriteTimes = shared.write_times,
+        faulty_disks: state::faulty_disks::FaultyDisks = shared.faulty_disks,
+        unstored_chains: BTreeMap<PartitionRef, crate::cluster::PartitionConfig> = shared.unstored_chains,
+        chain_members_min: u8 = shared.config.chain_members_min,
+        straggler_deadlines: state::stragglers::StragglerDeadlines = shared.straggler_deadlines,
+        one_way_peers: state::one_way_peers::OneWayPeers = shared.one_way_peers,
+        link_queues: state::link_queues::LinkQueues = shared.link_queues,
+        damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)> = shared.damaged_values,
+        last_request_at: Option<Instant> = shared.last_request_at,
+        limits: crate::types::limits::Limits = shared.config.limits,
+        slow_write: Option<Duration> = shared.config.slow_write,
+        broken_disks: state::outages::Outages = shared.broken_disks,
+        is_disk_avoided: bool = shared.is_disk_avoided,
+        heartbeat_answers: BTreeMap<NodeId, Instant> = shared.heartbeat_answers,
+        value_waits: state::value_waits::ValueWaits = shared.value_waits,
     }
-    later protocols {
-        version_gate: protocol::version_gate::VersionGate,
-        prefix_check: protocol::prefix_check::PrefixCheck,
-        join_contacts: protocol::join_contacts::JoinContacts,
-        scan_coordinator: protocol::scan::ScanCoordinator,
-        scan_replica: protocol::scan::ScanReplica,
-        backfill: protocol::backfill::IndexBackfill,
-        gc: protocol::gc::Gc,
-        streams: protocol::stream::Streams,
-        value_repair: protocol::value_repair::ValueRepair,
-    }
-    later shared {
-        lease_guard: state::lease_guard::LeaseGuard,
-        rebuilds: state::rebuilds::Rebuilds,
-        recoveries: state::history::Recoveries,
-        lease_renewals: state::read_lease::LeaseRenewals,
-        round_trips: state::round_trips::RoundTrips,
-        restart: state::restart::Restart,
-        down_after: crate::types::time::Duration,
-        stream_windows: state::window::StreamWindows,
-        full_disks: state::full_disks::FullDisks,
-        outages: state::outages::Outages,
-        write_times: state::write_times::WriteTimes,
-        faulty_disks: state::faulty_disks::FaultyDisks,
-        unstored_chains: BTreeMap<PartitionRef, crate::cluster::PartitionConfig>,
-        chain_members_min: u8,
-        straggler_deadlines: state::stragglers::StragglerDeadlines,
-        one_way_peers: state::one_way_peers::OneWayPeers,
-        link_queues: state::link_queues::LinkQueues,
-        damaged_values: alloc::collections::BTreeSet<(PartitionRef, crate::types::id::Key)>,
-        last_request_at: Option<crate::types::time::Instant>,
-        limits: crate::types::limits::Limits,
-        slow_write: Option<crate::types::time::Duration>,
-        broken_disks: state::outages::Outages,
-        is_disk_avoided: bool,
-        heartbeat_answers: BTreeMap<NodeId, crate::types::time::Instant>,
-        value_waits: state::value_waits::ValueWaits,
+    {
+        let config =
+            Config { gc_delay, down_after, slow_write, chain_members_min, rebuild_rate, has_partial_reads, limits, ..config };
+        let mut node = InitializedNode {
+            shared: NodeState {
+                me, sender, config, cluster, fingerprint, accepted_peers, timestamps, clock_skew, reported_trust,
+                reachability, lease, timers, rng, stores_issued, store_bytes_waiting, merkle, clearing,
+                damaged_partitions, next_expiry, to_self, lease_guard, recoveries, lease_renewals, round_trips,
+                restart, stream_windows, full_disks, outages, write_times, faulty_disks, unstored_chains,
+                straggler_deadlines, one_way_peers, link_queues, damaged_values, last_request_at, broken_disks,
+                is_disk_avoided, heartbeat_answers, value_waits,
+                rebuilds: state::rebuilds::Rebuilds { screened, paid_at },
+                local_partitions: Default::default(),
+            },
+            protocols: Protocols {
+                identity, configuration, config_log, membership, coordinator, replica, hints, repair, rebuild,
+                cleanup, expiry, chain, data_loss, version_gate, prefix_check, join_contacts, scan_coordinator,
+                scan_replica, backfill, gc, streams, value_repair,
+            },
+        };
+        node.protocols.coordinator.partial_reads = partial_reads;
+        node
     }
 }
 
@@ -170,25 +183,41 @@ pub fn decode_recorded(bytes: &[u8]) -> Option<Node> {
     Some(node)
 }
 
+/// Returns the token of the storage operation in flight with this number, if its owner is one that a recording of format 1
+/// cannot name.
+pub fn awaited_token(node: &Node, number: u64) -> Option<StoreToken> {
+    let super::Role::Initialized(node) = &node.role else { return None };
+    let Protocols { scan_replica, gc, streams, prefix_check, backfill, value_repair, .. } = &node.protocols;
+    let token = |owner| Some(StoreToken { owner, number });
+    let awaited = [
+        token(Owner::Scan).filter(|token| scan_replica.awaits(*token)),
+        token(Owner::Gc).filter(|token| gc.awaits(*token)),
+        token(Owner::ChainGc).filter(|token| gc.awaits(*token)),
+        token(Owner::Stream).filter(|token| streams.awaits(*token)),
+        token(Owner::PrefixCheck).filter(|token| prefix_check.awaits(*token)),
+        token(Owner::Backfill).filter(|token| backfill.awaits(*token)),
+        token(Owner::ValueRepair).filter(|token| value_repair.awaits(*token)),
+        token(Owner::ChainValueRepair).filter(|token| value_repair.awaits(*token)),
+    ];
+    awaited.into_iter().flatten().next()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::types::codec::encoded_size;
-    use crate::types::config::{BootstrapConfig, Config, Member};
+    use crate::types::config::{BootstrapConfig, Member};
     use crate::types::id::ClusterId;
     use crate::types::keyspace::{Keyspace, Mode};
-    use crate::types::time::Duration;
 
     /// Returns the saved form of a node, and the range of its part `down_after`.
     fn saved() -> (Vec<u8>, core::ops::Range<usize>) {
         let members = alloc::vec![Member::new(NodeId(1), "zone", "rack")];
         let keyspaces = alloc::vec![Keyspace::new(bytes::Bytes::new(), Mode::Lww, [1, 1, 1])];
         let bootstrap = BootstrapConfig::checked(ClusterId(1), members, 4, 1, keyspaces).unwrap();
-        let mut node = Node::bootstrap(NodeId(1), bootstrap, Config::default(), 7);
-        let without = encode(&node, Vec::new());
         let down_after = Duration::from_millis(3_600_000);
-        node.set_down_after(down_after);
-        let bytes = encode(&node, Vec::new());
+        let [without, bytes] = [Config::default(), Config { down_after, ..Config::default() }]
+            .map(|config| encode(&Node::bootstrap(NodeId(1), bootstrap.clone(), config, 7), Vec::new()));
 
         let start = bytes.iter().zip(&without).position(|(one, other)| one != other).unwrap();
         (bytes, start..start + encoded_size(&down_after))

@@ -95,9 +95,9 @@ impl<'de> Reader<'de> {
             _ if self.release == Release::V050 => Field::Saved,
 
             ("SavedNode", "outages") => Field::End,
-            ("SavedNode", "value_repair")
+            ("SavedNode", "value_repair" | "has_partial_reads" | "partial_reads")
             | ("ChainRequest" | "ReadRequest", "is_for_metadata")
-            | ("Coordinator", "removals" | "partial_reads")
+            | ("Coordinator", "removals")
             | ("Query", "spares" | "has_asked_spares")
             | ("Expiry", "lags")
             | ("Gc", "lag")

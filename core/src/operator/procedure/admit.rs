@@ -4,7 +4,6 @@
 //! the next step may be what does: a cluster of three can remove a lost member only once it has a fourth.
 
 use super::{Outcome, Poll, Stopwatch};
-use crate::cluster::{NEWEST_VERSION, finalization_up_to};
 use crate::operator::instruction::{Instruction, check_growth, check_identity};
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
@@ -192,5 +191,5 @@ impl Admission {
 /// Returns whether the disk of every member allows a higher cluster version.
 fn is_about_to_finalize(survey: &Survey) -> bool {
     let disk_version = |id| Some(survey.member_with_id(id)?.node.as_ref()?.disk_version);
-    survey.state.as_ref().is_some_and(|state| finalization_up_to(state, NEWEST_VERSION, disk_version).is_some())
+    survey.state.as_ref().is_some_and(|state| state.finalization(disk_version).is_some())
 }

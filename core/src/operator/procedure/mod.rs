@@ -146,7 +146,6 @@ impl Procedure {
     }
 
     /// Returns what keeps a new member from getting its share of the replicas, once `add` is done without it.
-    #[doc(hidden)]
     pub fn share_blocked_by(&self) -> Option<&Obstacle> {
         match &self.task {
             Task::Admit(admission) => admission.blocked_by.as_ref(),

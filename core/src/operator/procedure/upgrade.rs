@@ -1,7 +1,7 @@
 //! `upgrade`: raises every member's disk format, and only then the cluster version.
 
 use super::{Order, Outcome, Poll};
-use crate::cluster::{ClusterVersion, finalization_up_to};
+use crate::cluster::ClusterVersion;
 use crate::operator::instruction::{Instruction, check_version};
 use crate::operator::obstacle::Obstacle;
 use crate::operator::refusal::Refusal;
@@ -40,9 +40,7 @@ impl Upgrade {
         let Some(state) = &survey.state else { return poll.wait_for_metadata(None) };
         self.has_begun = true;
         let disk_version = |member: &MemberReport| member.node.as_ref().map(|node| node.disk_version);
-        if let Some(amendment) =
-            finalization_up_to(state, version, |id| survey.member_with_id(id).and_then(disk_version))
-        {
+        if let Some(amendment) = state.finalization(|id| Some(disk_version(survey.member_with_id(id)?)?.min(version))) {
             poll.submit(Instruction::Amend(amendment, survey.epoch), poll.timeouts.detection)?;
             return poll.wait(None, Obstacle::no_majority(survey));
         }

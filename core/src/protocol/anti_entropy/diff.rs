@@ -111,7 +111,7 @@ impl MerkleDiff {
         }
         let link = cx.link(self.peer);
         let (limits, next) =
-            (&cx.shared.limits, self.partitions.iter_mut().find(|it| matches!(it.stage, Stage::Queued))?);
+            (&cx.shared.config.limits, self.partitions.iter_mut().find(|it| matches!(it.stage, Stage::Queued))?);
         let has_space = lists < link.scale()
             && !limits.is_reached(Limit::DiffLists, lists)
             && bytes_in_flight < self.window.size(link, limits.get(Limit::KeyListBytes));
@@ -154,7 +154,7 @@ impl Repair {
     fn advance_diff(&mut self, cx: &mut Context<'_>) {
         let Some(diff) = &mut self.current_diff else { return };
         while !diff.differing.is_empty()
-            && !cx.shared.limits.is_reached(Limit::DiffPartitions, diff.partitions.len())
+            && !cx.shared.config.limits.is_reached(Limit::DiffPartitions, diff.partitions.len())
             && let Some(of) = diff.differing.pop_front()
         {
             if diff.request_leaves(cx, of) {
@@ -260,7 +260,7 @@ impl Repair {
         let of = partition.of;
         let until = match scan.on_stored(cx.shared, outcome) {
             ScanStatus::NoIndex => return self.scan_next_keys(cx, of, scan.after),
-            ScanStatus::Continues(op) if !cx.shared.limits.is_reached(Limit::KeyListBytes, scan.bytes) => {
+            ScanStatus::Continues(op) if !cx.shared.config.limits.is_reached(Limit::KeyListBytes, scan.bytes) => {
                 return self.read(cx, op, ReadPurpose::ListIndexedKeys(Box::new(scan)));
             }
             ScanStatus::Continues(_) => scan.truncate(),

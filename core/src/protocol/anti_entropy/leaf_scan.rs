@@ -55,7 +55,7 @@ impl LeafScan {
     }
 
     pub(super) fn on_stored(&mut self, shared: &NodeState, outcome: &StoreOutcome) -> ScanStatus {
-        let (seed, limits) = (shared.fingerprint, &shared.limits);
+        let (seed, limits) = (shared.fingerprint, &shared.config.limits);
         let (rows, resume) = match outcome {
             StoreOutcome::Scanned { rows, resume, .. } => (rows, resume),
             StoreOutcome::Failed { .. } => return ScanStatus::NoIndex,

@@ -201,7 +201,7 @@ impl Repair {
             // From now on, their results could not be told from current ones.
             self.pending_reads.values_mut().for_each(|purpose| *purpose = ReadPurpose::Abandoned);
         }
-        let op = cx.shared.merkle.next_scan(partition, &cx.shared.limits);
+        let op = cx.shared.merkle.next_scan(partition, &cx.shared.config.limits);
         if matches!(op, StoreOp::ScanMetadata { after: None, .. }) && may_use_index(cx, partition) {
             self.read(cx, leaves_scan(partition), ReadPurpose::LoadLeaves(partition));
         } else {
@@ -221,7 +221,7 @@ impl Repair {
             }
             StoreOutcome::Scanned { .. } | StoreOutcome::Failed { .. } => {
                 if !cx.shared.merkle.is_invalidated(partition) {
-                    let op = cx.shared.merkle.next_scan(partition, &cx.shared.limits);
+                    let op = cx.shared.merkle.next_scan(partition, &cx.shared.config.limits);
                     return self.read(cx, op, ReadPurpose::LoadHashes(partition));
                 }
             }
@@ -417,6 +417,6 @@ fn comparable_tree<'a>(
 /// Starts a scan of the next chunk of a partition's records.
 fn scan_partition(cx: &mut Context<'_>, of: PartitionAtEpoch, after: Option<Bytes>) -> StoreToken {
     let range = crate::types::row::RowRange::data(of.group, of.partition);
-    let bytes_max = cx.shared.limits.chunk_bytes(Limit::KeyListBytes, after.is_some());
+    let bytes_max = cx.shared.config.limits.chunk_bytes(Limit::KeyListBytes, after.is_some());
     cx.store(Owner::Repair, StoreOp::ScanMetadata { range, after, bytes_max })
 }

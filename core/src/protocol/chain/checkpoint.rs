@@ -27,7 +27,7 @@ impl Chain {
         let mut waiting: Vec<(Instant, PartitionRef)> =
             waiting.map(|(partition, link)| (link.applied_at, *partition)).collect();
         waiting.sort_unstable();
-        for (_, partition) in cx.shared.limits.take(Limit::IdleApplies, waiting.into_iter()) {
+        for (_, partition) in cx.shared.config.limits.take(Limit::IdleApplies, waiting.into_iter()) {
             self.apply_committed(cx, partition);
         }
     }
@@ -65,7 +65,7 @@ impl Chain {
             if has_expiry_backlog(cx, link, checkpoint.checkpoint.settled) {
                 sweep_now(cx, partition);
             }
-            link.install_checkpoint(checkpoint, &cx.shared.limits);
+            link.install_checkpoint(checkpoint, &cx.shared.config.limits);
             self.unapplied_bytes -= before - link.unapplied_bytes;
             self.continue_fetch(cx, partition);
         }
@@ -85,7 +85,7 @@ pub(super) fn apply_steps(cx: &Context<'_>, link: &mut Link, other_bytes: usize)
 
     let range = update_range(link.chain.group, link.chain.partition);
     loop {
-        let next = link.checkpoint_at(up_to, &cx.shared.limits);
+        let next = link.checkpoint_at(up_to, &cx.shared.config.limits);
         let mut steps = Vec::from([Step::Settle { range, after: from, up_to }]);
         steps.extend(checkpoint_steps(link.chain, &next));
         let bytes: usize = steps[1..].iter().map(step_bytes).sum();

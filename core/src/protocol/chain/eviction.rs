@@ -77,7 +77,9 @@ impl Chain {
             let step = match self.desired_step(cx, partition_ref, link, timeout) {
                 Some(ClusterStep::Out { node }) if node != cx.shared.me && !may_exclude => None,
                 Some(ClusterStep::Abort) if !may_exclude => None,
-                Some(ClusterStep::WriteBoth { .. }) if cx.shared.limits.is_reached(Limit::ConcurrentJoins, joining) => {
+                Some(ClusterStep::WriteBoth { .. })
+                    if cx.shared.config.limits.is_reached(Limit::ConcurrentJoins, joining) =>
+                {
                     None
                 }
                 step => step,
@@ -99,7 +101,7 @@ impl Chain {
             let PartitionRef { group, id: partition } = partition_ref;
             steps.extend(step.map(|step| PartitionChange { group, partition, step }));
         }
-        steps.truncate(cx.shared.limits.cap(Limit::ChangePartitions, steps.len()));
+        steps.truncate(cx.shared.config.limits.cap(Limit::ChangePartitions, steps.len()));
         for (node, timeouts) in backoffs {
             let length = timeout.times(timeouts);
             self.rejoin_backoff.insert(node, Backoff { until: now + length, length });

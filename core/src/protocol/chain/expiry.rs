@@ -163,9 +163,9 @@ pub(super) fn schedule_sweep(cx: &mut Context<'_>, partition: PartitionRef, at: 
 pub(super) fn has_expiry_backlog(cx: &Context<'_>, link: &Link, up_to: u64) -> bool {
     let updates = link.updates.range(..=up_to).map(|(_, entry)| &entry.update);
     let deletes = updates.filter(|update| update.request_id.incarnation == EXPIRY_INCARNATION);
-    link.unapplied_bytes >= cx.shared.limits.get(Limit::ExpiryBacklogBytes)
+    link.unapplied_bytes >= cx.shared.config.limits.get(Limit::ExpiryBacklogBytes)
         && link.members.head() == Some(cx.shared.me)
-        && cx.shared.limits.is_reached(Limit::ExpiryBacklogBytes, deletes.map(Update::bytes).sum())
+        && cx.shared.config.limits.is_reached(Limit::ExpiryBacklogBytes, deletes.map(Update::bytes).sum())
 }
 
 pub(super) fn sweep_now(cx: &mut Context<'_>, partition: PartitionRef) {

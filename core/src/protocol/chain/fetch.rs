@@ -16,7 +16,7 @@ use crate::types::chain_update::{Forgotten, Update, forget, row_at, update_range
 use crate::types::id::{Key, NodeId, PartitionRef};
 use crate::types::limits::Limit;
 use crate::types::row::{Row, RowRange, RowValue, key_before};
-use crate::types::version::{Record, RecordMetadata};
+use crate::types::version::Record;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,8 @@ impl Chain {
             Page { chain: link.chain, to, above, after, rows: Vec::new(), scans: 0, unread: VecDeque::new(), last };
 
         let settled = link.checkpoint.settled;
-        let has_stubs = |missed: &u64| above > 0 && !cx.shared.limits.is_exceeded(Limit::ChainStubs, *missed as usize);
+        let has_stubs =
+            |missed: &u64| above > 0 && !cx.shared.config.limits.is_exceeded(Limit::ChainStubs, *missed as usize);
         match settled.checked_sub(above).filter(has_stubs) {
             Some(missed) => {
                 let Row { range, key } = row_at(update_range(partition.group, partition.id), above);

@@ -56,7 +56,7 @@ impl Chain {
         }
         let bytes = order.write.bytes() + key.bytes().len();
         let queued = || link.awaiting_read.values().map(|queue| queue.len()).sum::<usize>();
-        let is_queue_full = link.is_paused() && cx.shared.limits.is_reached(Limit::PausedRequests, queued());
+        let is_queue_full = link.is_paused() && cx.shared.config.limits.is_reached(Limit::PausedRequests, queued());
         // Updates behind one that the disk has rejected would be withdrawn with it.
         let is_blocked = link.failing_since.is_some() && is_full(cx);
         let is_over_limit =

@@ -154,7 +154,7 @@ impl Chain {
             sometimes!(cx, "joining: a chain replica has lost rows");
             return;
         }
-        let bytes_max = cx.shared.limits.chunk_bytes(Limit::ChainLogBytes, after.is_some());
+        let bytes_max = cx.shared.config.limits.chunk_bytes(Limit::ChainLogBytes, after.is_some());
         let op = StoreOp::Scan { range: update_range(partition.group, partition.id), after, bytes_max };
         let token = cx.store(Owner::Chain, op);
         self.in_flight.insert(
@@ -212,7 +212,7 @@ impl Chain {
     /// Deletes the updates after sequence number `from`.
     fn clear(&mut self, cx: &mut Context<'_>, partition: PartitionRef, from: u64) {
         let range = update_range(partition.group, partition.id);
-        let bytes_max = cx.shared.limits.get(Limit::ChainLogBytes) as u32;
+        let bytes_max = cx.shared.config.limits.get(Limit::ChainLogBytes) as u32;
         let step = Step::DeleteRange { range, after: Some(row_at(range, from).key), bytes_max };
         let token = cx.store(Owner::Chain, StoreOp::step(step));
         self.in_flight.insert(
@@ -335,7 +335,7 @@ impl Chain {
         let merge =
             |(key, record): (Key, Record)| Step::Merge { row: Row::data(partition.group, partition.id, key), record };
         let bytes = rows.iter().map(|(key, record)| key.bytes().len() + record.encoded_bytes()).sum();
-        cx.shared.rebuilds.on_received(cx.now.monotonic, bytes);
+        cx.shared.rebuilds.on_received(cx.now.monotonic, cx.shared.config.rebuild_rate, bytes);
         steps.extend(rows.into_iter().map(merge));
         let resume = joining.end_of_chunk(resume);
         if !steps.is_empty() && cx.shared.cluster.version() > ClusterVersion::INITIAL {

@@ -12,7 +12,7 @@ use crate::types::id::PartitionRef;
 use crate::types::transaction::ChainWrite;
 
 fn minimum(cx: &Context<'_>) -> u8 {
-    chain_members_min(&cx.shared.cluster, cx.shared.chain_members_min)
+    chain_members_min(&cx.shared.cluster, cx.shared.config.chain_members_min)
 }
 
 /// Returns the number of serving members of a chain, and the number that a write needs.

@@ -83,7 +83,6 @@ mod timing;
 mod watch;
 
 use crate::cluster::ClusterState;
-use crate::cluster::Metadata;
 use crate::io::message::{Body, ChainAnswer, ChainId, ChainMessage, ConfigurationMessage};
 use crate::io::storage_op::{StoreError, StoreOutcome};
 use crate::io::timers::ChainTimer;

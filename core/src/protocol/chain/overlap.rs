@@ -75,7 +75,7 @@ impl Chain {
         let update = &link.updates[&at].update;
         if !has_version_3(cx)
             || link.flow.is_disk_fast
-            || cx.shared.limits.is_exceeded(Limit::EarlyUpdateBytes, update.bytes())
+            || cx.shared.config.limits.is_exceeded(Limit::EarlyUpdateBytes, update.bytes())
         {
             return;
         }
@@ -106,10 +106,12 @@ impl Chain {
             && link.members.head() == Some(from)
             && link.failing_since.is_none()
             && !is_full(cx)
-            && update.bytes() <= cx.shared.limits.get(Limit::EarlyUpdateBytes)
+            && update.bytes() <= cx.shared.config.limits.get(Limit::EarlyUpdateBytes)
             // This node may have confirmed that it has no update for the keys of a new keyspace.
             && cx.shared.cluster.locate_served(&update.key).is_some_and(|location| location.group == of.group);
-        if is_usable && link.flow.early.can_append(link.last_sequence(), at, head, follows_durable, &cx.shared.limits) {
+        if is_usable
+            && link.flow.early.can_append(link.last_sequence(), at, head, follows_durable, &cx.shared.config.limits)
+        {
             link.flow.early.updates.insert(at, PendingUpdate::new(update, None));
             link.flow.early.last = Some((head, at));
             self.write(cx, partition, at);
@@ -174,7 +176,7 @@ impl Chain {
         let Some(predecessor) = link.members.predecessor(cx.shared.me).filter(|_| has_version_3(cx)) else {
             return false;
         };
-        let digests: Vec<u64> = link.unverified(&cx.shared.limits).map(Update::digest).collect();
+        let digests: Vec<u64> = link.unverified(&cx.shared.config.limits).map(Update::digest).collect();
         if digests.is_empty() {
             return false;
         }
@@ -234,7 +236,7 @@ impl Chain {
             return self.compare_or_serve(cx, partition);
         }
         sometimes!(cx, "chain: a restarted member is ahead of its predecessor");
-        let first = (up_to + 1).max(last + 1 - link.unverified(&cx.shared.limits).count() as u64);
+        let first = (up_to + 1).max(last + 1 - link.unverified(&cx.shared.config.limits).count() as u64);
         self.reload(partition, cx.instant());
         self.links.get_mut(&partition).expect("the link was just replaced").failing_since = failing_since;
         self.delete_updates(cx, partition, first, last);

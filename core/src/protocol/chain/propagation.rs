@@ -45,7 +45,7 @@ impl Chain {
             return cx.send(from, Body::Chain(reply));
         }
         sometimes!(cx, at > link.last_sequence() + 1, "chain: an update arrives out of order");
-        let next = link.accept_or_buffer(update, &cx.shared.limits);
+        let next = link.accept_or_buffer(update, &cx.shared.config.limits);
         self.accept_in_order(cx, partition, next);
     }
 
@@ -56,7 +56,7 @@ impl Chain {
             if link.flow.early.conflicts_with(&update) {
                 sometimes!(cx, "chain: an update replaces an early one");
                 link.flow.early.mark_obsolete();
-                link.buffer(update, &cx.shared.limits);
+                link.buffer(update, &cx.shared.config.limits);
                 return self.delete_obsolete(cx, partition);
             }
             self.accept_update(cx, partition, update, None);
@@ -106,7 +106,7 @@ impl Chain {
         entry.sent_at = cx.instant();
         let value = entry.update.encode();
         let mut steps = NonEmpty::one(Step::Put { row, value });
-        if link.should_apply(&cx.shared.limits) {
+        if link.should_apply(&cx.shared.config.limits) {
             steps.more = apply_steps(cx, link, step_bytes(&steps.first)).unwrap_or_default();
         }
         let has_checkpoint = !steps.more.is_empty();
@@ -175,7 +175,7 @@ impl Chain {
         let mut bytes = 0;
         for (at, PendingUpdate { update, sent_at, .. }) in link.updates.range_mut(from + 1..=up_to) {
             // The commit of these, or a report of the successor's progress, triggers the next burst.
-            if cx.shared.limits.is_exceeded(Limit::BurstBytes, bytes) {
+            if cx.shared.config.limits.is_exceeded(Limit::BurstBytes, bytes) {
                 break;
             }
             bytes += update.bytes();

@@ -64,10 +64,10 @@ impl Chain {
             .filter(|partition| !is_full(cx) || lacks_space(cx, **partition))
             .filter(|partition| !cx.shared.has_faulty_disk() || is_short(cx, **partition))
             .copied();
-        let batch: Vec<PartitionRef> = cx.shared.limits.take(Limit::RejoinRequests, batch);
+        let batch: Vec<PartitionRef> = cx.shared.config.limits.take(Limit::RejoinRequests, batch);
 
         // A full batch is repeated if its probes are new. Their answers might be too old by its next turn.
-        let is_full = batch.len() == cx.shared.limits.get(Limit::RejoinRequests);
+        let is_full = batch.len() == cx.shared.config.limits.get(Limit::RejoinRequests);
         if !(is_full && has_version_3(cx) && batch.iter().any(|partition| self.needs_probes(cx, *partition))) {
             self.last_rejoin_partition = batch.last().copied().or(self.last_rejoin_partition);
         }

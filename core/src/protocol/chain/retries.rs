@@ -96,7 +96,7 @@ impl Link {
         let mut inherited = unapplied.take_while(|update| update.epoch() < self.chain.epoch).peekable();
         if inherited.peek().is_some() {
             let mut watermarks = watermarks.clone();
-            let changes = self.clients.plan_changes(inherited, &mut watermarks, &cx.shared.limits);
+            let changes = self.clients.plan_changes(inherited, &mut watermarks, &cx.shared.config.limits);
             if self.clients.has_evicted(&named.client, &changes, &watermarks) {
                 return RequestStatus::ClientEvicted { is_applied: false };
             }

@@ -52,7 +52,7 @@ impl Chain {
         let unconfirmed = &mut link.pending_reads.unconfirmed;
         let mut pages = unconfirmed.iter().enumerate().filter(|(_, read)| matches!(read.result, ReadResult::Page(_)));
         if let Some((oldest, _)) = pages.next()
-            && cx.shared.limits.is_reached(Limit::UnconfirmedPages, pages.count() + 1)
+            && cx.shared.config.limits.is_reached(Limit::UnconfirmedPages, pages.count() + 1)
         {
             // Its coordinator resends the request, if it still waits.
             unconfirmed.remove(oldest);

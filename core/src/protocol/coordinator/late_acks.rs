@@ -33,7 +33,7 @@ impl Coordinator {
             !is_response_possible && tally.missing().next().is_some(),
             "late acks: a replica is known to be unreachable"
         );
-        if !is_response_possible || cx.shared.limits.is_reached(Limit::LingeringWrites, self.lingering) {
+        if !is_response_possible || cx.shared.config.limits.is_reached(Limit::LingeringWrites, self.lingering) {
             return self.finish_with_hints(cx, pending);
         }
         let timeout = reply_timeout(cx, tally.missing(), record.value_bytes());

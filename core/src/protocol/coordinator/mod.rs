@@ -68,7 +68,7 @@ use crate::types::coverage::sometimes;
 use crate::types::id::{CallId, Epoch, GroupId, NodeId, PartitionId, RequestId, StoreToken};
 use crate::types::limits::Limit;
 use crate::types::version::{CausalContext, Summary, Version};
-use partial_reads::PartialReads;
+pub(crate) use partial_reads::PartialReads;
 pub(crate) use pending::Caller;
 
 use admission::Load;
@@ -106,7 +106,9 @@ pub(crate) struct Coordinator {
     hedging: LatencyEstimate,
     repair_budget: RepairBudget,
     removals: RemovalQueues,
-    partial_reads: PartialReads,
+    /// Saved by itself, after its setting.
+    #[serde(skip)]
+    pub(crate) partial_reads: PartialReads,
 }
 
 /// An epoch mismatch revealed by a replica's reply, for the router to act on.
@@ -655,7 +657,8 @@ impl Coordinator {
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
-        let lingering_max = shared.limits.get(Limit::LingeringWrites).max(shared.limits.get(Limit::LingeringReads));
+        let lingering_max =
+            shared.config.limits.get(Limit::LingeringWrites).max(shared.config.limits.get(Limit::LingeringReads));
         assert!(self.len() <= shared.config.in_flight_max && self.lingering <= lingering_max);
         let will_progress = || shared.timestamps.is_renewing() || shared.timers.is_set(CoordinatorTimer::Wall);
         assert!(

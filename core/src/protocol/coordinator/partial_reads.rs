@@ -25,8 +25,7 @@ use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct PartialReads {
-    is_enabled: bool,
+pub(crate) struct PartialReads {
     /// The number of partial reads since the last full one.
     count: u8,
     /// A moving average, in microseconds.
@@ -38,13 +37,13 @@ impl PartialReads {
     pub(super) fn choose_spares(&mut self, cx: &mut Context<'_>, pending: &PendingRequest, tally: &Tally) -> TargetSet {
         // A causal context may need more replicas than the level does.
         let is_plain = matches!(pending.kind, RequestKind::Get { client_context: None, .. });
-        if !self.is_enabled || !is_plain || tally.targets().len() == 1 {
+        if !cx.shared.config.has_partial_reads || !is_plain || tally.targets().len() == 1 {
             return 0;
         }
 
         let spares = tally.spares(|node| self.cost(cx, node));
         if spares != 0 {
-            let is_full_read = cx.shared.limits.is_reached(Limit::FullReadInterval, usize::from(self.count) + 1);
+            let is_full_read = cx.shared.config.limits.is_reached(Limit::FullReadInterval, usize::from(self.count) + 1);
             self.count = if is_full_read { 0 } else { self.count + 1 };
         }
         if spares == 0 || self.count == 0 {
@@ -73,7 +72,7 @@ impl PartialReads {
 
     pub(super) fn on_reply(&mut self, cx: &Context<'_>, query: &Query, from: NodeId) {
         // A spare was asked later than the query began.
-        if self.is_enabled && from != cx.shared.me && !query.has_asked_spares {
+        if cx.shared.config.has_partial_reads && from != cx.shared.me && !query.has_asked_spares {
             let latency = self.latencies.entry(from).or_default();
             *latency = (3 * *latency + cx.instant().since(query.sent_at).as_micros()) / 4;
         }
@@ -87,10 +86,6 @@ impl PartialReads {
 }
 
 impl Coordinator {
-    pub(crate) fn enable_partial_reads(&mut self) {
-        self.partial_reads.is_enabled = true;
-    }
-
     /// Sends a read's query to its spares, if it has any left.
     pub(super) fn ask_spares(&mut self, cx: &mut Context<'_>, pending: &mut PendingRequest) {
         let round = pending.round();

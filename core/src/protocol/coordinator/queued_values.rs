@@ -10,7 +10,7 @@ pub(super) fn on_value_sent(cx: &mut Context<'_>, node: NodeId, request: Request
     if bytes >= VALUE_BYTES_MIN && is_remote(cx, node) && cx.shared.reachability.is_reachable(node) {
         let reply = cx.shared.round_trips.timeout(node, Duration::ZERO);
         let timing = Timing { now: cx.instant(), reply, wait_max: cx.shared.config.request_timeout.times(2) };
-        cx.shared.link_queues.on_sent(node, request, bytes, timing, &cx.shared.limits);
+        cx.shared.link_queues.on_sent(node, request, bytes, timing, &cx.shared.config.limits);
     }
 }
 

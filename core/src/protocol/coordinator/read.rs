@@ -20,7 +20,7 @@ use crate::types::id::NodeId;
 use crate::types::keyspace::Versions;
 use crate::types::limits::Limit;
 use crate::types::time::{Duration, Instant};
-use crate::types::version::{CausalContext, Content, Hlc, Record, RecordMetadata, Summary};
+use crate::types::version::{CausalContext, Content, Hlc, Record, Summary};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
@@ -336,7 +336,7 @@ impl Coordinator {
         }
         let all_answered = tally.unanswered().next().is_none();
         sometimes!(cx, all_answered, "coordinator: all replicas responded before the read was answered");
-        if all_answered || cx.shared.limits.is_reached(Limit::LingeringReads, self.lingering) {
+        if all_answered || cx.shared.config.limits.is_reached(Limit::LingeringReads, self.lingering) {
             return self.finish(cx, pending);
         }
         self.lingering += 1;
@@ -353,7 +353,7 @@ impl Coordinator {
         replica: NodeId,
         record: Record,
     ) {
-        if !self.repair_budget.try_spend(cx.instant(), record.value_bytes(), &cx.shared.limits) {
+        if !self.repair_budget.try_spend(cx.instant(), record.value_bytes(), &cx.shared.config.limits) {
             return;
         }
         cx.notice(CoordinatorNotice::RepairedInBackground);

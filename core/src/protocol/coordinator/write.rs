@@ -163,7 +163,7 @@ impl Coordinator {
         let location = cx.shared.cluster.locate(&key);
         if location.is_some_and(|location| location.keyspace.rules().versions == Versions::Clock) {
             sometimes!(cx, "coordinator: a replica holds a future version");
-            self.future_versions.record(&key, version, &cx.shared.limits);
+            self.future_versions.record(&key, version, &cx.shared.config.limits);
         }
     }
 

@@ -84,8 +84,6 @@ pub struct GcStatus {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Gc {
-    /// Zero if this node starts no rounds.
-    delay: Duration,
     next_census_at: Instant,
     next_pass_at: Instant,
     census: Census,
@@ -101,42 +99,42 @@ impl Gc {
         Self { screening: Screening::recover(shared), ..Self::default() }
     }
 
-    pub(crate) fn set_delay(&mut self, delay: Duration) {
-        (self.delay, self.next_census_at, self.next_pass_at) = (delay, Instant::ZERO, Instant::ZERO);
+    pub(crate) fn on_delay_changed(&mut self) {
+        (self.next_census_at, self.next_pass_at) = (Instant::ZERO, Instant::ZERO);
         self.selection.end_pass();
         self.lag = Lag::default();
     }
 
-    fn is_enabled(&self, shared: &NodeState) -> bool {
-        self.delay > Duration::ZERO && shared.cluster.version() > ClusterVersion::INITIAL
+    fn is_enabled(shared: &NodeState) -> bool {
+        shared.config.gc_delay > Duration::ZERO && shared.cluster.version() > ClusterVersion::INITIAL
     }
 
     /// Returns when [`Self::on_timeout`] has work.
     pub(crate) fn deadline(&self, shared: &NodeState) -> Option<Instant> {
-        let census = self.is_enabled(shared).then_some(self.next_census_at);
+        let census = Self::is_enabled(shared).then_some(self.next_census_at);
         [census, self.selection.deadline(), self.rounds.deadline(), self.screening.deadline()]
             .into_iter()
             .flatten()
             .min()
     }
 
-    fn pass_interval(&self, shared: &NodeState) -> Duration {
-        Duration::from_micros(self.delay.as_micros() / PASSES_PER_DELAY).max(shared.config.resend_interval)
+    fn pass_interval(shared: &NodeState) -> Duration {
+        Duration::from_micros(shared.config.gc_delay.as_micros() / PASSES_PER_DELAY).max(shared.config.resend_interval)
     }
 
     fn census_interval(&self, shared: &NodeState) -> Duration {
-        self.pass_interval(shared).min(CENSUS_INTERVAL_MAX)
+        Self::pass_interval(shared).min(CENSUS_INTERVAL_MAX)
     }
 
     fn pace(&self, shared: &NodeState) -> Pace {
-        let is_behind = self.lag.current > self.pass_interval(shared);
+        let is_behind = self.lag.current > Self::pass_interval(shared);
         if is_behind || shared.config.refill_share == 100 { Pace::Full } else { Pace::Shared }
     }
 
     /// Does the work that is due. Returns the fence to propose, if any.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context<'_>, is_serving: bool) -> Option<Change> {
         self.screening.on_timeout(cx, is_serving);
-        if self.is_enabled(cx.shared) && cx.instant() >= self.next_census_at {
+        if Self::is_enabled(cx.shared) && cx.instant() >= self.next_census_at {
             self.next_census_at = cx.instant() + self.census_interval(cx.shared);
             if is_serving {
                 self.census.begin(cx);
@@ -211,23 +209,23 @@ impl Gc {
     /// Updates the lag after a count of the tombstones, and begins a pass if one is due.
     fn on_census(&mut self, cx: &mut Context<'_>, chain: &Chain) {
         // A pass begins only after a census.
-        let period = self.pass_interval(cx.shared) + self.census_interval(cx.shared);
+        let period = Self::pass_interval(cx.shared) + self.census_interval(cx.shared);
         let is_own = |partition: &PartitionRef| {
             cx.shared.cluster.is_chain(partition.group) || selection::is_collector(cx.shared, *partition)
         };
         self.lag.on_census(cx.instant(), period, self.census.partitions().filter(is_own));
 
         if self.is_pass_due(cx) {
-            self.next_pass_at = cx.instant() + self.pass_interval(cx.shared);
+            self.next_pass_at = cx.instant() + Self::pass_interval(cx.shared);
             self.rounds.on_new_pass();
-            self.selection.begin_pass(cx, chain, self.delay, self.census.partitions());
+            self.selection.begin_pass(cx, chain, cx.shared.config.gc_delay, self.census.partitions());
             let is_unblocked = |partition: &PartitionRef| selection::obstacles(cx.shared, *partition).is_empty();
             self.lag.on_pass_begun(cx.instant(), self.selection.remaining_partitions().filter(is_unblocked));
         }
     }
 
     fn is_pass_due(&self, cx: &Context<'_>) -> bool {
-        self.is_enabled(cx.shared) && cx.instant() >= self.next_pass_at && !self.is_collecting()
+        Self::is_enabled(cx.shared) && cx.instant() >= self.next_pass_at && !self.is_collecting()
     }
 
     fn is_collecting(&self) -> bool {

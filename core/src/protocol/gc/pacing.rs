@@ -19,8 +19,11 @@ pub(super) enum Pace {
 
 impl Pace {
     pub(super) fn scan_bytes(self, cx: &Context<'_>, is_continued: bool) -> u32 {
-        let bytes =
-            cx.shared.config.hint_window_bytes.min(cx.shared.limits.chunk_bytes(Limit::GcScanBytes, is_continued));
+        let bytes = cx
+            .shared
+            .config
+            .hint_window_bytes
+            .min(cx.shared.config.limits.chunk_bytes(Limit::GcScanBytes, is_continued));
         if self == Self::Shared { bytes.min(SHARED_SCAN_BYTES) } else { bytes }
     }
 
@@ -36,7 +39,8 @@ impl Pace {
 }
 
 pub(super) fn fits_page(cx: &Context<'_>, bytes: usize) -> bool {
-    bytes <= cx.shared.config.hint_window_bytes as usize && !cx.shared.limits.is_exceeded(Limit::GcPageBytes, bytes)
+    bytes <= cx.shared.config.hint_window_bytes as usize
+        && !cx.shared.config.limits.is_exceeded(Limit::GcPageBytes, bytes)
 }
 
 pub(super) fn bytes_of(page: &Page) -> usize {

@@ -101,7 +101,7 @@ impl Participant {
             StoreOutcome::Scanned { rows, .. } if rows.is_empty() => {}
             // A fallback that became a replica keeps its delivered records, and would send them with a rebuild.
             StoreOutcome::Scanned { .. } if !hints.has_hints_for(job.partition) => {
-                let bytes_max = cx.shared.limits.get(Limit::FallbackDeleteBytes) as u32;
+                let bytes_max = cx.shared.config.limits.get(Limit::FallbackDeleteBytes) as u32;
                 let step = Step::DeleteRange { range: fallback_rows(job.partition), after: None, bytes_max };
                 self.in_flight.insert(cx.store(Owner::Gc, StoreOp::step(step)), from);
                 (job.operations_left, job.has_failed) = (job.operations_left + 1, true);
@@ -141,7 +141,7 @@ impl Job {
         let count = unwritten
             .iter()
             .rev()
-            .take(cx.shared.limits.cap(Limit::GcSteps, unwritten.len()))
+            .take(cx.shared.config.limits.cap(Limit::GcSteps, unwritten.len()))
             .take_while(fits)
             .count()
             .max(1);

@@ -217,7 +217,7 @@ impl Rounds {
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.id == id) else { return };
         if attempt.awaited.remove(&from) && attempt.awaited.is_empty() {
             let is_large = |Progress { batch, .. }: &Progress| {
-                batch.pages.len() > 1 || batch.pages[0].len() > cx.shared.limits.get(Limit::GcSteps)
+                batch.pages.len() > 1 || batch.pages[0].len() > cx.shared.config.limits.get(Limit::GcSteps)
             };
             let pace = if self.partitions.values().any(is_large) { pace } else { Pace::Full };
             // Nobody works while the messages cross regions.
@@ -260,7 +260,7 @@ fn page_allowance(cx: &Context<'_>, partitions: &BTreeMap<PartitionRef, Progress
 
     let is_local = progress.replicas.iter().all(|slot| cx.shared.is_in_region(slot.node));
     let transfer = if is_local { Duration::ZERO } else { remote_transfer_time(bytes_of(page)) };
-    let syncs = (page.len() / cx.shared.limits.get(Limit::GcSteps)) as u64;
+    let syncs = (page.len() / cx.shared.config.limits.get(Limit::GcSteps)) as u64;
     transfer + Duration::from_micros(cx.shared.config.resend_interval.as_micros() * syncs)
 }
 

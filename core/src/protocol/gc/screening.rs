@@ -6,7 +6,6 @@
 //!
 //! State: one row per partition with the generation that was screened, so that a restart does not delete rebuilt data.
 
-use crate::cluster::Metadata;
 use crate::io::storage_op::{Step, StoreOp, StoreOutcome};
 use crate::state::context::{Context, NodeState};
 use crate::types::codec;
@@ -109,7 +108,7 @@ impl Screening {
             (operation, job.next) = match job.next {
                 Next::Barrier => (StoreOp::step(Step::Delete { row }), Next::Scan(None)),
                 Next::Scan(after) => {
-                    let bytes_max = cx.shared.limits.chunk_bytes(Limit::ScreeningBytes, after.is_some());
+                    let bytes_max = cx.shared.config.limits.chunk_bytes(Limit::ScreeningBytes, after.is_some());
                     (StoreOp::ScanMetadata { range, after, bytes_max }, Next::Retry)
                 }
                 Next::Record => (StoreOp::step(Step::Put { row, value: marker }), Next::Finish),

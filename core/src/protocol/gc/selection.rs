@@ -115,7 +115,7 @@ impl Selection {
         if self.scan.is_some() || !self.reads.is_empty() || self.paused_until.is_some() {
             return None;
         }
-        let limits = &cx.shared.limits;
+        let limits = &cx.shared.config.limits;
         let is_full = || {
             limits.is_reached(Limit::GcRoundPartitions, self.batches.len())
                 || limits.is_reached(Limit::GcRoundBytes, self.bytes)

@@ -67,7 +67,7 @@ impl Hints {
             {
                 let after = transfer.cleanup_cursor.take().flatten();
                 let range = RecordLocation::HintRows.range(target);
-                let bytes_max = cx.shared.limits.chunk_bytes(Limit::FallbackDeleteBytes, after.is_some());
+                let bytes_max = cx.shared.config.limits.chunk_bytes(Limit::FallbackDeleteBytes, after.is_some());
                 let step = Step::DeleteRange { range, after, bytes_max };
                 transfer.pending_store = Some(self.apply(cx, NonEmpty::one(step), StorePurpose::Clear { replica }));
             }

@@ -55,7 +55,9 @@ impl HintReceiver {
         }
         let now = cx.instant();
         self.admitted.retain(|_, until| *until > now);
-        if !self.admitted.contains_key(&from) && cx.shared.limits.is_reached(Limit::HintSenders, self.admitted.len()) {
+        if !self.admitted.contains_key(&from)
+            && cx.shared.config.limits.is_reached(Limit::HintSenders, self.admitted.len())
+        {
             if !self.waiting.contains(&from) {
                 self.waiting.push_back(from);
             }
@@ -114,7 +116,10 @@ impl HintReceiver {
     }
 
     pub(super) fn check_invariants(&self, shared: &NodeState) {
-        assert!(self.admitted.len() <= shared.limits.get(Limit::HintSenders), "further senders wait for a grant");
+        assert!(
+            self.admitted.len() <= shared.config.limits.get(Limit::HintSenders),
+            "further senders wait for a grant"
+        );
         let will_ack = self.pending_writes > 0 || shared.timers.is_set(HintTimer::Answer);
         assert!(
             self.pending_acks.is_empty() || will_ack,
@@ -163,7 +168,8 @@ impl Hints {
             |purpose: &StorePurpose| if let StorePurpose::Receive { bytes, .. } = purpose { *bytes } else { 0 };
         let waiting: usize = self.in_flight.values().map(pending_bytes).sum();
         let window_max = cx.link(holder).limit(cx.shared.config.hint_window_bytes as usize);
-        let has_capacity = waiting == 0 || waiting + bytes <= cx.shared.limits.get(Limit::HintSenders) * window_max;
+        let has_capacity =
+            waiting == 0 || waiting + bytes <= cx.shared.config.limits.get(Limit::HintSenders) * window_max;
         sometimes!(cx, !has_capacity, "hint receiver: forwarded record is dropped for lack of capacity");
         has_capacity
     }

@@ -95,7 +95,8 @@ impl FanoutTracker {
         });
         let link = cx.link(target.replica);
         let is_full = || {
-            self.0.len() >= link.limit(BASE_RECORDS) || cx.shared.limits.is_reached(Limit::FanoutRecords, self.0.len())
+            self.0.len() >= link.limit(BASE_RECORDS)
+                || cx.shared.config.limits.is_reached(Limit::FanoutRecords, self.0.len())
         };
         if to.is_empty() || is_full() {
             return Route::Direct;

@@ -57,7 +57,7 @@ impl Hints {
                 Some(QueuedRecord { hint, mut region_peers, record: Some(record) }) => {
                     let bytes = hint.key.bytes().len() + record.encoded_bytes();
                     region_peers.retain(|&replica| !transfer.missed_since.contains(&(replica, hint.key.clone())));
-                    if !handoff.fits_window(cx.link(replica), bytes, &cx.shared.limits) {
+                    if !handoff.fits_window(cx.link(replica), bytes, &cx.shared.config.limits) {
                         let transfer = handoff.transfer_mut(target).expect("the transfer was looked up above");
                         transfer.queue.push_front(QueuedRecord { hint, region_peers, record: Some(record) });
                         return false;
@@ -70,7 +70,7 @@ impl Hints {
                     cx.send(replica, Body::Hint(HintMessage::Bring { number, epoch, key, record, route }));
                 }
                 None if !transfer.is_scan_done => {
-                    let token = cx.store(Owner::Hints, next_scan(transfer, &cx.shared.limits));
+                    let token = cx.store(Owner::Hints, next_scan(transfer, &cx.shared.config.limits));
                     transfer.pending_store = Some(token);
                     self.in_flight.insert(token, StorePurpose::Scan { replica });
                 }
@@ -194,7 +194,7 @@ impl Hints {
         if !is_stale && transfer.phase == TransferPhase::HintedKeys {
             transfer.delivered.push(hint);
         }
-        if cx.shared.limits.is_reached(Limit::HintDeletes, transfer.delivered.len()) {
+        if cx.shared.config.limits.is_reached(Limit::HintDeletes, transfer.delivered.len()) {
             let delivered = transfer.take_delivered();
             self.delete_hints(cx, target, delivered);
         }

@@ -209,7 +209,7 @@ impl Identity {
             }
             Ok(())
                 if self.pending_boots(from).any(|known| known == introduced)
-                    && cx.shared.limits.is_reached(Limit::PeerWrites, self.pending.len()) => {}
+                    && cx.shared.config.limits.is_reached(Limit::PeerWrites, self.pending.len()) => {}
             Ok(()) => {
                 sometimes!(cx, recorded.is_some(), "identity: recorded peer has restarted");
                 let token = cx.persist(Owner::Identity, Fact::Peer { peer: from, known: introduced });

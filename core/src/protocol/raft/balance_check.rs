@@ -66,7 +66,7 @@ impl BalanceCheck {
         };
         let change = cluster.next_moves_with_grace(usize::from(config.moves_max), &is_up, may_return, &impaired);
         let change = change.or_else(|| {
-            cluster.plan_chain_order(&cx.shared.limits, |node| is_up(node) && !impaired.slow.contains(&node))
+            cluster.plan_chain_order(&cx.shared.config.limits, |node| is_up(node) && !impaired.slow.contains(&node))
         });
         // A chain that shrinks may have to wait for a read lease, and must retry before that can be renewed.
         let may_wait = change.as_ref().is_some_and(|change| !cluster.excluded_by(change).is_empty());

@@ -176,7 +176,7 @@ impl RaftLog {
         // Delete the rows of applied entries and of truncated ones.
         let (first, end) = self.rows;
         let applied_rows = end.0.min(applied.0 + 1).saturating_sub(first.0);
-        let first_retained = first.0 + cx.shared.limits.cap(Limit::RaftDeletes, applied_rows as usize) as u64;
+        let first_retained = first.0 + cx.shared.config.limits.cap(Limit::RaftDeletes, applied_rows as usize) as u64;
         let obsolete = (first.0..first_retained).chain(self.end().0.max(first_retained)..end.0);
         steps.extend(obsolete.map(|epoch| Step::Delete { row: Fact::entry_row(Epoch(epoch)) }));
         let Some(steps) = NonEmpty::of(steps) else {

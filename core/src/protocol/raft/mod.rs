@@ -243,7 +243,7 @@ impl Raft {
         let applied = cx.shared.cluster.last_applied();
         self.committed = self.committed.max(applied.epoch);
         self.observe_term(applied.term);
-        self.log.on_applied(applied, &cx.shared.limits);
+        self.log.on_applied(applied, &cx.shared.config.limits);
         self.finish_snapshot(applied.epoch);
         self.arm_election_timer(cx);
         self.maintain_cluster(cx);
@@ -256,7 +256,7 @@ impl Raft {
             true => cx.send(to, Body::ConfigLog(message)),
             false => self.deferred.push((to, message)),
         }
-        if cx.shared.limits.is_exceeded(Limit::DeferredMessages, self.deferred.len()) {
+        if cx.shared.config.limits.is_exceeded(Limit::DeferredMessages, self.deferred.len()) {
             // The newest message to each node stays. Otherwise the nodes that come first in a broadcast could get none.
             let has_later = |at: &usize| self.deferred[at + 1..].iter().any(|(to, _)| *to == self.deferred[*at].0);
             if let Some(oldest) = (0..self.deferred.len()).find(has_later) {

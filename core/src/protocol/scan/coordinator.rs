@@ -64,7 +64,7 @@ impl ScanCoordinator {
     }
 
     pub(crate) fn check_invariants(&self, shared: &NodeState) {
-        assert!(self.scans.len() <= shared.limits.get(Limit::Scans), "admission bounds the scans in flight");
+        assert!(self.scans.len() <= shared.config.limits.get(Limit::Scans), "admission bounds the scans in flight");
         for (counter, Scan { id, query: ScanQuery { cursor, .. }, round, .. }) in &self.scans {
             assert!(id.counter == *counter && *counter <= self.counter, "a scan is filed under an id that was issued");
             assert!(round.sends > 0, "a scan in flight has asked its replicas");
@@ -119,7 +119,7 @@ impl ScanCoordinator {
         }
         let query = request.query.clone();
         if self.len() >= cx.shared.config.in_flight_max
-            || !has_capacity(&cx.shared.limits, self.scans.values().map(|scan| scan.query.limit))
+            || !has_capacity(&cx.shared.config.limits, self.scans.values().map(|scan| scan.query.limit))
         {
             return Err(Outcome::Overloaded { retry_after: OVERLOAD_RETRY_AFTER });
         }
@@ -286,7 +286,7 @@ impl Scan {
         let at = if cx.shared.cluster.is_chain(cursor.group) { Hlc::ZERO } else { cx.ttl_now() };
         let cluster = &cx.shared.cluster;
         let is_in_group = |key: &Key| cluster.locate(key).is_some_and(|location| location.group == cursor.group);
-        let (entries, resume) = merged.into_page(&self.query, at, &cx.shared.limits, is_in_group);
+        let (entries, resume) = merged.into_page(&self.query, at, &cx.shared.config.limits, is_in_group);
         let next = match resume {
             Some(_) => Some(cursor.clone().with_after(resume)),
             None => plan::next_partition(cluster, &self.query),

@@ -15,7 +15,7 @@ use crate::types::id::{Key, NodeId, Owner, PartitionRef, RequestId, StoreToken};
 use crate::types::limits::{Limit, Limits};
 use crate::types::row::{RowRange, RowValue, key_before};
 use crate::types::time::Instant;
-use crate::types::version::{Record, RecordMetadata};
+use crate::types::version::Record;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -49,7 +49,7 @@ impl ScanReplica {
         if !admits(cx, from, &request)
             || !cx.is_screened(partition_of(&request))
             || self.reads.iter().any(is_duplicate)
-            || !has_capacity(&cx.shared.limits, self.reads.iter().map(|read| read.request.selection.limit))
+            || !has_capacity(&cx.shared.config.limits, self.reads.iter().map(|read| read.request.selection.limit))
         {
             return;
         }
@@ -113,7 +113,7 @@ impl ScanReplica {
             }
             StoreOutcome::Found { .. } | StoreOutcome::Applied { .. } => unreachable!("a scan returns rows or fails"),
         };
-        let reply = match select(&request.selection, (rows, resume), unapplied, &cx.shared.limits) {
+        let reply = match select(&request.selection, (rows, resume), unapplied, &cx.shared.config.limits) {
             Some(rows) => RowsReply::Rows(request.of.epoch, rows),
             None => RowsReply::Refused(request.of.epoch),
         };
@@ -178,7 +178,7 @@ fn read_chain_rows(cx: &mut Context<'_>, chain: &Chain, request: &RowsRequest) -
 }
 
 fn read_rows(cx: &mut Context<'_>, request: &RowsRequest, unapplied: BTreeMap<Bytes, Record>) -> Stage {
-    Stage::Reading { token: cx.store(Owner::Scan, store_op(request, &cx.shared.limits)), unapplied }
+    Stage::Reading { token: cx.store(Owner::Scan, store_op(request, &cx.shared.config.limits)), unapplied }
 }
 
 /// Builds a reply from a chunk of stored rows and the unapplied updates. Returns `None` if a row is malformed.

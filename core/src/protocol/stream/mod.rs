@@ -11,7 +11,6 @@ mod pulls;
 mod source;
 mod target;
 
-use crate::cluster::Metadata;
 use crate::io::message::stream::StreamMessage;
 use crate::io::storage_op::StoreOutcome;
 use crate::state::context::{Context, NodeState};

@@ -68,7 +68,7 @@ pub(super) fn time_share(cx: &Context<'_>) -> u64 {
 
 /// Returns whether a partition may be streamed from `source` beside this many others.
 pub(super) fn has_room(cx: &Context<'_>, source: NodeId, streams: usize) -> bool {
-    streams < cx.link(source).limit(BASE_STREAMS) && !cx.shared.limits.is_reached(Limit::Streams, streams)
+    streams < cx.link(source).limit(BASE_STREAMS) && !cx.shared.config.limits.is_reached(Limit::Streams, streams)
 }
 
 /// Returns the size of the next batch from `source`, or `None` if its window is full.
@@ -77,17 +77,17 @@ pub(super) fn batch_bytes(cx: &Context<'_>, source: NodeId, load: SourceLoad) ->
     // A batch may exceed its size by one record, and must still fit in a log record.
     let largest = config.record_bytes_max / 32;
     let base = config.hint_window_bytes.min(largest);
-    let smallest = base.min(cx.shared.limits.get(Limit::StreamBatchBytes) as u32);
+    let smallest = base.min(cx.shared.config.limits.get(Limit::StreamBatchBytes) as u32);
     if !link.is_distant() {
         return Some(if time_share(cx) < 100 { smallest } else { base });
     }
     let window = cx.shared.stream_windows.get(&source).cloned().unwrap_or_default();
     let mut bytes = window.bytes.size(link, config.hint_window_bytes as usize) as u64;
     let mut pulls = window.pulls.size(link, BASE_STREAMS) as u64;
-    if cx.shared.rebuilds.rate > 0 {
+    if cx.shared.config.rebuild_rate > 0 {
         // The rate limit is charged when a batch arrives. Half a second of it bounds the burst until then.
-        bytes = bytes.min(cx.shared.rebuilds.rate / 2);
-        pulls = pulls.min(cx.shared.rebuilds.rate / 2 / u64::from(smallest.max(1))).max(1);
+        bytes = bytes.min(cx.shared.config.rebuild_rate / 2);
+        pulls = pulls.min(cx.shared.config.rebuild_rate / 2 / u64::from(smallest.max(1))).max(1);
     }
     let share = bytes / pulls.min(load.streams as u64);
     ((load.unanswered_pulls as u64) < pulls).then_some(share.clamp(smallest.into(), largest.into()) as u32)

@@ -30,7 +30,7 @@ impl StreamSource {
         // The target repeats a pull that is dropped.
         if !is_source
             || self.scans.values().any(|scan| *scan == request)
-            || cx.shared.limits.is_reached(Limit::StreamScans, self.scans.len())
+            || cx.shared.config.limits.is_reached(Limit::StreamScans, self.scans.len())
         {
             return;
         }

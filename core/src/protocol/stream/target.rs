@@ -163,7 +163,7 @@ impl StreamTarget {
             return true;
         }
         let sources = sources(cx.shared, stream.partition);
-        if sources.is_empty() || cx.shared.limits.is_reached(Limit::StreamPulls, pulls as usize) {
+        if sources.is_empty() || cx.shared.config.limits.is_reached(Limit::StreamPulls, pulls as usize) {
             self.waiting.push_back(stream.partition);
             return false;
         }
@@ -176,8 +176,8 @@ impl StreamTarget {
         stream.source = source;
         let Some(bytes_max) = batch_bytes(cx, source, self.load_of(source)) else { return true };
         let (stream, sent) = (&mut self.streams[index], SentPull::new(cx, source));
-        let is_smallest = bytes_max as usize == cx.shared.limits.get(Limit::StreamBatchBytes);
-        cx.shared.limits.record(Limit::StreamBatchBytes, is_smallest && stream.cursor.after.is_some());
+        let is_smallest = bytes_max as usize == cx.shared.config.limits.get(Limit::StreamBatchBytes);
+        cx.shared.config.limits.record(Limit::StreamBatchBytes, is_smallest && stream.cursor.after.is_some());
         cx.send(source, Body::Stream(StreamMessage::Pull(stream.pull(cx.shared, bytes_max))));
         (stream.sent, stream.state) = (Some(sent), State::Pulling { at: sent.deadline(cx, pulls), pulls: pulls + 1 });
         self.pause_until = cx.instant() + core::mem::take(&mut self.time_owed);
@@ -253,7 +253,7 @@ impl StreamTarget {
             return;
         };
         let cursor = Cursor { after: Some(last.clone()), is_complete: batch.is_last, ..stream.cursor };
-        cx.shared.rebuilds.on_received(cx.now.monotonic, batch.rows.len());
+        cx.shared.rebuilds.on_received(cx.now.monotonic, cx.shared.config.rebuild_rate, batch.rows.len());
         self.received_bytes +=
             rows.iter().map(|(key, record)| (key.bytes().len() + record.value_bytes()) as u64).sum::<u64>();
         let merges =

@@ -146,7 +146,7 @@ impl Rumours {
         let refutation = Some(me).filter(|me| self.pending.contains(me));
         let urgent = [accused, refutation];
         let others = candidates.into_iter().map(|(_, node)| node).filter(|&node| !urgent.contains(&Some(node)));
-        let picked: Vec<NodeId> = shared.limits.take(Limit::Rumours, urgent.into_iter().flatten().chain(others));
+        let picked: Vec<NodeId> = shared.config.limits.take(Limit::Rumours, urgent.into_iter().flatten().chain(others));
         let retransmit_limit = RETRANSMIT_FACTOR * (1_000 + log10_thousandths(members)) / 1_000;
         let transmit = |of: NodeId| {
             let known = self.known.get_mut(&of).expect("a selected node has a rumour");

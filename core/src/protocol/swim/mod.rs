@@ -247,7 +247,7 @@ impl Membership {
             MembershipMessage::PingFor { number, node } => {
                 cx.send(from, Body::Membership(MembershipMessage::Asking { number }));
                 self.last_sequence += 1;
-                if cx.shared.limits.is_reached(Limit::RelayedProbes, self.relayed.len()) {
+                if cx.shared.config.limits.is_reached(Limit::RelayedProbes, self.relayed.len()) {
                     self.relayed.pop_front();
                 }
                 self.relayed.push_back(RelayedProbe { number: self.last_sequence, origin: (from, number) });

@@ -7,7 +7,7 @@ use super::index::{
     index_range, total_slot,
 };
 use super::tree::{Piece, Tree, TreeBatch};
-use crate::cluster::{ClusterState, ClusterVersion, Metadata};
+use crate::cluster::{ClusterState, ClusterVersion};
 use crate::io::storage_op::{DurableState, LostRows, StoreError, WrittenOff};
 use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::partition_map::PartitionMap;
@@ -56,7 +56,7 @@ impl<T: Tree> CachedTree<T> {
     pub(super) fn open(inner: T, facts: &DurableState) -> Result<Self, StoreError> {
         let mut tree = Self { inner, indexes: PartitionMap::default(), unreadable: BTreeSet::new() };
         if let Some(identity) = &facts.identity
-            && facts.cluster.all().any(|row| row.version() > ClusterVersion::INITIAL)
+            && facts.cluster.snapshot().any(|row| row.min_version() > ClusterVersion::INITIAL)
         {
             for partition in ClusterState::recover(identity.bootstrap.clone(), facts.cluster.clone()).each_partition() {
                 match tree.load(partition) {

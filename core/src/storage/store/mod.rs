@@ -49,7 +49,7 @@ pub(crate) use index::{
 };
 pub use index_check::{IndexStatus, check_index};
 pub use map::MapTree;
-pub use tree::{MetadataPage, Piece, Tree, TreeBatch};
+pub use tree::{Piece, Tree, TreeBatch};
 
 use crate::io::storage_op::{
     DurableState, Fact, LostRows, SCAN_BYTES_MAX, Step, StepOutcome, StoreError, StoreOp, StoreOutcome,
@@ -163,7 +163,6 @@ impl<T: Tree> Store<T> {
     ///
     /// # Errors
     /// As for [`Self::open`].
-    #[doc(hidden)]
     pub fn open_with_limits<D: Disk + ?Sized>(
         disk: &mut D,
         tree: T,
@@ -187,7 +186,6 @@ impl<T: Tree> Store<T> {
     }
 
     /// Sets the limits again in a store that has been deserialized.
-    #[doc(hidden)]
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
@@ -454,7 +452,7 @@ type PageReader<'a> = dyn Fn(RowRange, Option<&Bytes>) -> Result<Piece, StoreErr
 ///
 /// # Errors
 /// As for [`facts`].
-pub fn scan_facts(lost: Vec<LostRows>, scan: &PageReader<'_>) -> Result<DurableState, StoreError> {
+pub(crate) fn scan_facts(lost: Vec<LostRows>, scan: &PageReader<'_>) -> Result<DurableState, StoreError> {
     let mut facts = DurableState { lost, ..DurableState::default() };
     for kind in [RowKind::Fact, RowKind::Config] {
         let mut after = None;

@@ -18,7 +18,7 @@
 //! key      length u16 | bytes
 //! ```
 //!
-//! A purge and a backfill are logged as a put and a range deletion; see `v2/storage.rs`.
+//! A purge and a backfill are logged as a put and a range deletion; see `stored/step.rs`.
 //!
 //! Each record is labelled with a row kind, group and partition, so that recovery can report what a corrupt record
 //! contained. A record that touches any node-local row is labelled as node-local, because that is the more serious
@@ -27,6 +27,7 @@
 use crate::io::storage_op::{Fact, Step};
 use crate::storage::wal::Log;
 use crate::storage::wal::payload::Payload;
+use crate::stored;
 use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Label, Row, RowKind, RowRange};
@@ -181,7 +182,7 @@ fn put_key(out: &mut BytesMut, key: &Bytes) {
 pub(super) fn decode(mut bytes: Bytes) -> Option<NonEmpty<Step>> {
     let mut steps = Vec::new();
     while !bytes.is_empty() {
-        steps.push(decode_step(&mut bytes)?.opened());
+        steps.push(stored::open_step(decode_step(&mut bytes)?));
     }
     NonEmpty::of(steps)
 }

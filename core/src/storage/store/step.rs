@@ -14,7 +14,7 @@ use super::buffer::WriteBuffer;
 use super::expiry_index::{EXPIRY_PREFIX_BYTES, decode_expiry_time, expiry_row};
 use super::index::{HashUpdate, header_row};
 use super::index_update::{self, DataChange, IndexedState, RowAccess};
-use super::tree::{MetadataPage, Piece, Tree, TreeBatch};
+use super::tree::{Piece, Tree, TreeBatch};
 use crate::io::storage_op::{Backfill, Fact, SCAN_BYTES_MAX, Step, StepOutcome, StoreError};
 use crate::types::chain_update::{ChainCheckpoint, Update, row_at};
 use crate::types::coverage::{Reached, sometimes};
@@ -22,7 +22,7 @@ use crate::types::id::{LogPosition, PartitionRef};
 use crate::types::limits::{Limit, Limits};
 use crate::types::non_empty::NonEmpty;
 use crate::types::row::{Row, RowKind, RowRange, RowValue};
-use crate::types::version::{Content, Hlc, Put, Record, RecordMetadata, Siblings, Summary, VersionedValue};
+use crate::types::version::{Content, Hlc, Put, Record, Siblings, Summary, VersionedValue};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -463,6 +463,7 @@ fn apply_chain_updates<T: Tree + ?Sized>(
         if let Some(dropped_stub) = update.sequence().checked_sub(stubs).filter(|position| *position > 0) {
             changes.insert(row_at(range, dropped_stub), None);
         }
+        // A small update is kept whole, since rewriting it as a stub would cost more than it saves.
         if changes.limits.is_exceeded(Limit::WholeUpdateBytes, update.bytes()) {
             changes.insert(row, Some(RowValue::Bytes(update.into_stub().encode())));
         }

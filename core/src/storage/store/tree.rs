@@ -35,7 +35,7 @@ pub trait Tree {
     }
 
     /// Like [`Tree::scan`], with records as for [`Tree::get_metadata`]. The page must end at the same row, because that is
-    /// part of what a logged step means: see [`MetadataPage::push_metadata`].
+    /// part of what a logged step means: see [`Piece::push_metadata`].
     ///
     /// # Errors
     /// As for [`Tree::get_metadata`].
@@ -155,16 +155,9 @@ impl Piece {
         self.rows.push((key, value));
         is_full
     }
-}
 
-/// A page of records without their values. This is a trait, so that it is not part of the released [`Piece`].
-pub trait MetadataPage {
-    /// Like [`Piece::push`], for a record from which this many bytes of values were left out. They count toward the page.
-    fn push_metadata(&mut self, key: Bytes, value: RowValue, omitted_bytes: u64, bytes_max: u32) -> bool;
-}
-
-impl MetadataPage for Piece {
-    fn push_metadata(&mut self, key: Bytes, value: RowValue, omitted_bytes: u64, bytes_max: u32) -> bool {
+    /// Like [`Self::push`], for a record from which this many bytes of values were left out. They count toward the page.
+    pub fn push_metadata(&mut self, key: Bytes, value: RowValue, omitted_bytes: u64, bytes_max: u32) -> bool {
         if omitted_bytes > 0 {
             self.bytes += omitted_bytes;
             self.omitted_bytes.insert(key.clone(), omitted_bytes);

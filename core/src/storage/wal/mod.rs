@@ -113,6 +113,7 @@ impl Default for Options {
 
 /// An invalid or inconsistent setting in [`Options`]. The log was not opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OptionsError {
     /// `block_bytes` is not a power of two from 512 to 65,536.
     BlockBytes,

@@ -33,7 +33,7 @@ const COARSE_FROM: Hlc = Hlc::of_wall_clock(WallTime::from_micros(COARSE_FROM_MI
 /// Conversions of timestamps that are expiry times.
 impl Hlc {
     /// Returns the expiry time for a wall-clock time.
-    pub fn of_expiry_time(time: WallTime) -> Self {
+    pub(crate) fn of_expiry_time(time: WallTime) -> Self {
         let Some(beyond) = time.as_micros().checked_sub(COARSE_FROM_MICROS) else { return Self::of_wall_clock(time) };
         Self::from_ticks(COARSE_FROM.as_ticks() + beyond / 1_000).expect("the remaining ticks cover all of `WallTime`")
     }

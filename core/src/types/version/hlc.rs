@@ -46,7 +46,7 @@ impl Hlc {
         if ticks <= Self::MAX.0 { Self(ticks) } else { Self::MAX }
     }
     /// Returns how far this timestamp is ahead of `wall_clock`, rounded up, or zero if it is not ahead.
-    pub const fn ahead_of(self, wall_clock: WallTime) -> Duration {
+    pub(crate) const fn ahead_of(self, wall_clock: WallTime) -> Duration {
         Duration::from_micros(self.0.saturating_sub(Self::of_wall_clock(wall_clock).0).div_ceil(TICKS_PER_MICRO))
     }
     /// Returns the time since `earlier`, rounded down, or zero if `earlier` is later.
@@ -80,7 +80,7 @@ pub struct ClockAhead {
 
 /// A node's hybrid logical clock. See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HybridClock {
+pub(crate) struct HybridClock {
     last: Hlc,
     seen: Hlc,
     bound: Hlc,
@@ -88,46 +88,46 @@ pub struct HybridClock {
 
 impl HybridClock {
     /// Recovers a clock from its durable `bound`, above which it has never exposed a timestamp.
-    pub fn recover(bound: Hlc) -> Self {
+    pub(crate) fn recover(bound: Hlc) -> Self {
         Self { last: bound, seen: Hlc::ZERO, bound }
     }
 
     /// Returns the largest timestamp issued, or the bound this clock was recovered with.
-    pub fn last(&self) -> Hlc {
+    pub(crate) fn last(&self) -> Hlc {
         self.last
     }
 
     /// Returns the largest timestamp observed from a peer since recovery, capped at the durable bound.
-    pub fn observed(&self) -> Hlc {
+    pub(crate) fn observed(&self) -> Hlc {
         self.seen.min(self.bound)
     }
 
     /// Returns the timestamp exposed to other nodes: the largest one issued or adopted, capped at the durable bound.
-    pub fn shown(&self) -> Hlc {
+    pub(crate) fn shown(&self) -> Hlc {
         self.last.max(self.observed())
     }
 
     /// Returns the inclusive upper bound on the timestamps that may be issued.
-    pub fn bound(&self) -> Hlc {
+    pub(crate) fn bound(&self) -> Hlc {
         self.bound
     }
 
     /// Raises the bound. Call this only once the new bound is durable.
-    pub fn allow(&mut self, bound: Hlc) {
+    pub(crate) fn allow(&mut self, bound: Hlc) {
         assert!(bound >= self.bound, "the durable clock bound never decreases");
         self.bound = bound;
     }
 
     /// Resets the clock to an earlier timestamp, under a lower bound that is already durable. Used only for a clock
     /// that ran far ahead.
-    pub fn set_back(&mut self, to: Hlc, bound: Hlc) {
+    pub(crate) fn set_back(&mut self, to: Hlc, bound: Hlc) {
         assert!(to <= bound && bound < self.bound, "a clock reset must lower the bound and stay within it");
         *self = Self { last: to, seen: Hlc::ZERO, bound };
     }
 
     /// Returns the next timestamp without issuing it: above every timestamp issued or adopted, and not behind the wall
     /// clock.
-    pub fn preview(&self, wall_clock: WallTime) -> Hlc {
+    pub(crate) fn preview(&self, wall_clock: WallTime) -> Hlc {
         self.last.max(self.seen).successor().max(Hlc::of_wall_clock(wall_clock))
     }
 
@@ -136,7 +136,7 @@ impl HybridClock {
     ///
     /// A `floor` ahead of this clock, such as a register's tag from another node, raises the result but does not
     /// advance the clock. Otherwise one node's fast clock would drag along every node that reads its versions.
-    pub fn timestamp(&mut self, wall_clock: WallTime, floor: Hlc) -> Option<Hlc> {
+    pub(crate) fn timestamp(&mut self, wall_clock: WallTime, floor: Hlc) -> Option<Hlc> {
         let own = self.preview(wall_clock);
         if own > self.bound {
             return None;
@@ -156,7 +156,7 @@ impl HybridClock {
     ///
     /// # Errors
     /// Returns [`ClockAhead`] if the timestamp is more than `drift_max` ahead of `wall_clock`. The clock is unchanged.
-    pub fn observe(&mut self, wall_clock: WallTime, seen: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
+    pub(crate) fn observe(&mut self, wall_clock: WallTime, seen: Hlc, drift_max: Duration) -> Result<(), ClockAhead> {
         check_drift(wall_clock, seen, drift_max)?;
         self.seen = self.seen.max(seen);
         Ok(())

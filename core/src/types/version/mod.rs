@@ -18,9 +18,10 @@ mod siblings;
 mod summary;
 
 pub use expiry::Expiry;
+pub(crate) use hlc::HybridClock;
 pub(crate) use hlc::check_drift;
-pub use hlc::{ClockAhead, Hlc, HybridClock};
-pub use record::{Content, Record, RecordMetadata, Values, VersionedValue, plain_value_version};
+pub use hlc::{ClockAhead, Hlc};
+pub use record::{Content, Record, Values, VersionedValue, plain_value_version};
 pub use siblings::{Put, PutResult, Sibling, Siblings};
 pub(crate) use siblings::{put_version, take_version};
 pub use summary::{CausalContext, NotAContext, Summary};
@@ -45,7 +46,7 @@ impl Actor {
     /// A node that lost a replica and was given a new one no longer knows all the writes it made in the old one. It
     /// uses a different actor, so that its new records do not claim to cover those writes.
     #[must_use]
-    pub fn for_generation(self, generation: Epoch) -> Self {
+    pub(crate) fn for_generation(self, generation: Epoch) -> Self {
         // The bootstrap generation keeps the incarnation. Any odd multiplier spreads later generations over the space
         // of random incarnations.
         let spread = (generation.0 - 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -161,7 +161,7 @@ impl Record {
 
     /// Returns the causal context for a client that is shown only the newest value live at `at`. Returns `None` unless
     /// the record has multiple siblings.
-    pub fn context_of_newest_value(&self, at: Hlc) -> Option<Summary> {
+    pub(crate) fn context_of_newest_value(&self, at: Hlc) -> Option<Summary> {
         match self {
             Self::Siblings(siblings) if siblings.values().len() > 1 => Some(siblings.context_of_newest_value(at)),
             Self::Siblings(_) | Self::Stamped(_) => None,
@@ -169,7 +169,7 @@ impl Record {
     }
 
     /// Returns the expiry time of the newest value that is live at `at`, if it has one.
-    pub fn newest_value_expiry(&self, at: Hlc) -> Option<Hlc> {
+    pub(crate) fn newest_value_expiry(&self, at: Hlc) -> Option<Hlc> {
         let is_live = |expires_at: &Option<Hlc>| expires_at.is_none_or(|expires_at| expires_at > at);
         match self {
             Self::Siblings(siblings) => siblings.values().iter().rev().map(|sibling| sibling.ends).find(is_live)?,
@@ -361,18 +361,10 @@ pub fn plain_value_version(encoded: &[u8]) -> Option<Version> {
     decode_version(encoded.strip_prefix(&[VALUE])?.first_chunk()?)
 }
 
-/// A record without its values. These methods are a trait, so that they are not part of the released [`Record`].
-pub trait RecordMetadata {
+impl Record {
     /// Replaces every value with an empty one. The record still joins as before, but must never be stored.
     #[must_use]
-    fn with_empty_values(self) -> Self;
-
-    /// Returns whether a value is empty. If the record was read as metadata, that value may have been left out.
-    fn has_empty_value(&self) -> bool;
-}
-
-impl RecordMetadata for Record {
-    fn with_empty_values(self) -> Self {
+    pub fn with_empty_values(self) -> Self {
         match self {
             Self::Siblings(siblings) => siblings.with_empty_values().into(),
             Self::Stamped(versioned @ VersionedValue { content: Content::Value(_), .. }) => {
@@ -382,7 +374,8 @@ impl RecordMetadata for Record {
         }
     }
 
-    fn has_empty_value(&self) -> bool {
+    /// Returns whether a value is empty. If the record was read as metadata, that value may have been left out.
+    pub fn has_empty_value(&self) -> bool {
         match self {
             Self::Stamped(VersionedValue { content, .. }) => {
                 matches!(content, Content::Value(value) if value.is_empty())

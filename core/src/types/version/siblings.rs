@@ -142,7 +142,7 @@ impl Siblings {
     ///
     /// Returning only the client's own write would be wrong. A replica that missed that write would later mark it as
     /// seen, and keep the values it superseded forever.
-    pub fn context_after_write(&self, writer: Version, before: &Summary) -> Summary {
+    pub(crate) fn context_after_write(&self, writer: Version, before: &Summary) -> Summary {
         let concurrent = self.values.iter().map(|value| value.version.dot).filter(|&other| other != writer.dot);
         // A write with this context must be newer than every event in it, or one could be above the GC floor that the
         // write's tombstone raises.
@@ -192,7 +192,7 @@ impl Siblings {
         self
     }
 
-    /// See [`super::RecordMetadata::with_empty_values`].
+    /// See [`super::Record::with_empty_values`].
     pub(super) fn with_empty_values(mut self) -> Self {
         self.values.iter_mut().for_each(|sibling| sibling.value = Bytes::new());
         self

@@ -19,7 +19,7 @@ use crate::observe::log_tail::log_tail;
 use crate::observe::metrics::NodeState;
 use crate::peer::PeerState;
 use crate::view::ClusterView;
-use quorate_core::cluster::{ClusterRow, ClusterVersion, Metadata};
+use quorate_core::cluster::{ClusterRow, ClusterVersion};
 use quorate_core::operator::first_unused_id;
 use quorate_core::types::keyspace::Keyspace;
 use serde_json::{Value, json};
@@ -138,7 +138,7 @@ pub(super) fn metadata(status: &Status) -> Value {
     let cluster = status.cluster();
     let (mut rows, mut later_rows) = (Vec::new(), Vec::new());
     for row in cluster.state().snapshot() {
-        if row.min_version() <= ClusterVersion::LATEST {
+        if row.min_version() <= ClusterVersion(2) {
             rows.push(row);
             continue;
         }

@@ -3,7 +3,7 @@ use crate::config::Config;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
 use crate::observe::metrics::RequestResult;
 use crate::view::Cluster;
-use quorate_core::cluster::{Change, Metadata};
+use quorate_core::cluster::Change;
 use quorate_core::types::id::{EntryId, Epoch, Incarnation, NodeId, Term};
 use std::sync::atomic::AtomicU64;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

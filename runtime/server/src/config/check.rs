@@ -303,6 +303,11 @@ impl Config {
             voters_max: self.sections.cluster.voters,
             lease: timeouts.lease.0,
             probe_interval: timeouts.probe.0,
+            slow_write: Some(timeouts.slow_write.0),
+            gc_delay: self.sections.gc.delay.0,
+            down_after: self.sections.cluster.down_after.0,
+            chain_members_min: self.sections.cluster.chain_members_min,
+            rebuild_rate: self.sections.limits.rebuild_rate.0,
             ..NodeConfig::default()
         };
         config.checked().map_err(|error| error.to_string())

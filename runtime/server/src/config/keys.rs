@@ -4,7 +4,7 @@
 //! here and read it from [`Sections`].
 
 use super::value::{Allowed, NonEmptyString, OffOr, Setting, Share, Size, Span};
-use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::config::{Config as NodeConfig, SLOW_WRITE_DEFAULT, server_defaults};
 use std::collections::BTreeMap;
 
@@ -209,7 +209,7 @@ sections! {
         /// of one disk can lose acknowledged writes. From cluster version 4 on, the highest value of any member applies.
         chain_members_min: u8 = 2, 1..=15;
         /// Highest cluster version that this node supports: 2 to 4, or 0 for the newest. With 3, the cluster stays open
-        /// to release 0.5.0, and with 2 to hosts built on `quorate-core`. It cannot lower the version of a data directory.
+        /// to release 0.5.0, and with 2 to 0.2.0. It cannot lower the version of a data directory.
         version_max: u8 = 0, [0, 2, 3, 4];
     }
     /// `[timeouts]`: timeouts and intervals.
@@ -377,7 +377,11 @@ sections! {
 impl Sections {
     /// Returns the highest cluster version that this node may raise its disk to.
     pub(crate) fn version_max(&self) -> ClusterVersion {
-        if self.cluster.version_max == 0 { NEWEST_VERSION } else { ClusterVersion(self.cluster.version_max.into()) }
+        if self.cluster.version_max == 0 {
+            ClusterVersion::LATEST
+        } else {
+            ClusterVersion(self.cluster.version_max.into())
+        }
     }
 
     /// Returns the settings that should be equal on all members, with their values. Members that differ in them still

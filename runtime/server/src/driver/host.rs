@@ -25,7 +25,6 @@ use super::clock::Clock;
 use super::epoch_changes::ChangeReporter;
 use super::leadership::LeaderTracker;
 use super::notices::NoticeLogger;
-use super::recorded_settings::RecordedSettings;
 use super::replica_requests::ReplicaRequestTracker;
 use super::script_threads::{Pool, random_seed};
 use super::service_calls::ServiceCalls;
@@ -79,15 +78,13 @@ impl Host {
 
     /// Like [`Self::new`], with the node's users and TLS configuration in place of the endpoint's password.
     pub(crate) fn with_security(
-        mut node: Node,
+        node: Node,
         engine: Engine<FileDisk>,
         peers: Peers,
         endpoint: Rc<Endpoint>,
         wakeup: Arc<Notify>,
         security: Arc<Security>,
     ) -> Rc<Self> {
-        node.enable_partial_reads();
-
         let (service, queue) =
             Service::new(&endpoint.cluster, endpoint.tokens.clone(), Arc::clone(&security), Arc::clone(&wakeup));
         let SessionLimits { batch_max, all_bytes_max, idle, .. } = endpoint.limits.get();
@@ -136,7 +133,7 @@ impl Host {
             replace_after: Duration::ZERO,
             lease_mismatches: Vec::new(),
             upgrade: Upgrade::default(),
-            recorded_settings: RecordedSettings::default(),
+            default_count_prefixes: Vec::new(),
             known_admissions: Default::default(),
             own_address: None,
             notice_logger: NoticeLogger::default(),
@@ -216,27 +213,9 @@ impl Host {
         self.driver.borrow_mut().replace_after = after;
     }
 
-    /// Sets `cluster.down_after`, `cluster.chain_members_min` and `timeouts.slow_write`. A node recording that has
-    /// already begun would no longer replay.
-    pub(crate) fn configure_outages(&self, down_after: Duration, chain_members_min: u8, slow_write: Duration) {
-        let Driver { node, recorded_settings, .. } = &mut *self.driver.borrow_mut();
-        recorded_settings.chain_members_min = chain_members_min;
-        node.set_down_after(down_after);
-        node.set_slow_write(slow_write);
-        node.set_chain_members_min(chain_members_min);
-    }
-
     /// Names the keyspaces whose replica count rises to the default as the cluster grows.
     pub(crate) fn set_default_counts(&self, prefixes: Vec<bytes::Bytes>) {
-        self.driver.borrow_mut().recorded_settings.default_count_prefixes = prefixes;
-    }
-
-    /// Sets the age from which tombstones are collected, and the limit on incoming rebuilds in bytes per second. Zero
-    /// turns off either. A node recording that has already begun would no longer replay.
-    pub fn configure_maintenance(&self, gc_delay: Duration, rebuild_rate: u64) {
-        let node = &mut self.driver.borrow_mut().node;
-        node.set_gc_delay(gc_delay);
-        node.set_rebuild_rate(rebuild_rate);
+        self.driver.borrow_mut().default_count_prefixes = prefixes;
     }
 
     /// Updates the per-connection limits, the maximum bytes of pending writes on this node, and the maximum bytes

@@ -138,7 +138,8 @@ struct Driver {
     /// The members that were last logged as having different lease settings.
     lease_mismatches: Vec<NodeId>,
     upgrade: Upgrade,
-    recorded_settings: recorded_settings::RecordedSettings,
+    /// The prefixes of the keyspaces for which the configuration names no replica count.
+    default_count_prefixes: Vec<bytes::Bytes>,
     known_admissions: KnownAdmissions,
     /// `None` for a node that does not announce address changes, such as one that keeps no data across restarts.
     own_address: Option<OwnAddress>,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Change, ClusterState, PartitionChange, Step};
 use quorate_core::io::effect::{CoordinatorNotice, HintNotice, MembershipNotice, Notice, RepairNotice};
 use quorate_core::types::config::{BootstrapConfig, Member};

@@ -4,7 +4,7 @@
 use quorate_core::cluster::Change;
 use std::path::PathBuf;
 
-use quorate_core::cluster::{ClusterState, ClusterVersion, NEWEST_VERSION, finalization_up_to};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::io::input::Input;
 use quorate_core::types::id::Epoch;
 use quorate_storage::marker;
@@ -90,7 +90,7 @@ impl Driver {
             true => Some(self.node.disk_version()),
             false => self.peers.disk_version_of(member).filter(|_| self.cluster.is_reachable(member)),
         };
-        if let Some(finalization) = finalization_up_to(state, NEWEST_VERSION, disk_version) {
+        if let Some(finalization) = state.finalization(disk_version) {
             let change = Change::amend(finalization, state.epoch());
             self.feed(Input::Propose { change });
         }

@@ -271,7 +271,6 @@ pub fn is_moving(replicas: Replicas<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::cluster::Metadata;
     use quorate_core::cluster::{Change, PartitionChange, Step};
     use quorate_core::types::config::{BootstrapConfig, Member};
     use quorate_core::types::id::{ClusterId, EntryId, Epoch, GroupId, Incarnation, PartitionId, Term};

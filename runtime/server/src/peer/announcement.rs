@@ -1,7 +1,7 @@
 //! The versions, the changed address, the port for cluster clients, the cluster identity and the DNS name that a node
 //! announces in its hello.
 
-use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::ClusterVersion;
 
 use super::dns_name::DnsNameHash;
 use crate::cluster_identity::ClusterIdentity;
@@ -33,7 +33,7 @@ impl Announcement {
     };
     /// The announcement of this release on an empty data directory.
     pub(super) const EMPTY_NODE: Self = Self {
-        supported_version: NEWEST_VERSION,
+        supported_version: ClusterVersion::LATEST,
         disk_version: ClusterVersion::INITIAL,
         moved_to: None,
         cluster_port: None,

@@ -383,9 +383,6 @@ fn create_host(
     let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
     let is_durable = matches!(engine, Engine::Disk(_));
     let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
-    host.configure_maintenance(settings.sections.gc.delay.0, settings.sections.limits.rebuild_rate.0);
-    let (outages, timeouts) = (&settings.sections.cluster, &settings.sections.timeouts);
-    host.configure_outages(outages.down_after.0, outages.chain_members_min, timeouts.slow_write.0);
     host.set_default_counts(settings.default_count_prefixes.clone());
     start_recording(&host, settings);
     host.set_members(settings.members.clone(), &settings.applicant);

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::observe::health::Verdict;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Amendment, Change};
 use quorate_core::types::config::{BootstrapConfig, Member};
 use quorate_core::types::id::{ClusterId, EntryId, Epoch, Incarnation, Term};

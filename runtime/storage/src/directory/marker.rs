@@ -26,7 +26,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::storage::wal;
 use rustix::io::Errno;
 
@@ -39,7 +39,8 @@ const COPY: &str = "FORMAT.copy";
 const COPY_MAGIC: &Magic = b"QFORMAT1";
 /// Maximum bytes of an unknown marker that are read and shown.
 const BYTES_MAX: u64 = 256;
-const _: () = assert!(NEWEST_VERSION.0 == VERSION_GUARDS[VERSION_GUARDS.len() - 1].0, "a new version needs a guard");
+const _: () =
+    assert!(ClusterVersion::LATEST.0 == VERSION_GUARDS[VERSION_GUARDS.len() - 1].0, "a new version needs a guard");
 
 /// What the marker and its copy say.
 struct Marker {
@@ -74,7 +75,7 @@ fn disk_version(data_dir: &Path) -> Result<ClusterVersion, DirectoryError> {
 /// # Panics
 /// If this release does not support `version`.
 pub fn raise(data_dir: &Path, version: ClusterVersion) -> Result<ClusterVersion, DirectoryError> {
-    assert!(version <= NEWEST_VERSION, "this release could not open the directory again");
+    assert!(version <= ClusterVersion::LATEST, "this release could not open the directory again");
     let version = version.max(disk_version(data_dir)?);
     // A guard without its marker is synced again, because the attempt that created it may have failed before its sync.
     if let Some((_, path)) = guards(data_dir).find(|(guarded, _)| *guarded == version)
@@ -133,7 +134,7 @@ fn read(data_dir: &Path) -> Result<Marker, DirectoryError> {
         let source = io::Error::new(ErrorKind::InvalidData, reason);
         Err(DirectoryError::Io { operation: "use", path: data_dir.to_owned(), source })
     };
-    let limit = || format!("this release reads up to \"{}\"; nothing was changed", text(NEWEST_VERSION));
+    let limit = || format!("this release reads up to \"{}\"; nothing was changed", text(ClusterVersion::LATEST));
     let copy: Option<String> = atomic_file::read(&data_dir.join(COPY), COPY_MAGIC);
     let copied = copy.as_ref().and_then(|copy| version_named_by(copy.as_bytes()));
     if let (Some(copy), None) = (&copy, copied) {
@@ -202,7 +203,7 @@ fn read_text(data_dir: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
 
 /// Returns the disk version that has exactly this text, if this release supports it.
 fn version_named_by(found: &[u8]) -> Option<ClusterVersion> {
-    let mut supported = (ClusterVersion::INITIAL.0..=NEWEST_VERSION.0).map(ClusterVersion);
+    let mut supported = (ClusterVersion::INITIAL.0..=ClusterVersion::LATEST.0).map(ClusterVersion);
     supported.find(|version| found == text(*version).as_bytes())
 }
 
@@ -211,7 +212,7 @@ fn may_be_newer(found: &[u8]) -> bool {
     let found = String::from_utf8_lossy(found);
     let mut lines = found.lines();
     let mut fields = lines.next().unwrap_or_default().splitn(3, ", ");
-    let ours = [("log ", wal::FORMAT.into()), ("tree ", lsm::FORMAT), ("cluster ", NEWEST_VERSION.0)];
+    let ours = [("log ", wal::FORMAT.into()), ("tree ", lsm::FORMAT), ("cluster ", ClusterVersion::LATEST.0)];
     let is_higher = ours.map(|(name, ours)| match fields.next() {
         Some(field) => Some(field.strip_prefix(name)?.parse::<u32>().ok()? > ours),
         None => (name == "cluster ").then_some(false),

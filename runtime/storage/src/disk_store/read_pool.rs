@@ -23,7 +23,7 @@ use quorate_core::storage::store::{self, Piece, Tree, TreeBatch};
 use quorate_core::types::id::{LogPosition, StoreToken};
 use quorate_core::types::non_empty::NonEmpty;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
-use quorate_core::types::version::{Record, RecordMetadata};
+use quorate_core::types::version::Record;
 
 use crate::tree::lsm::{Detail, LsmTree, Prefetched, TreeSnapshot};
 use crate::worker::{Priority, Wake, Worker};

@@ -439,7 +439,6 @@ pub(crate) fn check_manifest(folder: &Path) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::cluster::Metadata;
     use quorate_core::cluster::{Amendment, ClusterVersion};
     use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
     use quorate_core::types::config::{BootstrapConfig, Member};

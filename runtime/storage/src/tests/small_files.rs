@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
-use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::ClusterVersion;
 
 use super::corruption::{fill, manifest_path, read_all};
 use crate::alarms::AlarmKind;
@@ -20,7 +20,7 @@ use crate::tree::table_index::TableIndex;
 
 /// Enough rounds that the WAL no longer has the first records, so that it cannot rebuild the tree.
 const ROUNDS: u64 = 60;
-const VERSIONS: [(ClusterVersion, &str); NEWEST_VERSION.0 as usize] = [
+const VERSIONS: [(ClusterVersion, &str); ClusterVersion::LATEST.0 as usize] = [
     (ClusterVersion(1), "log 2, tree 3\n"),
     (ClusterVersion(2), "log 2, tree 3, cluster 2\n"),
     (ClusterVersion(3), "log 2, tree 3, cluster 3\n"),
@@ -93,7 +93,7 @@ fn damaged_marker_is_restored_or_refused_as_damaged() {
         });
         // A flipped bit makes a newer format of the log in two ways, and of the tree in one. The added byte is a second line.
         let flipped = [1, 2, 4, 8].map(|bit| version.0 ^ bit);
-        let newer_versions = flipped.iter().filter(|it| (NEWEST_VERSION.0 + 1..10).contains(it)).count();
+        let newer_versions = flipped.iter().filter(|it| (ClusterVersion::LATEST.0 + 1..10).contains(it)).count();
         assert_eq!(refused, 4 + if text.contains("cluster") { newer_versions } else { 0 }, "{text}");
     }
 }
@@ -132,7 +132,7 @@ fn damaged_copy_of_the_marker_is_restored() {
 #[test]
 fn newer_format_is_refused_whatever_happens_to_one_of_its_two_files() {
     for newer in ["log 3, tree 3", "log 2, tree 3, cluster 5", "another grammar"] {
-        let folder = marked_directory(NEWEST_VERSION);
+        let folder = marked_directory(ClusterVersion::LATEST);
         let (data_dir, path, copy) = (folder.path(), folder.path().join("FORMAT"), folder.path().join("FORMAT.copy"));
         fs::write(&path, format!("{newer}\n")).unwrap();
         atomic_file::replace(&copy, b"QFORMAT1", &newer).unwrap();
@@ -157,12 +157,12 @@ fn intact_marker_overrides_a_copy_that_8616ce8_left_behind() {
 #[cfg(target_os = "linux")]
 #[test]
 fn marker_that_cannot_be_read_is_restored() {
-    let folder = marked_directory(NEWEST_VERSION);
+    let folder = marked_directory(ClusterVersion::LATEST);
     let path = folder.path().join("FORMAT");
     fs::remove_file(&path).unwrap();
     // Reading the first page of this file fails with EIO, as a bad sector does.
     std::os::unix::fs::symlink("/proc/self/mem", &path).unwrap();
-    assert_eq!(start(folder.path()), Ok(NEWEST_VERSION));
+    assert_eq!(start(folder.path()), Ok(ClusterVersion::LATEST));
     assert_eq!(fs::read_to_string(path).unwrap(), VERSIONS[VERSIONS.len() - 1].1);
 }
 

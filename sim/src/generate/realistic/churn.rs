@@ -40,7 +40,7 @@ pub(super) fn generate(seed: u64, options: &GenerateOptions) -> Plan {
     let steps = [
         WorkloadStep::Realistic(RealisticPlan { region_bandwidth: 12_500_000, down_after: 0 }),
         WorkloadStep::Version4 { at: 0 },
-        WorkloadStep::ChainMembersMin(quorate_core::cluster::CHAIN_MEMBERS_MIN_DEFAULT),
+        WorkloadStep::ChainMembersMin(quorate_core::types::config::CHAIN_MEMBERS_MIN_DEFAULT),
         WorkloadStep::Gc { delay: rng.pick(&[100 * MS, 500 * MS]) },
     ];
     let directives = steps.map(Into::into).into();

@@ -4,7 +4,7 @@
 use super::SentMessage;
 use super::conditions::{Conditions, SECOND, index};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
-use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
+use quorate_core::cluster::{ClusterState, ReplicaSlot, Stage};
 use quorate_core::io::message::{ChainId, ChainMessage};
 use quorate_core::types::id::{PartitionRef, RequestId};
 use serde::{Deserialize, Serialize};

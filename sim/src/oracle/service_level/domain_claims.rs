@@ -7,7 +7,7 @@ use super::conditions::{Conditions, index, members};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 use bytes::Bytes;
 use quorate_core::Service;
-use quorate_core::cluster::{ClusterState, Metadata, critical_domains};
+use quorate_core::cluster::{ClusterState, critical_domains};
 use quorate_core::types::id::{Epoch, NodeId, PartitionRef};
 use quorate_core::types::keyspace::Mode;
 use serde::{Deserialize, Serialize};

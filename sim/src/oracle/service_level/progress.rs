@@ -8,7 +8,7 @@ use crate::exemption::Exemption;
 use crate::keys::KeyInfo;
 use crate::oracle::property::{CheckResult, Excusable, Guarantee, fail_check, node_id_at};
 use quorate_core::Service;
-use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Stage};
+use quorate_core::cluster::{ClusterState, ReplicaSlot, Stage};
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::keyspace::Levels;
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ pub(super) struct Progress {
     written_at: BTreeMap<PartitionRef, u64>,
     /// The quota that the hints for all those writes would take.
     hint_bytes: u64,
-    /// See `Node::set_down_after`; 0 if it is off.
+    /// See `Config::down_after`; 0 if it is off.
     pub(super) down_after: u64,
 }
 

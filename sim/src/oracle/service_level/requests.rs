@@ -9,7 +9,7 @@ use super::conditions::{Conditions, FAST_SYNC_MAX, QUORUM_SETTLE_TIME, SECOND, i
 use crate::exemption::{Exemption, ExemptionSet};
 use crate::keys::KeyInfo;
 use quorate_core::Service;
-use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot, Replicas, Stage};
+use quorate_core::cluster::{ClusterState, ReplicaSlot, Replicas, Stage};
 use quorate_core::types::id::NodeId;
 use quorate_core::types::keyspace::{Need, Regional, Versions};
 use quorate_traces::Level;

@@ -5,7 +5,7 @@
 use super::conditions::{Conditions, REGIONAL_VERSION, index, members};
 use super::progress::{Progress, Work, leaving_replica};
 use quorate_core::Service;
-use quorate_core::cluster::{ClusterState, Metadata};
+use quorate_core::cluster::ClusterState;
 
 impl Progress {
     /// Returns the work that the members can do only with a slow one among them.

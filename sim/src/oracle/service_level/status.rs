@@ -8,7 +8,7 @@ use super::domain_claims::{can_commit, served};
 use crate::oracle::property::{CheckResult, Guarantee, fail_check, node_id_at};
 use quorate_core::Service;
 use quorate_core::cluster::availability::{WriteLimits, failures_without, keyspace_health};
-use quorate_core::cluster::{ClusterState, Metadata, Stage};
+use quorate_core::cluster::{ClusterState, Stage};
 use quorate_core::types::id::{Epoch, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,6 @@
 use super::topics::{CHAIN, CONFIGURATION, Topics, WRITE};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::{GcFloor, RecoveryIsolation};
-use quorate_core::cluster::Metadata;
 
 use quorate_core::io::message::{Body, ChainId, ChainMessage};
 use quorate_core::io::storage_op::Step;

@@ -442,11 +442,11 @@ impl<'a> Check<'a> {
 
     /// Returns whether the node has crossed a lowered limit in this batch of steps.
     fn has_crossed(&self, limit: Limit) -> bool {
-        self.view.node.limits().is_some_and(|limits| limits.is_crossed(limit))
+        self.view.node.config().is_some_and(|config| config.limits.is_crossed(limit))
     }
 
     fn limit(&self, limit: Limit) -> usize {
-        self.view.node.limits().expect("a node with a cluster state has an identity").get(limit)
+        self.view.node.config().expect("a node with a cluster state has an identity").limits.get(limit)
     }
 
     fn is_serving(&self) -> bool {

@@ -7,7 +7,6 @@ use super::peers::Peers;
 use super::topics::{CONFIGURATION, Topics};
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::MoveAbort;
-use quorate_core::cluster::Metadata;
 use quorate_core::types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use super::topics::{CONFIGURATION, CONNECTION, IDENTITY, MEMBER_STATE, RAFT, Top
 use super::{Check, Subscriber};
 use crate::oracle::property::Guarantee::MoveLimit;
 use quorate_core::Input;
-use quorate_core::cluster::{Change, ClusterVersion, Metadata, PartitionChange, Stage, Step, Voter};
+use quorate_core::cluster::{Change, ClusterVersion, PartitionChange, Stage, Step, Voter};
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, ConfigLogMessage, IdentityMessage};
 use quorate_core::types::id::{Epoch, NodeId, Term};

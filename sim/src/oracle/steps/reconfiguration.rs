@@ -9,7 +9,7 @@ use super::topics::{CONFIGURATION, HINTS, REPLICA, Topics};
 use super::{Check, Subscriber, is_in_sync};
 use crate::oracle::property::Property::{OneOrder, QuorumsMeet, WholeCopies};
 use quorate_core::Effect;
-use quorate_core::cluster::{Change, ClusterState, Metadata, PartitionConfig, ReplicaSlot};
+use quorate_core::cluster::{Change, ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_core::io::effect::{ConfigurationNotice, Notice};
 use quorate_core::io::message::{Body, HintMessage};
 use quorate_core::types::id::{NodeId, Owner, PartitionRef};

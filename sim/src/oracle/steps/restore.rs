@@ -7,7 +7,7 @@
 use super::topics::{DISK, MEMBER_STATE, TICK, Topics};
 use super::{Check, Subscriber};
 use quorate_core::Input;
-use quorate_core::cluster::{ClusterState, Metadata, ReplicaSlot};
+use quorate_core::cluster::{ClusterState, ReplicaSlot};
 use quorate_core::io::effect::{MembershipNotice, Notice};
 use quorate_core::io::message::{Body, DiskHealth, DiskMessage};
 use quorate_core::types::id::{Epoch, NodeId, PartitionRef};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::oracle) struct RestoreOracle {
-    /// See `Node::set_down_after`; 0 if it is off.
+    /// See `Config::down_after`; 0 if it is off.
     down_after: u64,
     /// When each process declared each member down, by its own clock.
     down_since: BTreeMap<(NodeId, NodeId), u64>,

@@ -5,7 +5,7 @@
 use quorate_core::storage::store::{MapTree, TreeBatch};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowKind, RowValue};
-use quorate_core::types::version::{Record, RecordMetadata};
+use quorate_core::types::version::Record;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -85,17 +85,17 @@ pub(crate) struct Host {
     pub(crate) versions: HostVersions,
     /// Zero while the node is to start no GC rounds.
     pub(crate) gc_delay: Duration,
-    /// See [`Node::set_down_after`].
+    /// See [`Config::down_after`].
     pub(crate) down_after: Duration,
-    /// See [`Node::set_slow_write`]. Runs that scale their timeouts have none.
+    /// See [`Config::slow_write`]. Runs that scale their timeouts have none.
     pub(crate) slow_write: Option<Duration>,
-    /// See [`Node::set_chain_members_min`].
+    /// See [`Config::chain_members_min`].
     pub(crate) chain_members_min: u8,
     /// The fixed limits of the node and its store, which record their crossings here.
     pub(crate) limits: Limits,
     /// The node's own limit on the size of a value.
     pub(crate) value_bytes_max: Option<usize>,
-    /// See [`Node::enable_partial_reads`].
+    /// See [`Config::has_partial_reads`].
     pub(crate) has_partial_reads: bool,
 }
 
@@ -337,34 +337,33 @@ impl Host {
         // same boot number.
         let node_seed = Stream::new(seed, Purpose::Node, u64::from(self.id.0)).next_u64();
         let node_seed = node_seed.wrapping_add(u64::from(self.generation));
+        let config = Config {
+            gc_delay: self.gc_delay,
+            down_after: self.down_after,
+            slow_write: self.slow_write,
+            chain_members_min: self.chain_members_min,
+            has_partial_reads: self.has_partial_reads,
+            limits: self.limits.clone(),
+            ..config.clone()
+        };
         let (node, start) = if !opened.lost.is_empty() {
             (Node::fenced(), Start::Blank)
         } else if opened.facts.identity.is_some() {
-            let node = Node::recover(config.clone(), node_seed, &opened.facts, opened.recovered);
+            let node = Node::recover(config, node_seed, &opened.facts, opened.recovered);
             (node, Start::Recovered)
         } else {
             match empty {
                 EmptyDisk::Bootstrap => {
-                    (Node::bootstrap(self.id, bootstrap.clone(), config.clone(), node_seed), Start::Bootstrapped)
+                    (Node::bootstrap(self.id, bootstrap.clone(), config, node_seed), Start::Bootstrapped)
                 }
-                EmptyDisk::StayBlank => {
-                    (Node::join(self.id, bootstrap.clone(), config.clone(), node_seed), Start::Blank)
-                }
+                EmptyDisk::StayBlank => (Node::join(self.id, bootstrap.clone(), config, node_seed), Start::Blank),
             }
         };
         if start == Start::Bootstrapped || self.versions.is_raised_at_start {
             self.versions.disk = self.versions.build;
         }
         self.versions.disk_at_start = self.versions.disk;
-        let mut node = node.with_disk_version(self.versions.disk);
-        node.set_gc_delay(self.gc_delay);
-        node.set_down_after(self.down_after);
-        self.slow_write.into_iter().for_each(|limit| node.set_slow_write(limit));
-        node.set_chain_members_min(self.chain_members_min);
-        node.set_limits(self.limits.clone());
-        if self.has_partial_reads {
-            node.enable_partial_reads();
-        }
+        let node = node.with_disk_version(self.versions.disk);
         // Keep the first incarnation. One that starts after a disk loss is not the one whose replies count.
         if let (Some(sender), false) = (node.sender(), self.was_member) {
             self.incarnation = sender.incarnation;

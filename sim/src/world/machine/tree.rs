@@ -18,7 +18,7 @@ use super::earlier_tables::EarlierTables;
 use crate::oracle::RecordChange;
 use bytes::Bytes;
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
-use quorate_core::storage::store::{MapTree, MetadataPage, Piece, Tree, TreeBatch};
+use quorate_core::storage::store::{MapTree, Piece, Tree, TreeBatch};
 use quorate_core::types::id::LogPosition;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 use quorate_core::types::shared::Shared;

@@ -5,7 +5,6 @@ use crate::oracle::{Guarantee, Observation};
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use quorate_core::IdentityStatus;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Amendment, ClusterState, PartitionConfig, ReplicaSlot};
 use quorate_core::operator::{Command, MemberReport, Survey};
 use quorate_core::types::id::{Epoch, NodeId, PartitionRef};

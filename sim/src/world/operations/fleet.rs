@@ -7,7 +7,7 @@ use crate::world::context::Context;
 use crate::world::faults::{mark_disk_damaged, wipe};
 use crate::world::machine::hosts::Hosts;
 use quorate_core::cluster::Change;
-use quorate_core::cluster::{ClusterState, ClusterVersion, finalization_up_to};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 use quorate_core::operator::{
     Action, Condition, Instruction, Joiner, Link, MemberReport, Newcomer, NodeReport, NodeView, Order, Peer, Reply,
     Survey,
@@ -179,7 +179,7 @@ impl Fleet {
             if node.leader().1 == Some(node_id_at(at)) {
                 let announced =
                     |id| (link(hosts, &state, at, id) == Link::Up).then(|| hosts.all[index(id)].versions.disk_at_start);
-                let finalization = finalization_up_to(&state, hosts.all[at].versions.build, announced);
+                let finalization = state.finalization(|id| Some(announced(id)?.min(hosts.all[at].versions.build)));
                 let change = finalization.map(|amendment| Change::amend(amendment, state.epoch()));
                 inputs.extend(change.map(|change| Input::Propose { change }));
             }

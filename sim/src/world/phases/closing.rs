@@ -9,7 +9,7 @@ use crate::world::clients::Clients;
 use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
-use quorate_core::cluster::{ClusterVersion, Metadata};
+use quorate_core::cluster::ClusterVersion;
 use quorate_core::types::id::PartitionRef;
 use quorate_core::types::keyspace::Versions;
 use quorate_core::types::version::Record;

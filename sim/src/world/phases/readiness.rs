@@ -7,7 +7,7 @@ use crate::world::event::Event;
 use crate::world::machine::hosts::Hosts;
 use crate::world::service::ConfigService;
 use quorate_core::IdentityStatus;
-use quorate_core::cluster::{ClusterState, ClusterVersion, Metadata};
+use quorate_core::cluster::{ClusterState, ClusterVersion};
 
 /// Returns whether no messages are in flight and no node is busy, so that no earlier request can overtake a read that
 /// starts now. A disconnected client may also have left a request in flight.

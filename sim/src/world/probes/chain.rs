@@ -6,7 +6,6 @@ use crate::world::context::Context;
 use crate::world::machine::hosts::Hosts;
 use crate::world::machine::tree::SimTree;
 use quorate_core::cluster::ClusterState;
-use quorate_core::cluster::Metadata;
 use quorate_core::io::message::ChainId;
 use quorate_core::types::chain_update::{ChainCheckpoint, Update, row_at, update_range};
 use quorate_core::types::id::PartitionRef;

@@ -5,7 +5,6 @@ use crate::world::context::Context;
 use crate::world::machine::host::{Running, SentHashes};
 use crate::world::machine::hosts::Hosts;
 use quorate_core::Input;
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::Stage;
 use quorate_core::io::effect::RepairNotice;
 use quorate_core::io::message::{Body, RepairMessage};

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_console::format::{format_duration, format_elapsed};
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{Amendment, AmendmentError, ClusterState, ClusterVersion};
 use quorate_core::operator::{Command, Outcome, Procedure, Refusal, Survey, Timeouts};
 use quorate_core::types::id::{EntryId, Epoch, NodeId};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_core::cluster::{AmendmentError, ClusterVersion, Metadata};
+use quorate_core::cluster::{AmendmentError, ClusterVersion};
 use quorate_core::operator::{
     Command, Condition, Instruction, Link, MemberReport, Obstacle, Outcome, Procedure, Refusal, Reply, Survey, Timeouts,
 };

@@ -1,6 +1,5 @@
 //! Converts the documents of the admin endpoint into the core's types. Fields that release 0.1.0 lacks get defaults.
 
-use quorate_core::cluster::Metadata;
 use quorate_core::cluster::{ClusterRow, ClusterState, ClusterVersion};
 use quorate_core::operator::{Condition, Link, MemberReport, Newcomer, NodeReport, Survey};
 use quorate_core::types::config::BootstrapConfig;

@@ -1,7 +1,7 @@
 //! `quorate cluster upgrade`: finalizes a rolling upgrade.
 
 use clap::Args;
-use quorate_core::cluster::{Amendment, NEWEST_VERSION};
+use quorate_core::cluster::{Amendment, ClusterVersion};
 
 use super::change::{ChangeArgs, Plan};
 use crate::shared::console::Console;
@@ -26,7 +26,7 @@ impl Upgrade {
             let supported = survey.members.iter().flat_map(|member| &member.node).map(|node| node.supported_version);
             // If no step is possible, the refusal names the member that prevents the newest version.
             let common = supported.min().filter(|common| *common > state.version());
-            let version = common.unwrap_or(NEWEST_VERSION).min(NEWEST_VERSION);
+            let version = common.unwrap_or(ClusterVersion::LATEST).min(ClusterVersion::LATEST);
             Ok(Plan::new(Amendment::Finalize { version }, format!("raise the cluster version to {version}")))
         })
     }

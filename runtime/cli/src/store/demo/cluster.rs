@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures::future::try_join_all;
-use quorate_core::cluster::{ClusterVersion, NEWEST_VERSION};
+use quorate_core::cluster::ClusterVersion;
 use quorate_server::config::SECRET_FILE;
 use quorate_server::internal::status::StatusDocument;
 use rustix::process::{Pid, Signal, kill_process};
@@ -200,7 +200,7 @@ impl Cluster {
     /// refuses scans, transactions and TTLs on chains.
     pub(super) async fn wait_until_bootstrapped(&mut self, timeout: Duration) -> anyhow::Result<()> {
         self.wait_until_ready(timeout).await?;
-        let (deadline, latest) = (Instant::now() + timeout, NEWEST_VERSION);
+        let (deadline, latest) = (Instant::now() + timeout, ClusterVersion::LATEST);
         for node in &self.nodes {
             while cluster_version(&node.endpoint).await != Some(latest) {
                 let (name, in_time) = (&node.name, Instant::now() < deadline);

@@ -15,7 +15,7 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quorate_core::storage::store::Piece;
 use quorate_core::types::id::StoreToken;
 use quorate_core::types::row::{RowRange, RowValue};
-use quorate_core::types::version::{Record, RecordMetadata};
+use quorate_core::types::version::Record;
 
 use crate::packed::{PackedKey, PackedValue};
 

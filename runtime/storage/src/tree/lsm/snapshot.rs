@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::io::storage_op::StoreError;
-use quorate_core::storage::store::{MetadataPage, Piece};
+use quorate_core::storage::store::Piece;
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
 
 use super::expiry_front::Front;

@@ -1,7 +1,7 @@
 //! Tests of which pipelined writes share a call. `tests/acceptance/protocols/strings.rs` checks their results on a cluster.
 
 use super::{NodeCommand, Outcome, TestSession};
-use quorate_core::cluster::{Amendment, Change, ClusterRow, ClusterVersion, Metadata};
+use quorate_core::cluster::{Amendment, Change, ClusterRow, ClusterVersion};
 use quorate_core::types::id::{EntryId, Term};
 
 fn session(version: u32) -> TestSession {

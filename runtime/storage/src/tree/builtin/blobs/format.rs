@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_core::types::row::RowKind;
-use quorate_core::types::version::{Record, RecordMetadata};
+use quorate_core::types::version::Record;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The directory of the blob files in that of a tree. The library cleans up `blobs`, and names that start with `v`.

@@ -1,26 +1,21 @@
-//! Golden bytes of the messages and rows of cluster versions 3 and 4. Each also passes through the released types unchanged.
+//! Golden bytes of the messages and rows of cluster versions 3 and 4.
 
-use crate::Input;
 use crate::cluster::{Amendment, Change, ClusterVersion, Entry, ForwardedLevel};
-use crate::io::input::{Command, KeyRequest};
 use crate::io::message::{
     Body, ChainAnswer, ChainId, ChainMessage, ConfigLogMessage, DiskMessage, ForwardMessage, ForwardOutcome, Found,
     JoinBase, LinkId, OverlapMessage, QueryDetail, RegionalReply, Replaced, ReplicaReply, ReplicaRequest, Round,
 };
-use crate::io::storage_op::{DurableState, Fact, Lineage, PeerPosition, Step};
+use crate::io::storage_op::{Fact, Lineage, PeerPosition};
 use crate::tests::*;
 use crate::types::chain_update::{Forgotten, Update};
 use crate::types::codec;
 use crate::types::dedup::Clients;
-use crate::types::id::{Boot, CallId, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
-use crate::types::keyspace::Consistency;
+use crate::types::id::{Boot, ClientId, Epoch, Incarnation, Key, LogPosition, NamedRequest, NodeId, Term};
 use crate::types::time::Duration;
 use crate::types::version::{Content, Summary};
-use crate::v2::{cluster as old, storage};
 use crate::wire;
 use alloc::boxed::Box;
 use alloc::vec;
-use core::assert_matches;
 
 const ROUND: Round = Round { request: REQUEST, phase: 1, epoch: Epoch(9) };
 
@@ -77,7 +72,7 @@ fn disk_messages_have_golden_bytes() {
 }
 
 #[test]
-fn disk_health_survives_the_wire_and_the_released_types() {
+fn disk_health_survives_the_wire() {
     use crate::io::message::DiskHealth::{Failed, Normal, Slow};
     let time = Duration::from_millis(700);
     let report = |health| frame(Body::Disk(DiskMessage::Space { is_full: false, health }));
@@ -143,89 +138,39 @@ fn fingerprints_and_a_reused_id_have_golden_bytes() {
     let base = JoinBase { clients: vec![(client, results)], ..JoinBase::default() };
     let rows = ChainMessage::Rows { of: CHAIN, after: None, rows: vec![], resume: None, base };
     let reused = ChainMessage::Answer { request: REQUEST, answer: ChainAnswer::IdReused };
-    // The released types have neither a fingerprint in a frame nor this answer, so only the frames are compared.
-    let encode = |sent: ChainMessage| {
-        let sent = message(Body::Chain(sent));
-        let frame = wire::encode(CLUSTER, 0, &sent).into_bytes();
-        assert_eq!(wire::decode_whole(CLUSTER, frame.clone()), Ok(sent));
-        frame
-    };
+    let encode = |sent| frame(Body::Chain(sent));
     assert_golden("dedup3", [("row", row), ("rows", encode(rows)), ("id_reused", encode(reused))]);
     let evicted = ChainMessage::Answer { request: REQUEST, answer: ChainAnswer::ClientEvicted };
     assert_golden("client_evicted", [("answer", encode(evicted))]);
 }
 
 #[test]
-fn disk_report_passes_through_the_released_input() {
-    for input in [true, false].map(Input::DiskFull) {
-        assert_eq!(Input::from(crate::v2::host::Input::from(input.clone())), input);
-    }
-}
-
-#[test]
 fn changes_of_version_3_have_golden_bytes() {
     let finalize = Change::amend(Amendment::Finalize { version: ClusterVersion(3) }, Epoch(300));
     let encode = |change: Change| {
-        assert_eq!(old::Change::from(change.clone()).version(), ClusterVersion(3));
+        assert_eq!(change.min_version(), ClusterVersion(3));
         frame(Body::ConfigLog(ConfigLogMessage::Entries { after: Epoch(300), entries: vec![entry(change)] }))
     };
     assert_golden("change3", [("finalize", encode(finalize)), ("count_in_region", encode(count_in_region()))]);
 }
 
 #[test]
-fn facts_of_version_3_have_golden_bytes_and_released_views_omit_them() {
+fn facts_of_version_3_have_golden_bytes() {
     let lineage = Lineage { since: LogPosition(300), ..Lineage::default() };
     let position = PeerPosition { peer: NodeId(2), incarnation: Incarnation(0x2222), position: LogPosition(301) };
-    let encode = |fact: Fact| {
-        let (step, bytes) = (Step::Fact(Box::new(fact.clone())), codec::encode(&fact));
-        assert_eq!(Step::from(storage::Step::from(step.clone())), step);
-        assert_eq!(storage::Fact::decode(&bytes), None);
-        stored(&fact.row(), &bytes)
-    };
+    let encode = |fact: Fact| stored(&fact.row(), &codec::encode(&fact));
     let facts =
         [("unconfirmed", Fact::UnconfirmedLineage(Some(lineage))), ("positions", Fact::PeerPositions(vec![position]))];
     assert_golden("fact3", facts.map(|(name, fact)| (name, encode(fact))));
 }
 
 #[test]
-fn released_view_keeps_a_log_entry_of_version_3_and_stores_no_carrier() {
-    let fact = Fact::Entry { epoch: Epoch(300), entry: entry(count_in_region()) };
-    let bytes = codec::encode(&fact);
-    assert_eq!(storage::Fact::decode(&bytes).unwrap().encode(), bytes);
-    let mut state = DurableState::default();
-    state.learn(fact);
-    assert_eq!(DurableState::from(storage::DurableState::from(state.clone())), state);
-}
-
-#[test]
-fn carrier_in_a_frame_or_a_row_is_not_opened() {
-    let body = Body::Region(RegionalReply::Stored { round: ROUND, held: record().summary() });
-    let carrier = message(Body::Chain(super::seal_body(&body).into()));
-    assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &carrier).into_bytes()), Ok(carrier));
-    let stored = codec::encode(&old::Change::from(count_in_region()));
-    assert_matches!(postcard::from_bytes(&stored), Ok(Change::Partitions(_)));
-}
-
-#[test]
-fn reads_of_metadata_and_damage_reports_survive_the_wire_and_the_released_input() {
-    let command = Command::GetMetadata { context: None, newest_only: true };
-    let request = KeyRequest { id: None, key: key(), timeout: None, consistency: Consistency::One, command };
-    let mut inputs = vec![
-        Input::ValueDamaged { partition: PARTITION, key: key() },
-        Input::RowsLost(vec![crate::io::storage_op::LostRows { number: 1, first: "a".into(), last: "b".into() }]),
-        Input::Client { call: CallId { connection: 1, sequence: 2 }, request: request.into() },
-    ];
-
+fn reads_of_metadata_survive_the_wire() {
     let within = Duration::from_secs(1);
     let query =
         ReplicaRequest::Query { round: ROUND, within, key: key(), wanted: QueryDetail::Metadata, of_hints: false };
     let read = ChainMessage::Read { of: CHAIN, request: REQUEST, key: key(), is_for_metadata: true };
     for message in [Body::Replica(query), Body::Chain(read)].map(message) {
-        assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &message).into_bytes()), Ok(message.clone()));
-        inputs.push(Input::Message { from: NodeId(2), message });
-    }
-
-    for input in inputs {
-        assert_eq!(Input::from(crate::v2::host::Input::from(input.clone())), input);
+        assert_eq!(wire::decode_whole(CLUSTER, wire::encode(CLUSTER, 0, &message).into_bytes()), Ok(message));
     }
 }

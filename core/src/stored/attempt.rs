@@ -1,13 +1,14 @@
-//! Requests inside the released [`Attempt`]: a compare-and-set on a *marker* version, whose value is a postcard payload.
+//! Requests inside an [`Attempt`]: a compare-and-set on a *marker* version, whose value is a postcard payload.
 //!
-//! A marker's timestamp is above [`Hlc::MAX`], so no write has it. A node of version 1 sees a condition that fails.
+//! A marker's timestamp is above [`Hlc::MAX`], so no write has it.
 
 use super::mirror::serde_as;
+use crate::io::scan::ScanQuery;
 use crate::types::chain_position::ChainPosition;
 use crate::types::chain_update::{Attempt, Condition, Edit};
 use crate::types::codec;
 use crate::types::id::Key;
-use crate::types::transaction::{ChainWrite, Observation, OperationResult, Transaction};
+use crate::types::transaction::{ChainWrite, Transaction};
 use crate::types::version::{Dot, Hlc, Version};
 use bytes::Bytes;
 use serde::Serialize;
@@ -31,11 +32,6 @@ impl Envelope {
         Attempt { when: Condition::Version(self.marker()), then: Edit::Put(codec::encode(payload)), tells: false }
     }
 
-    /// Returns whether an attempt is an envelope of this kind.
-    pub(super) fn is(self, attempt: &Attempt) -> bool {
-        attempt.when == Condition::Version(self.marker())
-    }
-
     /// Returns the payload. Returns `None` if the attempt is not an envelope of this kind, or is malformed.
     pub(super) fn open<T: DeserializeOwned>(self, attempt: &Attempt) -> Option<T> {
         postcard::from_bytes(self.payload(attempt)?).ok()
@@ -43,18 +39,18 @@ impl Envelope {
 
     fn payload(self, attempt: &Attempt) -> Option<&Bytes> {
         match &attempt.then {
-            Edit::Put(payload) if self.is(attempt) => Some(payload),
+            Edit::Put(payload) if attempt.when == Condition::Version(self.marker()) => Some(payload),
             Edit::Put(_) | Edit::Delete | Edit::Add(_) | Edit::Append(_) => None,
         }
     }
 }
 
-/// Returns the key of the requests and messages that carry a scan.
+/// Returns the key of the messages that carry a scan.
 pub(super) fn placeholder_key() -> Key {
     Key::new(Bytes::from_static(b"scan")).expect("the key has a valid length")
 }
 
-/// Returns the transaction in an envelope. Release 0.2.0 neither sends nor reads the position that may follow it.
+/// Returns the transaction in an envelope. A position may follow it.
 fn open_transaction(attempt: &Attempt) -> Option<Transaction> {
     let (transaction, rest): (Transaction, _) =
         postcard::take_from_bytes(Envelope::Transaction.payload(attempt)?).ok()?;
@@ -88,33 +84,12 @@ impl From<ChainWrite> for Attempt {
 
 serde_as!(ChainWrite, Attempt);
 
-impl Transaction {
-    /// Returns the payload for `Command::Attempt`.
-    pub fn to_attempt(&self) -> Attempt {
-        ChainWrite::of(self.clone()).into()
-    }
-
-    /// Returns the transaction that an attempt expresses.
-    pub fn of_attempt(attempt: &Attempt) -> Self {
-        ChainWrite::from(attempt.clone()).to_transaction()
-    }
-
-    /// Returns the result of each operation, given the content of the outcome: `Ok(before)` for `Changed`, `Err(held)`
-    /// for `Unmet`. Returns `None` if the watched version has changed, or if results were not requested. The results
-    /// of a lone `Write` that a plain [`Attempt`] expresses do not show expiry times.
-    pub fn results(
-        &self,
-        outcome: Result<Option<Bytes>, Option<Bytes>>,
-    ) -> Option<impl Iterator<Item = OperationResult> + '_> {
-        let is_applied = outcome.is_ok();
-        let (Ok(reported) | Err(reported)) = outcome;
-        let observation = match self.as_plain() {
-            _ if !self.returns_results() => return None,
-            Some(_) => Observation::of_plain_attempt(reported, is_applied),
-            None => Observation::decode(&reported?)?,
-        };
-        self.evaluate(observation)
-    }
+/// Returns the scan that a client's attempt carries in a node recording of format 1.
+pub fn open_scan_query(attempt: &Attempt) -> Option<ScanQuery> {
+    let query: ScanQuery = Envelope::Scan.open(attempt)?;
+    // The payload comes from a file, so the bounds of the builders are applied again.
+    let (limit, prefix) = (query.limit, query.prefix.clone());
+    Some(query.with_limit(limit).with_prefix(prefix))
 }
 
 #[cfg(test)]
@@ -128,7 +103,7 @@ mod tests {
         let since = ChainPosition { group: GroupId(1), epoch: Epoch(300), sequence: 70_000 };
         let whole = Transaction::new(Vec::new()).watching_missing(Version::ABSENT, since);
         let without_position = whole.clone().with_missing_since(None);
-        let attempt = whole.to_attempt();
+        let attempt = Attempt::from(ChainWrite::of(whole.clone()));
         let bytes = Envelope::Transaction.payload(&attempt).unwrap();
 
         let open = |length| open_transaction(&Attempt { then: Edit::Put(bytes.slice(..length)), ..attempt.clone() });

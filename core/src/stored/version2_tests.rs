@@ -1,8 +1,8 @@
-//! Golden bytes of the messages and requests of cluster version 2. Each also survives its conversion in both directions.
+//! Golden bytes of the messages and requests of cluster version 2.
 
-use super::client;
-use crate::io::effect::{ClientResponse, Outcome, RequestRefusal};
-use crate::io::input::Request;
+use super::attempt::{Envelope, open_scan_query, placeholder_key};
+use crate::io::effect::{Outcome, RequestRefusal};
+use crate::io::input::{Command, KeyRequest};
 use crate::io::message::gc::{self, Action, Page};
 use crate::io::message::scan::{Rows, RowsReply, RowsRequest, Selection};
 use crate::io::message::stream::{self, Pull};
@@ -13,29 +13,27 @@ use crate::types::chain_update::{Condition, Edit, Update};
 use crate::types::codec;
 use crate::types::id::{Boot, ClientId, Epoch, Incarnation, NamedRequest, RequestId};
 use crate::types::keyspace::Consistency;
+use crate::types::non_empty::NonEmpty;
 use crate::types::operation::{Environment, KeyState, Operation, Ttl, TtlCondition};
 use crate::types::time::WallTime;
-use crate::types::transaction::{Observation, Transaction};
-use crate::types::version::{Content, Summary, Version};
+use crate::types::transaction::{ChainWrite, Observation, Transaction};
+use crate::types::version::{Content, Summary};
 use crate::wire::Batch;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
-use core::assert_matches;
 
 #[test]
 fn transactions_have_golden_bytes() {
     let order = |transaction: Transaction| {
-        let attempt = transaction.to_attempt();
-        assert_eq!(Transaction::of_attempt(&attempt), transaction);
         frame(Body::Chain(ChainMessage::Order {
             of: CHAIN,
             request_id: REQUEST,
             named: None,
             within: TIMEOUT,
             key: key(),
-            write: Box::new(attempt.into()),
+            write: Box::new(ChainWrite::of(transaction)),
         }))
     };
     let now = WallTime::from_micros(1_700_000_000_000_000);
@@ -94,29 +92,26 @@ fn chain_update_with_a_ttl_has_golden_bytes() {
     );
 }
 
-/// Hosts see these values, and node recordings hold them.
+/// Node recordings of format 1 hold these values.
 #[test]
 fn scan_requests_and_pages_have_golden_bytes() {
     let cursor = ScanCursor::at(PARTITION.group, PARTITION.id).with_after(Some(key()));
     let query = ScanQuery::new(cursor.clone()).with_limit(200).with_values(true).with_prefix(VALUE);
-    let request = query.with_partition(PARTITION.id).into_request(Consistency::Quorum, Some(TIMEOUT));
+    let query = query.with_partition(PARTITION.id);
+    let attempt = Envelope::Scan.seal(&query);
+    assert_eq!(open_scan_query(&attempt), Some(query));
+
+    let (consistency, command) = (Consistency::Quorum, Command::Attempt(attempt));
+    let request = KeyRequest { id: None, key: placeholder_key(), timeout: Some(TIMEOUT), consistency, command };
     let values = vec![ScanValue { value: VALUE, expires_at: expiry().ends }];
-    let entries = vec![ScanEntry { key: key(), version: version(), values }];
-    let page = Outcome::Page(ScanPage { entries, next: Some(cursor) });
-    assert_matches!(Request::from(request.clone()), Request::Scan(_));
-    let released = |outcome: Outcome| {
-        let response = ClientResponse::of(outcome, Version::ABSENT);
-        let released = client::ClientResponse::from(response.clone());
-        assert_eq!(client::scan_response(released.clone()), response);
-        codec::encode(&released.outcome)
-    };
+    let page = ScanPage { entries: vec![ScanEntry { key: key(), version: version(), values }], next: Some(cursor) };
     assert_golden(
         "scan_api",
         [
             ("request", codec::encode(&request)),
-            ("page", released(page)),
-            ("needs_upgrade", released(Outcome::Refused(RequestRefusal::ScanNeedsUpgrade))),
-            ("invalid_cursor", released(Outcome::Refused(RequestRefusal::InvalidCursor))),
+            ("page", codec::encode(&Outcome::Values(NonEmpty::one(codec::encode(&page))))),
+            ("needs_upgrade", codec::encode(&Outcome::Refused(RequestRefusal::NotAChain))),
+            ("invalid_cursor", codec::encode(&Outcome::Refused(RequestRefusal::NoKeyspace))),
         ],
     );
 }

@@ -3,8 +3,8 @@
 //! A [`NodeTrace`](crate::NodeTrace) can be replayed, but it loads only while the node's state, inputs and effects have
 //! the types of the build that wrote it. A [`NodeLog`] skips the state and does not interpret the steps.
 
+use super::read_lines;
 use crate::lines::{LineError, TraceError, read_file};
-use crate::node::read_lines;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::Path;
@@ -37,8 +37,8 @@ impl NodeLog {
     /// # Errors
     /// Returns the first line that is neither the header nor a step.
     pub fn read(text: &str) -> Result<Self, LineError> {
-        let (core, (), steps) = read_lines(text, |_| Ok(()))?;
-        Ok(Self { core, steps })
+        let (_, header, lines) = read_lines(text)?;
+        Ok(Self { core: header.core, steps: lines.map(|line| line?.parse()).collect::<Result<_, _>>()? })
     }
 
     /// Loads a node trace from a file.
