@@ -15,7 +15,6 @@
 //! | `examples`     | the examples in each command's help                                         |
 //! | `completion`   | `quorate completion`                                                        |
 //! | `flag_files`   | the checks of path arguments that precede every command                     |
-//! | `unused_flags` | warnings about flags that have no effect                                    |
 
 mod build_info;
 mod completion;
@@ -30,7 +29,6 @@ mod shared;
 #[cfg(feature = "store")]
 mod store;
 mod terms;
-mod unused_flags;
 
 use std::process::ExitCode;
 
@@ -86,7 +84,6 @@ pub fn run(commit: &'static str) -> ExitCode {
         }
     };
     let console = Console::new(&cli.globals);
-    unused_flags::warn(&matches, &console);
     let checked = flag_files::check_paths(&command, &matches).and_then(|()| flag_files::list(&matches).check());
     match checked.and_then(|()| dispatch(cli.command, &console)) {
         Ok(exit) => exit.into(),

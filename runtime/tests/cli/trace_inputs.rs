@@ -196,14 +196,27 @@ fn flags_without_effect_are_reported() {
 
 #[test]
 #[cfg(feature = "store")]
-fn store_flags_without_effect_are_reported() {
+fn store_flags_without_effect_are_refused() {
     let folder = TempDir::new().unwrap();
-    expect(&folder, "serve --example-config --set node.id=2", 0, "--set has no effect with --example-config");
     // Data from an earlier demo ends the command before it starts any node.
     write(&folder, "n1", "");
-    expect(&folder, "demo --dir . --rate 5", 2, "--rate has no effect without --chaos");
-    expect(&folder, "demo --dir . --chaos --kills 1 --time 1s", 2, "--time has no effect with --kills");
-    expect(&folder, "demo --dir . --scenario unsafe-quorum --clients 2", 2, "--clients has no effect with --scenario");
+    let (conflict, missing, accepted) = ("cannot be used with", "required arguments were not provided", "earlier demo");
+    for (line, message) in [
+        ("serve --example-config --set node.id=2", conflict),
+        ("serve --example-config --join 127.0.0.1:1", conflict),
+        ("demo --dir . --time 1s", missing),
+        ("demo --dir . --rate 5", missing),
+        ("demo --dir . --faults kill", missing),
+        ("demo --dir . --chaos --kills 1 --time 1s", conflict),
+        ("demo --dir . --scenario unsafe-quorum --clients 2", conflict),
+        ("demo --dir . --scenario unsafe-quorum --rate 5", conflict),
+        // A default value neither requires nor excludes a flag.
+        ("demo --dir .", accepted),
+        ("demo --dir . --chaos --kills 1", accepted),
+        ("demo --dir . --scenario unsafe-quorum", accepted),
+    ] {
+        expect(&folder, line, 2, message);
+    }
 }
 
 #[test]

@@ -33,7 +33,7 @@ pub(crate) struct Serve {
     #[arg(long)]
     print_config: bool,
     /// Print a configuration file with every key at its default, then exit
-    #[arg(long, conflicts_with_all = ["print_config", "check_config", "config"])]
+    #[arg(long, conflicts_with_all = ["print_config", "check_config", "config", "set", "join"])]
     example_config: bool,
     /// ID of the parent process; this process is killed when the parent exits for any reason
     #[arg(long, hide = true, value_name = "PID")]

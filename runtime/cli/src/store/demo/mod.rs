@@ -94,7 +94,7 @@ pub(crate) struct Demo {
     #[arg(long)]
     chaos: bool,
     /// Duration of the fault injection
-    #[arg(long, default_value = "30s", value_parser = units::duration, value_name = "TIME")]
+    #[arg(long, default_value = "30s", value_parser = units::duration, requires = "chaos", conflicts_with = "kills", value_name = "TIME")]
     time: Duration,
     /// Stop after this number of kills instead of after --time; if faults come one at a time, after this number of each
     /// kind
@@ -105,13 +105,13 @@ pub(crate) struct Demo {
     /// region); or all, for those available on this machine. The kinds leader, leader-pause and leader-cut target the
     /// Raft leader; these, and any kill, pause or cut listed with them, come one at a time, and the impact of each is
     /// measured
-    #[arg(long, default_value = "all", value_name = "LIST")]
+    #[arg(long, default_value = "all", requires = "chaos", value_name = "LIST")]
     faults: Kinds,
     /// Seed for the faults and the load; random by default, and printed
     #[arg(long, value_name = "SEED")]
     seed: Option<u64>,
     /// Client operations per second during fault injection
-    #[arg(long, default_value = "500", value_parser = units::count, value_name = "N")]
+    #[arg(long, default_value = "500", value_parser = units::count, requires = "chaos", value_name = "N")]
     rate: u64,
     /// Number of clients
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1_000), value_name = "N")]
@@ -126,7 +126,7 @@ pub(crate) struct Demo {
     #[arg(long)]
     yes: bool,
     /// Run a predefined scenario instead
-    #[arg(long, value_enum, conflicts_with_all = ["chaos", "kills"], value_name = "NAME")]
+    #[arg(long, value_enum, conflicts_with_all = ["chaos", "kills", "time", "rate", "faults", "clients"], value_name = "NAME")]
     scenario: Option<Scenario>,
     /// Directory for the configuration, data, logs and history; a temporary directory by default
     #[arg(long, value_name = "DIR")]
