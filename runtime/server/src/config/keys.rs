@@ -25,13 +25,14 @@ pub struct Sections {
     pub admin: AdminSection,
     pub record: RecordSection,
     pub log: LogSection,
+    pub(super) explicit: ExplicitKeys,
 }
 
-/// Defines the sections and their keys. `with` adds a field that is not a key.
+/// Defines the sections and their keys.
 macro_rules! sections {
     ($(
         $(#[$section_doc:meta])*
-        $section:ident: $Section:ident $(with $extra:ident: $Extra:ident)? {
+        $section:ident: $Section:ident {
             $( $(#[doc = $doc:literal])+ $key:ident: $type:ty = $default:expr $(, $allowed:expr)?; )+
         }
     )+) => {
@@ -40,11 +41,10 @@ macro_rules! sections {
             #[derive(Clone, Debug, PartialEq, Eq)]
             pub struct $Section {
                 $( $(#[doc = $doc])+ pub $key: $type, )+
-                $( pub(super) $extra: $Extra, )?
             }
             impl Default for $Section {
                 fn default() -> Self {
-                    Self { $($key: $default,)+ $($extra: $Extra::default(),)? }
+                    Self { $($key: $default,)+ }
                 }
             }
         )+
@@ -213,7 +213,7 @@ sections! {
         version_max: u8 = 0, [0, 2, 3, 4];
     }
     /// `[timeouts]`: timeouts and intervals.
-    timeouts: TimeoutsSection with explicit: ExplicitKeys {
+    timeouts: TimeoutsSection {
         /// Timeout of a request that does not set its own; 1 ms to 60 s. It should be longer than a stall of a busy
         /// machine or disk, and shorter than most client timeouts.
         request: Span = Span::millis(2_000), TIMEOUT_RANGE;

@@ -10,7 +10,7 @@ use quorate_core::types::config::{Member, server_defaults};
 
 impl Sections {
     pub(super) fn mark_explicit(&mut self, section: &str, key: &str) {
-        self.timeouts.explicit.election |= (section, key) == ("timeouts", "election");
+        self.explicit.election |= (section, key) == ("timeouts", "election");
     }
 
     /// Returns whether a key has a regional default, and if so, whether that applies. A program may also have assigned
@@ -18,7 +18,7 @@ impl Sections {
     pub(super) fn follows_regions(&self, section: &str, key: &str) -> Option<bool> {
         let (timeouts, defaults) = (&self.timeouts, TimeoutsSection::default());
         let is_regional = (section, key) == ("timeouts", "election");
-        is_regional.then(|| !timeouts.explicit.election && timeouts.election == defaults.election)
+        is_regional.then(|| !self.explicit.election && timeouts.election == defaults.election)
     }
 
     pub(super) fn apply_regional_defaults(&mut self, has_regions: bool) {
