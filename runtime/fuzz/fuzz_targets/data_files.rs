@@ -76,8 +76,8 @@ fn decode(data: &[u8]) {
                 // Some names are not valid file names.
                 let _ = fs::write(folder.join("log").join(String::from_utf8_lossy(name).replace('/', "_")), []);
             }
-            let _ = inspect(folder, &OPTIONS);
-            let _ = FileDisk::open(&folder.join("log"));
+            let _ = inspect(DiskEngine::Lsm, folder, &OPTIONS);
+            let _ = FileDisk::open(&folder.join("log"), &Alarms::default());
         }
         METADATA_BACKUP => {
             // Startup restores the backup only if the tree is damaged.
@@ -134,7 +134,7 @@ fn read_tree(folder: &Path) {
 }
 
 fn start(folder: &Path) {
-    let _ = inspect(folder, &OPTIONS);
+    let _ = inspect(DiskEngine::Lsm, folder, &OPTIONS);
     let (disk, wake): (_, Wake) = (MemoryDisk::default, Arc::new(|| {}));
     let (tree, guard) = (folder.join("tree"), DirectoryGuard::default());
     let _ = DiskStore::open(DiskEngine::Lsm, [disk(), disk()], &tree, OPTIONS, &wake, guard, &Alarms::default());

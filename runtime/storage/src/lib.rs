@@ -33,6 +33,9 @@ mod repair;
 mod tree;
 mod worker;
 
+pub use directory::mirrored_file::MirroredFile;
+pub use directory::small_files::describe_damage;
+pub use directory::stored_replicas::StoredReplicas;
 pub use directory::{inspect, marker, migration};
 pub use disk_store::{DiskReads, DiskStore, Failure, StorageStats};
 pub use expiring::ExpiringKeys;
@@ -45,14 +48,6 @@ pub use tree::fault::{Fault, is_catching_panics};
 pub use tree::lsm::{LsmOptions, LsmTree};
 pub use tree::{descriptors, sizing};
 pub use worker::Wake;
-
-/// Items for `quorate-server` and the `quorate` binary. They are not part of the API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::directory::mirrored_file::MirroredFile;
-    pub use crate::directory::small_files::describe_damage;
-    pub use crate::directory::stored_replicas::StoredReplicas;
-}
 
 use quorate_core::storage::wal::Disk;
 use quorate_core::types::id::LogPosition;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::storage::wal::{Disk, DiskError, SegmentId};
+use quorate_storage::alarms::Alarms;
 use quorate_storage::disk::{DirectoryError, FileDisk};
 use tempfile::TempDir;
 use wal_model::{TestDisk, World, steps};
@@ -25,7 +26,7 @@ struct TempFileDisk {
 impl TempFileDisk {
     fn new() -> Self {
         let directory = TempDir::new().expect("a temporary directory can be created");
-        let disk = FileDisk::open(directory.path()).expect("the directory is not locked");
+        let disk = FileDisk::open(directory.path(), &Alarms::default()).expect("the directory is not locked");
         Self { directory, disk: Some(disk), full: false }
     }
 
@@ -38,7 +39,8 @@ impl TestDisk for TempFileDisk {
     fn kill(&mut self) {
         // Release the directory lock before reopening.
         self.disk = None;
-        self.disk = Some(FileDisk::open(self.directory.path()).expect("the directory lock was released"));
+        self.disk =
+            Some(FileDisk::open(self.directory.path(), &Alarms::default()).expect("the directory lock was released"));
     }
 
     fn crash(&mut self, _: u64) {
@@ -94,15 +96,15 @@ const SEGMENT: SegmentId = SegmentId { sequence: 1, salt: 2, bytes: 65_536 };
 fn second_open_reports_the_lock_holder() {
     let directory = TempDir::new().expect("a temporary directory can be created");
     let path = directory.path().join("wal");
-    let held = FileDisk::open(&path).expect("the directory is not locked");
+    let held = FileDisk::open(&path, &Alarms::default()).expect("the directory is not locked");
     let another = held.clone_handle();
-    let refused = FileDisk::open(&path).expect_err("the directory is already locked");
+    let refused = FileDisk::open(&path, &Alarms::default()).expect_err("the directory is already locked");
     let this_process = format!("process {}", std::process::id());
     assert_matches!(&refused, DirectoryError::InUse { holder, .. } if *holder == this_process, "{refused}");
     drop(held);
-    assert!(FileDisk::open(&path).is_err(), "the lock must be held while another handle exists");
+    assert!(FileDisk::open(&path, &Alarms::default()).is_err(), "the lock must be held while another handle exists");
     drop(another);
-    assert!(FileDisk::open(&path).is_ok());
+    assert!(FileDisk::open(&path, &Alarms::default()).is_ok());
 }
 
 #[test]
@@ -110,7 +112,7 @@ fn sync_fails_if_the_segment_was_deleted_moved_or_replaced() {
     for tampering in ["deleted", "moved", "exchanged"] {
         let directory = TempDir::new().expect("a temporary directory can be created");
         let path = directory.path().join("wal");
-        let mut disk = FileDisk::open(&path).expect("the directory is not locked");
+        let mut disk = FileDisk::open(&path, &Alarms::default()).expect("the directory is not locked");
         disk.create(SEGMENT).unwrap();
         disk.write(SEGMENT, 0, &[Bytes::from_static(b"x")]).unwrap();
         disk.sync(SEGMENT).unwrap();

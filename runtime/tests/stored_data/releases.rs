@@ -161,7 +161,7 @@ fn unflushed_wal_of_8616ce8_restores_the_layout_and_the_gc_floors() {
     let state_of = |facts: DurableState| ClusterState::recover(facts.identity.unwrap().bootstrap, facts.cluster);
     let has_added = |state: &ClusterState| state.keyspaces().iter().any(|keyspace| keyspace.prefix == "added:");
     let flushed = state_of(store::facts(&tree).unwrap());
-    let mut disk = FileDisk::open(&fixture.path("n1.data/log")).unwrap();
+    let mut disk = FileDisk::open(&fixture.path("n1.data/log"), &Alarms::default()).unwrap();
     let (_, opened) = Store::open(&mut disk, tree, wal::Options::default()).unwrap();
     let replayed = state_of(opened.facts);
     assert_eq!((opened.lost, replayed.version()), (Vec::new(), ClusterVersion(2)));

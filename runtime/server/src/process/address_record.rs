@@ -4,7 +4,7 @@
 //! because of proxies. Such a member has therefore moved only if its own entry in its own file has changed. If the
 //! record is missing, the entry is assumed to be unchanged.
 
-use quorate_storage::internal::MirroredFile;
+use quorate_storage::MirroredFile;
 use tracing::warn;
 
 use crate::config::Settings;

@@ -15,7 +15,7 @@ use std::fs::canonicalize;
 use std::path::{Path, PathBuf, absolute};
 
 use quorate_core::io::storage_op::{IdentityRecord, IdentityStage};
-use quorate_storage::inspect::{Contents, StartupTask, has_store, inspect_with_engine};
+use quorate_storage::inspect::{Contents, StartupTask, has_store, inspect};
 use quorate_storage::{DiskEngine, DiskOptions, StartError, marker};
 
 use crate::config::{Config, EngineSettings, Problems, Settings};
@@ -66,7 +66,7 @@ pub fn locate_data_dir(config: &mut Config) -> Result<(), Problems> {
 
 fn inspect_data_dir(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     marker::check(data_dir)?;
-    inspect_with_engine(engine, data_dir, options)
+    inspect(engine, data_dir, options)
 }
 
 fn belongs_to(contents: &Contents, settings: &Settings) -> bool {

@@ -17,7 +17,7 @@ use quorate_core::IdentityStatus;
 use quorate_core::operator::id_to_join_with;
 use quorate_core::types::id::NodeId;
 use quorate_core::wire::Names;
-use quorate_storage::internal::MirroredFile;
+use quorate_storage::MirroredFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

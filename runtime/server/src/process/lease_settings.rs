@@ -10,7 +10,7 @@ use std::path::Path;
 use quorate_console::format::format_duration;
 use quorate_core::types::config::Config;
 use quorate_core::types::time::Duration;
-use quorate_storage::internal::MirroredFile;
+use quorate_storage::MirroredFile;
 use tracing::{info, warn};
 
 const FILE: MirroredFile = MirroredFile::LEASE_SETTINGS;

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use quorate_console::format::size;
 use quorate_core::io::storage_op::IdentityRecord;
+use quorate_storage::describe_damage;
 use quorate_storage::disk::{DirectoryError, DirectoryLock};
-use quorate_storage::inspect::{Contents, StartupTask, inspect_with_engine};
-use quorate_storage::internal::describe_damage;
+use quorate_storage::inspect::{Contents, StartupTask, inspect};
 use quorate_storage::{marker, migration};
 use rustix::fs::{Access, access};
 
@@ -39,7 +39,7 @@ pub fn check_data_dir(settings: &Settings) -> Result<Vec<String>, ServeError> {
     if is_running {
         warnings.push(format!("{shown} is in use by a running node; stop that node before you start this one"));
     }
-    let inspected = inspect_with_engine(settings.disk_engine(), data_dir, options)
+    let inspected = inspect(settings.disk_engine(), data_dir, options)
         .map_err(|error| store_error(data_dir, error))
         .and_then(|contents| check_lost(data_dir, &contents.lost).map(|()| contents));
     let Contents { identity, task, .. } = match inspected {

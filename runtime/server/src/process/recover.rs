@@ -99,7 +99,7 @@ fn open(settings: &Settings, wakeup: &Arc<Notify>, alarms: &Alarms) -> Result<Re
     engine.check(settings.data_dir())?;
     migrate(settings, options)?;
     let log = settings.data_dir().join("log");
-    let disk = FileDisk::open_with_alarms(&log, alarms)?;
+    let disk = FileDisk::open(&log, alarms)?;
     engine.record(settings.data_dir())?;
     let mut claim = DirectoryGuard::default();
     claim.add(settings.data_dir())?;

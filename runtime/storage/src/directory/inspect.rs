@@ -69,15 +69,7 @@ pub fn has_store(data_dir: &Path) -> bool {
 ///
 /// # Errors
 /// Returns the error with which startup would fail.
-pub fn inspect(data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
-    inspect_with_engine(DiskEngine::Lsm, data_dir, options)
-}
-
-/// Like [`inspect`], for a node with the given engine.
-///
-/// # Errors
-/// Returns the error with which startup would fail.
-pub fn inspect_with_engine(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
+pub fn inspect(engine: DiskEngine, data_dir: &Path, options: &DiskOptions) -> Result<Contents, StartError> {
     engine.check(data_dir)?;
     match Stage::of(data_dir)? {
         Stage::Current if !has_store(data_dir) => Ok(Contents::default()),

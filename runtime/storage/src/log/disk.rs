@@ -246,15 +246,8 @@ struct Directory {
 
 impl FileDisk {
     /// Opens and locks a directory, creating it if necessary. Removes incomplete segments left by a crash.
-    pub fn open(path: &Path) -> Result<Self, DirectoryError> {
-        Self::open_with_alarms(path, &Alarms::default())
-    }
-
-    /// Like [`Self::open`], but raises disk failures as alarms on `alarms`.
-    ///
-    /// # Errors
-    /// The same as for [`Self::open`].
-    pub fn open_with_alarms(path: &Path, alarms: &Alarms) -> Result<Self, DirectoryError> {
+    /// Later disk failures are raised on `alarms`.
+    pub fn open(path: &Path, alarms: &Alarms) -> Result<Self, DirectoryError> {
         let io_error = |operation, source| DirectoryError::Io { operation, path: path.to_owned(), source };
         make_directory(path).map_err(|error| io_error("create", error))?;
         let lock = DirectoryLock::acquire(path)?;

@@ -55,7 +55,7 @@ fn open(engine: DiskEngine, folder: &TempDir, read_threads: usize) -> DiskStore<
     };
     let tree = LsmOptions { record_cache_bytes: 64 << 10, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
     let options = DiskOptions { log, tree, memtable_bytes: 32 << 10, log_bytes_max: 16 << 20, full_percent: 100 };
-    let disk = FileDisk::open(&folder.path().join("log")).unwrap();
+    let disk = FileDisk::open(&folder.path().join("log"), &Alarms::default()).unwrap();
     let second = disk.clone_handle();
     let wake: Wake = Arc::new(|| {});
     let (mut store, opened) = DiskStore::open(

@@ -118,7 +118,7 @@ impl TestStore {
             LsmOptions { record_cache_bytes: 64 << 10, block_cache_bytes: 1 << 20, bloom_bits: 10, compress: true };
         let options = DiskOptions { log, tree, memtable_bytes: 200 << 10, log_bytes_max: 2 << 20, full_percent: 100 };
         let faults = Arc::<InjectedFaults>::default();
-        let disk = FileDisk::open(&folder.join("log")).unwrap();
+        let disk = FileDisk::open(&folder.join("log"), &Alarms::default()).unwrap();
         let second = FaultyDisk { disk: disk.clone_handle(), faults: Arc::clone(&faults) };
         let first = FaultyDisk { disk, faults: Arc::clone(&faults) };
         let wake: Wake = Arc::new(|| {});

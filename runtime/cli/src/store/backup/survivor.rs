@@ -8,8 +8,8 @@ use std::path::Path;
 use quorate_core::types::id::PartitionId;
 use quorate_core::types::version::{Content, Hlc, Record};
 use quorate_storage::StartError;
+use quorate_storage::StoredReplicas;
 use quorate_storage::disk::DirectoryError;
-use quorate_storage::internal::StoredReplicas;
 
 use super::directory::Directory;
 use super::entry::{Entry, Value};

@@ -176,7 +176,7 @@ fn write_log(layout: &Layout, tree: LsmTree, fact: Fact, options: &DiskOptions) 
         salt: options.log.salt,
         ..wal::Options::default()
     };
-    let mut disk = FileDisk::open(&layout.new_log)
+    let mut disk = FileDisk::open(&layout.new_log, &Alarms::default())
         .map_err(|error| with_cause(error.is_resource_exhausted(), error.to_string()))?;
     let (mut store, _) = Store::open(&mut disk, tree, options).map_err(io::Error::other)?;
     let outcome = store.submit(StoreToken { owner: Owner::Host, number: 0 }, StoreOp::step(Step::Fact(Box::new(fact))));
