@@ -123,7 +123,7 @@ fn start_node() -> Node {
     let settings = Config::load(None, [], &flags).unwrap().check().unwrap();
     let (metrics, (sender, receiver)) = (Arc::new(Metrics::new("0", "0", "0")), mpsc::channel());
     let (status, bootstrap) =
-        (Arc::new(Status::new(Arc::clone(&metrics), settings.view(), None, || 0)), settings.bootstrap.clone());
+        (Arc::new(Status::new(&settings, Arc::clone(&metrics), || 0).unwrap()), settings.bootstrap.clone());
     let started = move |serving: &Serving| {
         status.open_data(&serving.host);
         let admin = admin::spawn(admin::bind("127.0.0.1:0").unwrap(), status).unwrap();

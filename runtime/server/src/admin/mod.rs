@@ -44,10 +44,12 @@ mod responses;
 mod status;
 mod stop_check;
 
+use crate::config::Settings;
 use crate::descriptors::Budget;
 use crate::driver::Host;
 use crate::observe::metrics::{Metrics, NodeState};
 use crate::observe::progress::ProgressWatch;
+use crate::process::{ServeError, load_security};
 use crate::secret::Secret;
 use crate::security::Security;
 use crate::service::ServiceError;
@@ -104,33 +106,37 @@ impl fmt::Debug for Status {
 }
 
 impl Status {
-    /// Creates the status of a node. `cluster` is the view from its configuration, and `iterations` returns its event
-    /// loop's iteration count.
+    /// Creates the status of a node, which is served with the certificates, users and admin token of `settings`.
+    /// `iterations` returns the iteration count of its event loop.
+    ///
+    /// # Errors
+    /// Fails if a TLS file or the users file has become invalid since `settings` were checked.
     pub fn new(
+        settings: &Settings,
         metrics: Arc<Metrics>,
-        cluster: ClusterView,
-        token: Option<Secret>,
         iterations: impl Fn() -> u64 + Send + Sync + 'static,
-    ) -> Self {
+    ) -> Result<Self, ServeError> {
+        let security = load_security(settings, &metrics)?;
+        let token = settings.admin_token.clone();
         let progress = ProgressWatch::new(iterations());
-        Self {
+        Ok(Self {
             metrics,
             iterations: Box::new(iterations),
             progress,
             started: Instant::now(),
-            cluster: Mutex::new(watch::Sender::new(Arc::new(cluster)).subscribe()),
+            cluster: Mutex::new(watch::Sender::new(Arc::new(settings.view())).subscribe()),
             token: token.clone(),
-            security: Security::with_password(None),
+            security,
             keys: Arc::new(KeyState { service: OnceLock::new(), token }),
             storage_open: AtomicBool::new(false),
             log_replayed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
-        }
+        })
     }
 
-    /// Sets the TLS configuration and the users.
-    pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
-        Self { security, ..self }
+    /// Returns the security state, for the other ports to share.
+    pub(crate) fn security(&self) -> Arc<Security> {
+        Arc::clone(&self.security)
     }
 
     /// Switches to the cluster view of the running node.

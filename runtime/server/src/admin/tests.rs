@@ -41,9 +41,9 @@ fn fixture_with_progress(step: u64) -> Fixture {
     let metrics = Arc::new(Metrics::new("0.1.0", "abc", "1"));
     let iterations = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&iterations);
-    let cluster = Config::load(Some(("q.toml", THREE_NODE_CONFIG)), [], &[]).unwrap().check().unwrap().view();
-    let status = Status::new(Arc::clone(&metrics), cluster, None, move || counter.fetch_add(step, Ordering::Relaxed));
-    let status = Arc::new(status);
+    let settings = Config::load(Some(("q.toml", THREE_NODE_CONFIG)), [], &[]).unwrap().check().unwrap();
+    let status = Status::new(&settings, Arc::clone(&metrics), move || counter.fetch_add(step, Ordering::Relaxed));
+    let status = Arc::new(status.unwrap());
     Fixture { status, iterations, metrics }
 }
 

@@ -43,7 +43,6 @@ impl Connector {
     }
 
     /// Returns its TLS configuration, for `quorate-client`.
-    #[doc(hidden)]
     pub fn client_tls(&self) -> Option<quorate_client::Tls> {
         self.tls.as_ref().map(ClientTls::shared)
     }

@@ -6,11 +6,10 @@ use super::keys::Sections;
 use super::load::{Config, KeyspaceEntry, MemberEntry, Origin, Problems, paths};
 use super::security::{self, read_secret};
 use crate::join_request::{JoinRequest, default_rack};
-use crate::resp::{Endpoint, SessionLimits};
+use crate::resp::SessionLimits;
 use crate::secret::Secret;
 use crate::security::{Sources, check_files};
-use crate::service::token::Tokens;
-use crate::view::{Cluster, ClusterView, MemberView};
+use crate::view::{ClusterView, MemberView};
 use bytes::Bytes;
 use quorate_console::memory::memory_limit;
 use quorate_core::storage::wal;
@@ -18,9 +17,7 @@ use quorate_core::types::config::{BootstrapConfig, Config as NodeConfig, ConfigE
 use quorate_core::types::id::{ClusterId, Key, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Levels, Mode, Regional, Rules};
 use quorate_storage::{DiskEngine, DiskOptions, LsmOptions};
-use std::cell::Cell;
 use std::path::Path;
-use std::rc::Rc;
 
 /// A node's validated configuration and the values derived from it.
 #[derive(Clone, Debug)]
@@ -83,7 +80,6 @@ impl Config {
 
     /// Like [`Self::check`], without the TLS and users files. A running node loads each of those by itself, so that an
     /// invalid one blocks no other change.
-    #[doc(hidden)]
     pub fn check_for_reload(&self) -> Result<Settings, Problems> {
         let mut problems = self.check_replica_keys();
         // The other checks would blame keys that the operator has not written.
@@ -360,16 +356,6 @@ impl Settings {
     pub fn view(&self) -> ClusterView {
         let Self { me, bootstrap, members, sections, .. } = self;
         ClusterView::new(sections.cluster.name.clone(), *me, bootstrap.clone(), members.clone())
-    }
-
-    /// Builds the state shared by all client sessions of this node.
-    pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
-        Endpoint {
-            limits: Cell::new(self.session),
-            password: self.password.clone(),
-            tokens: Tokens::of(&self.sections.cluster.name, self.secret.as_ref()),
-            ..self.sections.endpoint(cluster)
-        }
     }
 }
 

@@ -1,11 +1,12 @@
-//! The settings of RESP sessions that follow from the keys alone, without any file.
+//! Builds the [`Endpoint`] of the RESP sessions from the configuration.
 
 use super::keys::Sections;
 use crate::resp::{Endpoint, SessionLimits};
+use crate::security::Security;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
-use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 impl Sections {
     pub(super) fn session_limits(&self) -> SessionLimits {
@@ -16,24 +17,46 @@ impl Sections {
         }
     }
 
-    /// Builds the endpoint of a node that has no password and no cluster secret.
-    pub(crate) fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
-        cluster.allows_non_atomic_multi.set(self.redis.non_atomic_multi);
-        cluster.allows_non_atomic_expire.set(self.redis.non_atomic_expire);
-        cluster.orders_pipelines.set(self.redis.ordered_pipelines);
-        Endpoint {
-            cluster,
-            limits: Cell::new(self.session_limits()),
-            occupied: Cell::new(0),
-            last_client: Cell::new(None),
+    /// Builds the endpoint of a node. `seed` keys the hash of its script cache.
+    pub(crate) fn endpoint(&self, cluster: Rc<Cluster>, security: Arc<Security>, seed: u64) -> Endpoint {
+        let tokens = Tokens::of(&self.cluster.name, security.cluster_secret().as_ref());
+        let endpoint = Endpoint {
             refuses_siblings: self.redis.siblings == "error",
             buries_siblings: self.redis.siblings == "lww",
-            room: Cell::new(0),
-            wants_comparison: Cell::new(false),
-            proposes: RefCell::new(None),
-            password: None,
-            tokens: Tokens::of(&self.cluster.name, None),
             announce_cluster: self.redis.announce == "cluster",
-        }
+            allows_non_atomic_multi: self.redis.non_atomic_multi,
+            allows_non_atomic_expire: self.redis.non_atomic_expire,
+            orders_pipelines: self.redis.ordered_pipelines,
+            ..Endpoint::new(cluster, security, tokens, self.session_limits(), seed)
+        };
+        endpoint.update_facts(|facts| {
+            facts.value_bytes_max = self.storage.max_value.bytes();
+            facts.request_timeout = self.timeouts.request.0;
+        });
+        endpoint
+    }
+}
+
+#[cfg(feature = "process")]
+impl super::Settings {
+    /// Builds the state shared by all client sessions of this node, with its password, users, certificates and cluster
+    /// secret.
+    ///
+    /// # Panics
+    /// Panics if a TLS file or the users file has become invalid since these settings were checked.
+    pub fn endpoint(&self, cluster: Rc<Cluster>) -> Endpoint {
+        let security = Security::load(self.security_sources(), cluster.metrics.security.clone())
+            .unwrap_or_else(|problem| panic!("a file has changed since the configuration was checked: {problem}"));
+        self.endpoint_sharing(cluster, security)
+    }
+
+    /// Builds the endpoint around a security state that other ports already use.
+    pub(crate) fn endpoint_sharing(&self, cluster: Rc<Cluster>, security: Arc<Security>) -> Endpoint {
+        let Sections { limits, redis, .. } = &self.sections;
+        let endpoint = self.sections.endpoint(cluster, security, crate::driver::random_seed());
+        endpoint.limits.set(self.session);
+        endpoint.slowlog.configure(redis.slowlog_threshold.0, redis.slowlog_length);
+        endpoint.update_facts(|facts| facts.clients_max = Some(limits.max_clients));
+        endpoint
     }
 }

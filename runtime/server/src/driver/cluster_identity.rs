@@ -76,7 +76,7 @@ impl Driver {
         };
         known.accepted.push((self.peers.me(), sender.incarnation));
         known.update(state, &self.peers.announced_identities());
-        self.frontend.shared.incarnations.replace(known.admissions.iter().map(|known| known.incarnation).collect());
+        self.frontend.endpoint.incarnations.replace(known.admissions.iter().map(|known| known.incarnation).collect());
         let identity = ClusterIdentity::new(&known.admissions, sender.incarnation);
         if identity != *self.cluster.view().identity() {
             self.peers.set_cluster_identity(identity.clone());

@@ -1,6 +1,5 @@
 //! The handle through which the tasks of a node share its driver: connections, limits, the main loop and draining.
 
-use crate::frontend_limits::FrontendLimits;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::path::Path;
@@ -38,7 +37,7 @@ use crate::join_request::JoinRequest;
 use crate::peer::{PeerHost, Peers};
 use crate::recorder::Recorder;
 use crate::resp::{Arrival, Endpoint, SessionLimits};
-use crate::security::{Remote, Security};
+use crate::security::Remote;
 use crate::service::Service;
 use crate::stream::Stream;
 use crate::view::{ClusterView, MemberView};
@@ -66,42 +65,33 @@ impl fmt::Debug for Host {
 
 impl Host {
     /// Creates the driver for `node`. The storage threads notify `wakeup`.
+    ///
+    /// Clients and peers must authenticate as the settings of `endpoint` demand.
     pub fn new(
-        node: Node,
-        engine: Engine<FileDisk>,
-        peers: Peers,
-        endpoint: Rc<Endpoint>,
-        wakeup: Arc<Notify>,
-    ) -> Rc<Self> {
-        let security = Security::with_password(endpoint.password.clone());
-        Self::with_security(node, engine, peers, endpoint, wakeup, security)
-    }
-
-    /// Like [`Self::new`], with the node's users and TLS configuration in place of the endpoint's password.
-    pub(crate) fn with_security(
         mut node: Node,
         engine: Engine<FileDisk>,
-        peers: Peers,
+        mut peers: Peers,
         endpoint: Rc<Endpoint>,
         wakeup: Arc<Notify>,
-        security: Arc<Security>,
     ) -> Rc<Self> {
         node.enable_partial_reads();
 
-        let (service, queue) =
-            Service::new(&endpoint.cluster, endpoint.tokens.clone(), Arc::clone(&security), Arc::clone(&wakeup));
+        peers.set_security(Arc::clone(&endpoint.security));
+        let (service, queue) = Service::new(
+            &endpoint.cluster,
+            endpoint.tokens.clone(),
+            Arc::clone(&endpoint.security),
+            Arc::clone(&endpoint.memory),
+            Arc::clone(&wakeup),
+        );
+        if let Some(clients_max) = endpoint.facts.get().clients_max {
+            service.slots.set_max(clients_max);
+        }
         let SessionLimits { batch_max, all_bytes_max, idle, .. } = endpoint.limits.get();
         service.set_limits(batch_max, all_bytes_max, idle);
         let (clock, cluster) = (Clock::start(), Rc::clone(&endpoint.cluster));
         let script_threads = Box::new(Pool::new(Arc::clone(&wakeup)));
-        let frontend = Frontend::new(
-            endpoint,
-            security,
-            Arc::clone(&service.memory),
-            script_threads,
-            FrontendLimits::default(),
-            random_seed(),
-        );
+        let frontend = Frontend::new(endpoint, script_threads, random_seed());
         let mut driver = Driver {
             clock,
             now: clock.now(),
@@ -147,7 +137,7 @@ impl Host {
             driver.cluster.set_state(state.clone());
         }
         driver.publish_versions();
-        driver.frontend.shared.update_facts(|facts| facts.is_durable = matches!(driver.engine, Engine::Disk(_)));
+        driver.frontend.endpoint.update_facts(|facts| facts.is_durable = matches!(driver.engine, Engine::Disk(_)));
         Rc::new(Self { driver: RefCell::new(driver), wakeup, service, lingering: Cell::new(0) })
     }
 
@@ -191,17 +181,11 @@ impl Host {
     /// Sets the maximum number of concurrent clients. Existing connections stay open.
     pub fn set_clients_max(&self, clients_max: usize) {
         self.service.slots.set_max(clients_max);
-        self.driver.borrow().frontend.shared.update_facts(|facts| facts.clients_max = Some(clients_max));
-    }
-
-    /// Sets the limits that clients are told about and that scripts obey. The node enforces its own configuration.
-    pub(crate) fn set_request_limits(&self, value_bytes_max: usize, timeout: Duration) {
-        let shared = &self.driver.borrow().frontend.shared;
-        shared.update_facts(|facts| (facts.value_bytes_max, facts.request_timeout) = (value_bytes_max, timeout));
+        self.driver.borrow().frontend.endpoint.update_facts(|facts| facts.clients_max = Some(clients_max));
     }
 
     pub(crate) fn configure_slowlog(&self, threshold: Duration, entries_max: usize) {
-        self.driver.borrow().frontend.shared.slowlog.configure(threshold, entries_max);
+        self.driver.borrow().frontend.endpoint.slowlog.configure(threshold, entries_max);
     }
 
     /// Announces the port of this node's listener for cluster clients. Must be called before the first handshake.

@@ -137,7 +137,7 @@ impl Driver {
     pub(super) fn run_housekeeping(&mut self) {
         self.next_housekeeping = self.now.monotonic + INTERVAL;
         self.frontend.on_tick(self.now);
-        self.frontend.shared.update_facts(|facts| {
+        self.frontend.endpoint.update_facts(|facts| {
             facts.process = ProcessUsage::read().or(facts.process);
             facts.expiring_keys = self.engine.expiring_keys();
         });

@@ -148,7 +148,7 @@ impl Driver {
                 if token.owner == Owner::Identity {
                     self.known_admissions.on_store(&op);
                 }
-                self.frontend.shared.restored_puts.raise_limits(&mut op);
+                self.frontend.endpoint.restored_puts.raise_limits(&mut op);
                 if let Some(outcome) = self.engine.submit(token, op) {
                     self.immediate_completions.push((token, outcome));
                 }

@@ -60,7 +60,7 @@ impl Driver {
     /// Lowers the limit on clients if the members need their file descriptors. A reload or restart raises it again.
     fn reserve_descriptors(&self, members: usize) {
         let allowed = Budget::current().clients(members);
-        self.frontend.shared.update_facts(|facts| {
+        self.frontend.endpoint.update_facts(|facts| {
             if facts.clients_max.is_some_and(|current| current > allowed) {
                 warn!(ev = "client.limit", allowed, "fewer clients may connect now; raise the open file limit");
                 facts.clients_max = Some(allowed);

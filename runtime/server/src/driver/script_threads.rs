@@ -129,7 +129,7 @@ impl Worker {
     }
 }
 
-pub(super) fn random_seed() -> u64 {
+pub(crate) fn random_seed() -> u64 {
     RandomState::new().hash_one(())
 }
 

@@ -102,7 +102,7 @@ impl Driver {
 
     fn publish_key_counts(&self) {
         self.cluster.set_keys(self.engine.keys());
-        self.frontend.shared.update_facts(|facts| facts.expiring_keys = self.engine.expiring_keys());
+        self.frontend.endpoint.update_facts(|facts| facts.expiring_keys = self.engine.expiring_keys());
     }
 
     /// Ends the iteration, so that all delivered inputs take effect. Returns the deadline for the end of the next

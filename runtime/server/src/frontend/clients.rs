@@ -25,10 +25,8 @@ use slab::Slab;
 
 use super::callers::ConnectionId;
 use super::transport::Transport;
-use crate::resp::{
-    self, Arrival, Close, Endpoint, HostCall, ListingResult, ScriptReply, Session, SessionLimits, SharedState,
-};
-use crate::security::{Remote, Security, User};
+use crate::resp::{self, Arrival, Close, Endpoint, HostCall, ListingResult, ScriptReply, Session, SessionLimits};
+use crate::security::{Remote, User};
 use crate::service::memory;
 
 /// Maximum number of buffers in one vectored write.
@@ -38,8 +36,6 @@ const IO_SLICES_MAX: usize = 32;
 #[derive(Debug)]
 pub(crate) struct Clients<T> {
     endpoint: Rc<Endpoint>,
-    shared: Rc<SharedState>,
-    security: Arc<Security>,
     table: Slab<Client<T>>,
     /// Makes connection ids unique although table slots are reused.
     generation: u64,
@@ -70,11 +66,9 @@ struct Client<T> {
 }
 
 impl<T: Transport> Clients<T> {
-    pub(super) fn new(endpoint: Rc<Endpoint>, security: Arc<Security>, shared: Rc<SharedState>) -> Self {
+    pub(super) fn new(endpoint: Rc<Endpoint>) -> Self {
         Self {
             endpoint,
-            shared,
-            security,
             table: Slab::new(),
             generation: 0,
             dirty: Vec::new(),
@@ -126,13 +120,7 @@ impl<T: Transport> Clients<T> {
         self.generation += 1;
         let slot = self.table.vacant_entry();
         let id = ConnectionId::new(self.generation, slot.key());
-        let session = Session::new(
-            (Rc::clone(&self.endpoint), Rc::clone(&self.shared)),
-            (Arc::clone(&self.security), remote),
-            id.number(),
-            arrival,
-            now,
-        );
+        let session = Session::new(Rc::clone(&self.endpoint), remote, id.number(), arrival, now);
         slot.insert(Client {
             id,
             session,
@@ -236,7 +224,7 @@ impl<T: Transport> Clients<T> {
 
     /// Writes the pending output, with one vectored write for each writable socket.
     pub(super) fn write(&mut self) {
-        if self.shared.registry.take_new_kills() {
+        if self.endpoint.registry.take_new_kills() {
             for (_, client) in &mut self.table {
                 if client.session.close_if_killed() {
                     client.wake();
@@ -266,7 +254,7 @@ impl<T: Transport> Clients<T> {
     /// Returns whether any connection was marked dirty since the last [`Self::write`], or can have the memory that it
     /// waits for.
     pub(super) fn has_work(&self) -> bool {
-        !self.dirty.is_empty() || self.waits_for_memory() && resp::usage(&self.endpoint, &self.shared).has_room()
+        !self.dirty.is_empty() || self.waits_for_memory() && resp::usage(&self.endpoint).has_room()
     }
 
     pub(super) fn waits_for_memory(&self) -> bool {
@@ -275,7 +263,7 @@ impl<T: Transport> Clients<T> {
 
     /// Checks the timeouts of every connection.
     pub(super) fn on_tick(&mut self, now: Instant) {
-        self.shared.stats.on_tick(now);
+        self.endpoint.stats.on_tick(now);
         for (slot, client) in &mut self.table {
             client.session.on_tick(now);
             // A session that is closed for its certificate says why. One that waits may have come to hold a request.

@@ -27,9 +27,7 @@ pub(crate) use callers::CallOrigin;
 pub use callers::ConnectionId;
 pub use transport::Transport;
 
-use crate::frontend_limits::FrontendLimits;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use quorate_core::Node;
@@ -40,10 +38,8 @@ use quorate_core::types::id::{CallId, ClientId, NodeId, StoreToken};
 use quorate_core::types::time::{Duration, Instant, Now};
 use quorate_core::types::version::Version;
 
-use crate::resp::{Endpoint, HostCall, HostRequest, ScriptEffect, ScriptRunner, Scripts, SharedState};
-use crate::security::Security;
-use crate::service::memory::{self, MemoryBudget};
-use crate::view::Cluster;
+use crate::resp::{Endpoint, HostCall, HostRequest, ScriptEffect, ScriptRunner, Scripts};
+use crate::service::memory;
 use clients::Clients;
 use scans::Listings;
 
@@ -51,8 +47,7 @@ use scans::Listings;
 #[derive(Debug)]
 pub struct Frontend<T> {
     pub(crate) clients: Clients<T>,
-    pub(crate) shared: Rc<SharedState>,
-    cluster: Rc<Cluster>,
+    pub(crate) endpoint: Rc<Endpoint>,
     scripts: Scripts,
     listings: Listings,
     /// The calls that a session made while another was being answered, or once it was no longer blocked.
@@ -72,22 +67,12 @@ pub enum Action {
 }
 
 impl<T: Transport> Frontend<T> {
-    pub(crate) fn new(
-        endpoint: Rc<Endpoint>,
-        security: Arc<Security>,
-        memory: Arc<MemoryBudget>,
-        runner: Box<dyn ScriptRunner>,
-        limits: FrontendLimits,
-        seed: u64,
-    ) -> Self {
-        let cluster = Rc::clone(&endpoint.cluster);
-        let shared = Rc::new(SharedState::within(memory, limits.clone(), seed));
+    pub(crate) fn new(endpoint: Rc<Endpoint>, runner: Box<dyn ScriptRunner>, seed: u64) -> Self {
         Self {
-            clients: Clients::new(endpoint, security, Rc::clone(&shared)),
-            scripts: Scripts::new(Rc::clone(&cluster), Rc::clone(&shared), runner, seed),
-            shared,
-            cluster,
-            listings: Listings::new(limits),
+            clients: Clients::new(Rc::clone(&endpoint)),
+            scripts: Scripts::new(Rc::clone(&endpoint), runner, seed),
+            listings: Listings::new(endpoint.frontend_limits.clone()),
+            endpoint,
             follow_up_calls: Vec::new(),
             actions: Vec::new(),
             calls: Vec::new(),
@@ -96,7 +81,7 @@ impl<T: Transport> Frontend<T> {
 
     /// Tells the sessions and scripts whether the wall clock is right. Must follow each reading of it.
     pub fn on_clock(&self, node: &Node, now: Now) {
-        self.shared.clock.set(node.clock_status(now));
+        self.endpoint.clock.set(node.clock_status(now));
     }
 
     /// Tells the sessions how many more requests they may submit.
@@ -225,7 +210,7 @@ impl<T: Transport> Frontend<T> {
                     Command::Put { presented: Some(_), .. } | Command::Delete { presented: Some(_), .. }
                 )
         });
-        (self.cluster.view().has_handed_over() && !may_be_retry)
+        (self.endpoint.cluster.view().has_handed_over() && !may_be_retry)
             .then(|| ClientResponse::of(Outcome::Unavailable(Unavailable::Blank), Version::ABSENT))
     }
 
@@ -247,7 +232,7 @@ impl<T: Transport> Frontend<T> {
     }
 
     fn me(&self) -> NodeId {
-        let view = self.cluster.view();
+        let view = self.endpoint.cluster.view();
         view.members()[view.me()].id
     }
 }

@@ -208,12 +208,12 @@ impl<T: Transport> Frontend<T> {
     fn continue_listing(&mut self, node: &Node, now: Now, mut listing: Listing) {
         let me = self.me();
         let Some(cluster) = node.cluster().filter(|_| node.standing() == IdentityStatus::Member) else {
-            return match require_serving(&self.cluster) {
+            return match require_serving(&self.endpoint.cluster) {
                 Err(error) => self.complete_listing(now, listing.call, Err(error)),
                 Ok(()) => self.refuse_listing(now, listing.call, "this node is not serving"),
             };
         };
-        let is_reachable = |replica: &NodeId| *replica == me || self.cluster.is_reachable(*replica);
+        let is_reachable = |replica: &NodeId| *replica == me || self.endpoint.cluster.is_reachable(*replica);
         let next = cluster.all_partitions().enumerate().skip(listing.partition_index as usize).find(
             |&(_, (group, partition))| {
                 let mut replicas = cluster.replicas(group, partition).old_replicas().map(|replica| replica.node);
@@ -288,7 +288,7 @@ impl<T: Transport> Frontend<T> {
 
     /// Continues the listing or hint search whose storage read has completed.
     pub fn on_read(&mut self, node: &Node, now: Now, token: StoreToken, outcome: StoreOutcome) {
-        match self.listings.on_rows_read(token, outcome, self.shared.clock.get().corrected(now.wall)) {
+        match self.listings.on_rows_read(token, outcome, self.endpoint.clock.get().corrected(now.wall)) {
             ScanProgress::ReadingKeys(listing) => self.continue_listing(node, now, listing),
             ScanProgress::ReadingHints(search) => {
                 let scan = self.listings.next_hint_read(search);

@@ -14,9 +14,8 @@ use super::{ConnectionId, Frontend, Transport};
 use crate::config::Sections;
 use crate::observe::metrics::Metrics;
 use crate::peer::{PeerLinkStats, PeerState};
-use crate::resp::{Arrival, InlineRunner};
+use crate::resp::{Arrival, Endpoint, InlineRunner};
 use crate::security::{Remote, Security};
-use crate::service::memory::MemoryBudget;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 
 impl<T: Transport> Frontend<T> {
@@ -34,16 +33,12 @@ impl<T: Transport> Frontend<T> {
         let view = ClusterView::new(sections.cluster.name.clone(), me, bootstrap.clone(), members);
         let cluster = Cluster::new(view, Arc::new(Metrics::new(env!("CARGO_PKG_VERSION"), "simulated", "simulated")));
 
-        let endpoint = Rc::new(sections.endpoint(Rc::new(cluster)));
-        let memory = Arc::new(MemoryBudget::with_limit(endpoint.limits.get().all_bytes_max));
-        let runner = Box::new(InlineRunner::new(!seed));
-        let frontend = Self::new(endpoint, Security::with_password(None), memory, runner, limits, seed);
-        frontend.shared.update_facts(|facts| {
-            facts.value_bytes_max = sections.storage.max_value.bytes();
-            facts.request_timeout = sections.timeouts.request.0;
-            facts.process_id = me.0;
-        });
-        frontend
+        let endpoint = Endpoint {
+            frontend_limits: limits,
+            ..sections.endpoint(Rc::new(cluster), Security::with_password(None), seed)
+        };
+        endpoint.update_facts(|facts| facts.process_id = me.0);
+        Self::new(Rc::new(endpoint), Box::new(InlineRunner::new(!seed)), seed)
     }
 
     /// Registers a new connection.
@@ -53,20 +48,22 @@ impl<T: Transport> Frontend<T> {
 
     /// Updates the clients' view of the cluster. `reaches` says whether the link to a peer is up.
     pub fn refresh_view(&self, node: &Node, reaches: impl Fn(NodeId) -> bool) {
-        self.cluster.set_standing(node.standing());
-        self.cluster
+        self.endpoint.cluster.set_standing(node.standing());
+        self.endpoint
+            .cluster
             .set_stats(NodeStats { is_ready: node.standing() == IdentityStatus::Member, ..NodeStats::default() });
-        self.cluster.set_write_limits(node.write_limits());
+        self.endpoint.cluster.set_write_limits(node.write_limits());
 
         let Some(state) = node.cluster() else { return };
-        if state.epoch().0 != self.cluster.view().epoch() {
-            self.cluster.set_state(state.clone());
+        if state.epoch().0 != self.endpoint.cluster.view().epoch() {
+            self.endpoint.cluster.set_state(state.clone());
         }
 
         let peers = || state.members().map(|member| member.id).filter(|peer| *peer != self.me());
-        if peers().any(|peer| reaches(peer) != self.cluster.is_reachable(peer)) {
+        if peers().any(|peer| reaches(peer) != self.endpoint.cluster.is_reachable(peer)) {
             let state_of = |peer| if reaches(peer) { PeerState::Up } else { PeerState::Down };
-            self.cluster
+            self.endpoint
+                .cluster
                 .set_peers(peers().map(|peer| (peer, PeerLinkStats { state: state_of(peer), ..Default::default() })));
         }
     }

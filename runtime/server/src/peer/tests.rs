@@ -74,7 +74,8 @@ async fn start(id: u32) -> Rc<Host> {
 async fn start_with(id: u32, security: Arc<Security>) -> Rc<Host> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let peers = RefCell::new(Peers::new(NodeId(id), bootstrap_config(), 1 << 20).with_security(security));
+    let peers = RefCell::new(Peers::new(NodeId(id), bootstrap_config(), 1 << 20));
+    peers.borrow_mut().set_security(security);
     let (received, connected, clock_readings) = Default::default();
     let host = Rc::new(Host { id: NodeId(id), address, peers, received, connected, clock_readings });
     spawn_local(listen(Rc::clone(&host), listener));

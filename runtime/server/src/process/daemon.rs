@@ -13,7 +13,7 @@ use quorate_console::stderr::{READER_TIMEOUT, stderr};
 use tracing::{error, info, warn};
 
 use super::signals::{self, ShutdownSignal, SignalRequest};
-use super::{ServeError, Serving, Stopped, load_security, logging, permissions, reload, serve_with};
+use super::{ServeError, Serving, Stopped, logging, permissions, reload, serve_with};
 use crate::admin::{self, Status};
 use crate::build_info;
 use crate::config::{Problems, Settings};
@@ -50,15 +50,14 @@ pub fn run(
     let iterations = move || {
         shared_progress.get().map_or_else(|| started_at.elapsed().as_millis() as u64, |progress| progress.iterations())
     };
-    let status = Status::new(Arc::clone(&metrics), config.view(), config.admin_token.clone(), iterations);
-    let security = load_security(&config, &metrics)?;
-    let status = Arc::new(status.with_security(Arc::clone(&security)));
+    let status = Arc::new(Status::new(&config, Arc::clone(&metrics), iterations)?);
+    let security = status.security();
     let address = config.sections.admin.enabled.then_some(config.sections.listen.admin.as_str());
     let admin = address.map(|address| serve_admin(address, Arc::clone(&status))).transpose()?;
     let admin_status = Arc::clone(&status);
     let (name, cluster) = (config.name.clone(), config.sections.cluster.name.clone());
     let (mut running, host) = (config.clone(), OnceCell::new());
-    let started = |serving: &Serving, grpc: Option<SocketAddr>| {
+    let started = |serving: &Serving| {
         // The node starts only once per process, so these cells are still empty.
         let _ = progress.set(serving.host.loop_progress());
         let _ = host.set(Rc::clone(&serving.host));
@@ -67,7 +66,7 @@ pub fn run(
         admin_status.open_data(&serving.host);
         is_serving.store(true, Ordering::Relaxed);
         let scheme = if security.tls_mode() == TlsMode::Off { "http" } else { "https" };
-        announce(&name, &cluster, serving, admin.map(|address| format!("{scheme}://{address}")), grpc);
+        announce(&name, &cluster, serving, admin.map(|address| format!("{scheme}://{address}")));
     };
     let stop = async {
         loop {
@@ -85,8 +84,8 @@ pub fn run(
     result
 }
 
-fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<String>, grpc: Option<SocketAddr>) {
-    let Serving { client, peer, took, replayed, keyspaces, .. } = serving;
+fn announce(name: &str, cluster: &str, serving: &Serving, admin: Option<String>) {
+    let Serving { client, peer, grpc, took, replayed, keyspaces, .. } = serving;
     let took = took.as_millis();
     let admin = admin.map_or_default(|address| format!(", admin {address}"));
     let grpc = grpc.map_or_default(|address| format!(", grpc {address}"));

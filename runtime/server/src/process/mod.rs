@@ -48,8 +48,8 @@ use quorate_core::Node;
 use quorate_core::types::id::NodeId;
 use quorate_core::wire::Names;
 use quorate_storage::alarms::{AlarmKind, Alarms};
+use quorate_storage::describe_damage;
 use quorate_storage::disk::{DirectoryError, FileDisk};
-use quorate_storage::internal::describe_damage;
 use quorate_storage::{Engine, Failure, StartError};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -73,6 +73,8 @@ pub struct Serving {
     pub client: SocketAddr,
     /// The address for peer connections.
     pub peer: SocketAddr,
+    /// The address for gRPC clients, if it is enabled.
+    pub grpc: Option<SocketAddr>,
     /// The time that startup took.
     pub took: Duration,
     /// The number of log records replayed.
@@ -228,21 +230,21 @@ pub fn serve<T>(
 ) -> Result<Stopped<T>, ServeError> {
     descriptors::raise_limit();
     let security = load_security(&settings, &metrics)?;
-    serve_with(settings, metrics, security, |serving, _| started(serving), stop)
+    serve_with(settings, metrics, security, started, stop)
 }
 
 /// Loads the TLS files and the users. This fails only if they have changed since the settings were validated.
-fn load_security(settings: &Settings, metrics: &Metrics) -> Result<Arc<Security>, ServeError> {
+pub(crate) fn load_security(settings: &Settings, metrics: &Metrics) -> Result<Arc<Security>, ServeError> {
     Security::load(settings.security_sources(), metrics.security.clone())
         .map_err(|problem| ServeError::System { what: "invalid configuration", source: std::io::Error::other(problem) })
 }
 
-/// Like [`serve`], with the security state that the admin endpoint shares. `started` also gets the gRPC address.
+/// Like [`serve`], with the security state that the admin endpoint shares.
 fn serve_with<T>(
     settings: Settings,
     metrics: Arc<Metrics>,
     security: Arc<Security>,
-    started: impl FnOnce(&Serving, Option<SocketAddr>),
+    started: impl FnOnce(&Serving),
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
     let system = |what| move |source| ServeError::System { what, source };
@@ -262,7 +264,7 @@ async fn serve_local<T>(
     settings: Settings,
     metrics: Arc<Metrics>,
     security: Arc<Security>,
-    started: impl FnOnce(&Serving, Option<SocketAddr>),
+    started: impl FnOnce(&Serving),
     stop: impl Future<Output = T>,
 ) -> Result<Stopped<T>, ServeError> {
     let started_at = Instant::now();
@@ -272,7 +274,7 @@ async fn serve_local<T>(
     let (client_listener, client) = bind("clients", &listen.client).await?;
     let (peer_listener, peer) = bind("peers", &listen.peer).await?;
     let grpc = if listen.grpc.is_empty() { None } else { Some(bind("gRPC clients", &listen.grpc).await?) };
-    let (grpc_listener, grpc_address) = grpc.unzip();
+    let (grpc_listener, grpc) = grpc.unzip();
     let (cluster_listener, cluster_port) = bind_for_cluster_clients(&settings).await?.unzip();
     spawn_local(Arc::clone(&security).watch_files());
     if matches!(settings.engine, EngineSettings::Lsm(_)) {
@@ -329,10 +331,7 @@ async fn serve_local<T>(
         .map_err(|source| ServeError::System { what: "cannot start the gRPC thread", source })?;
     let accept_task = spawn_local(accept_clients(Rc::clone(&host), client_listener));
     let cluster_task = cluster_listener.map(|listener| spawn_local(accept_cluster_clients(Rc::clone(&host), listener)));
-    started(
-        &Serving { client, peer, took: started_at.elapsed(), replayed, keyspaces, host: Rc::clone(&host) },
-        grpc_address,
-    );
+    started(&Serving { client, peer, grpc, took: started_at.elapsed(), replayed, keyspaces, host: Rc::clone(&host) });
     let driver = Rc::clone(&host);
     let mut driver_task = spawn_local(async move { driver.run().await });
     let stopped = tokio::select! {
@@ -366,7 +365,7 @@ fn create_host(
     let names =
         Names { cluster: settings.sections.cluster.name.clone(), node: settings.name.clone(), ..Names::default() };
     let peers = Peers::new(settings.me, settings.bootstrap.clone(), settings.sections.limits.peer_buffer.bytes());
-    let mut peers = peers.with_names(names).with_security(Arc::clone(security));
+    let mut peers = peers.with_names(names);
     peers.set_dns_name(join::own_dns_name(settings));
     let listed = settings.members.iter().map(|member| (member.id, member.peer.clone()));
     peers.set_configured_addresses(listed.collect(), settings.seeds.clone());
@@ -380,9 +379,9 @@ fn create_host(
             cluster.metrics.admission_notes.get_or_init(|| admission_record::differences(&settings.applicant, row));
         notes.iter().for_each(|note| warn!(ev = "config", "{note}"));
     }
-    let endpoint = Rc::new(settings.endpoint(Rc::clone(cluster)));
+    let endpoint = Rc::new(settings.endpoint_sharing(Rc::clone(cluster), Arc::clone(security)));
     let is_durable = matches!(engine, Engine::Disk(_));
-    let host = Host::with_security(node, engine, peers, endpoint, wakeup, Arc::clone(security));
+    let host = Host::new(node, engine, peers, endpoint, wakeup);
     host.configure_maintenance(settings.sections.gc.delay.0, settings.sections.limits.rebuild_rate.0);
     let (outages, timeouts) = (&settings.sections.cluster, &settings.sections.timeouts);
     host.configure_outages(outages.down_after.0, outages.chain_members_min, timeouts.slow_write.0);
@@ -394,8 +393,6 @@ fn create_host(
         host.set_own_address(address_record::update(settings, was_member));
     }
     limit_clients(&host, settings.sections.limits.max_clients);
-    host.set_request_limits(settings.node.value_bytes_max, settings.node.request_timeout);
-    host.configure_slowlog(settings.sections.redis.slowlog_threshold.0, settings.sections.redis.slowlog_length);
     host.set_replace_after(settings.sections.cluster.replace_after.0);
     host
 }

@@ -1,14 +1,27 @@
-//! State shared by all RESP sessions of one node: the cluster view, the connection limits and the password.
+//! State shared by all RESP sessions of one node: the cluster view, the settings, the memory budget and the statistics.
 
+use super::bookmarks::Bookmarks;
 use super::decode::ARG_BYTES_MAX;
-use crate::secret::Secret;
+use super::registry::Registry;
+use super::restored_puts::RestoredPuts;
+use super::script::ScriptCache;
+use super::slowlog::Slowlog;
+use super::stats::Stats;
+use crate::frontend_limits::FrontendLimits;
+use crate::observe::process::ProcessUsage;
+use crate::security::Security;
+use crate::service::memory::MemoryBudget;
 use crate::service::token::Tokens;
 use crate::view::Cluster;
 use quorate_core::cluster::Change;
-use quorate_core::types::id::ClientId;
-use quorate_core::types::time::Duration;
+use quorate_core::types::config::Config;
+use quorate_core::types::id::{ClientId, Incarnation};
+use quorate_core::types::time::{ClockStatus, Duration};
+use quorate_storage::ExpiringKeys;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Resource limits for one connection. The defaults follow the threat model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,38 +89,134 @@ impl Default for SessionLimits {
     }
 }
 
-/// The state shared by all RESP sessions of one node.
+/// The state shared by all RESP sessions of one node. `Settings::endpoint` builds it.
 #[derive(Debug)]
 pub struct Endpoint {
     /// The clients' view of the cluster.
-    pub cluster: Rc<Cluster>,
+    pub(crate) cluster: Rc<Cluster>,
     /// The limits of each session. They can change while a session is open.
-    pub limits: Cell<SessionLimits>,
+    pub(crate) limits: Cell<SessionLimits>,
     /// Bytes used by all connections for in-flight requests and unread replies.
-    pub occupied: Cell<usize>,
+    pub(crate) occupied: Cell<usize>,
     /// Whether a read of one value fails on a key with siblings, instead of using the newest (`redis.siblings = "error"`).
-    pub refuses_siblings: bool,
+    pub(crate) refuses_siblings: bool,
     /// Whether reading the newest sibling counts as reading all of them, so that the next write replaces them all
     /// (`redis.siblings = "lww"`).
-    pub buries_siblings: bool,
+    pub(crate) buries_siblings: bool,
     /// How many more requests the node can accept. At zero, each connection is limited to one request at a time.
-    pub room: Cell<usize>,
+    pub(crate) room: Cell<usize>,
     /// Set when a client requests an immediate anti-entropy round. The driver clears it when it passes the request to
     /// the node.
-    pub wants_comparison: Cell<bool>,
+    pub(crate) wants_comparison: Cell<bool>,
     /// A configuration change proposed by a client. The driver takes it and passes it to the node.
-    pub proposes: RefCell<Option<Change>>,
+    pub(crate) proposes: RefCell<Option<Change>>,
     /// The serial of the last id assigned to a client. `None` while this node has no identity.
-    pub last_client: Cell<Option<ClientId>>,
-    /// The password of the user `default`. `None` disables authentication, unless the node has a users file.
-    pub password: Option<Secret>,
+    pub(crate) last_client: Cell<Option<ClientId>>,
+    /// The users, certificates and secrets, which all ports of the node share.
+    pub(crate) security: Arc<Security>,
     /// Encodes and verifies the `CTX` tokens that clients pass back.
-    pub tokens: Tokens,
+    pub(crate) tokens: Tokens,
     /// Whether the other members are advertised to cluster-aware clients (`redis.announce`).
-    pub announce_cluster: bool,
+    pub(crate) announce_cluster: bool,
+    /// The setting `redis.non_atomic_multi`.
+    pub(crate) allows_non_atomic_multi: bool,
+    /// The setting `redis.non_atomic_expire`.
+    pub(crate) allows_non_atomic_expire: bool,
+    /// The setting `redis.ordered_pipelines`.
+    pub(crate) orders_pipelines: bool,
+    pub(crate) frontend_limits: FrontendLimits,
+    pub(crate) facts: Cell<HostFacts>,
+    pub(crate) clock: Cell<ClockStatus>,
+    pub(crate) stats: Stats,
+    pub(crate) slowlog: Slowlog,
+    pub(crate) registry: Registry,
+    pub(crate) restored_puts: RestoredPuts,
+    /// The incarnations that the host knows to have been members. Empty until this node is one.
+    pub(crate) incarnations: RefCell<BTreeSet<Incarnation>>,
+    pub(crate) bookmarks: RefCell<Bookmarks>,
+    pub(crate) scripts: RefCell<ScriptCache>,
+    /// The node's memory budget, which the sessions share with the gRPC and HTTP calls.
+    pub(crate) memory: Arc<MemoryBudget>,
+    /// The connection that may exceed the budget to finish its large request, so that those which hold all of it do not
+    /// wait for each other.
+    pub(crate) overdraft: Cell<Option<u64>>,
+}
+
+/// The facts that only the host knows and that clients can query. The host keeps them up to date.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostFacts {
+    /// The limit on clients that is in effect, if there is one.
+    pub(crate) clients_max: Option<usize>,
+    pub(crate) value_bytes_max: usize,
+    pub(crate) request_timeout: Duration,
+    /// Whether writes go to a write-ahead log.
+    pub(crate) is_durable: bool,
+    pub(crate) expiring_keys: ExpiringKeys,
+    /// `None` where the operating system does not report it.
+    pub(crate) process: Option<ProcessUsage>,
+    pub(crate) process_id: u32,
+}
+
+impl Default for HostFacts {
+    fn default() -> Self {
+        Self {
+            clients_max: None,
+            value_bytes_max: Config::VALUE_BYTES_LIMIT,
+            request_timeout: Duration::from_secs(2),
+            is_durable: true,
+            expiring_keys: ExpiringKeys::default(),
+            process: None,
+            process_id: std::process::id(),
+        }
+    }
 }
 
 impl Endpoint {
+    /// Creates an endpoint without connections. `seed` keys the hash of the script cache.
+    pub(crate) fn new(
+        cluster: Rc<Cluster>,
+        security: Arc<Security>,
+        tokens: Tokens,
+        limits: SessionLimits,
+        seed: u64,
+    ) -> Self {
+        Self {
+            cluster,
+            limits: Cell::new(limits),
+            occupied: Cell::new(0),
+            refuses_siblings: false,
+            buries_siblings: false,
+            room: Cell::new(0),
+            wants_comparison: Cell::new(false),
+            proposes: RefCell::new(None),
+            last_client: Cell::new(None),
+            security,
+            tokens,
+            announce_cluster: false,
+            allows_non_atomic_multi: false,
+            allows_non_atomic_expire: false,
+            orders_pipelines: true,
+            frontend_limits: FrontendLimits::default(),
+            facts: Cell::default(),
+            clock: Cell::default(),
+            stats: Stats::default(),
+            slowlog: Slowlog::default(),
+            registry: Registry::default(),
+            restored_puts: RestoredPuts::default(),
+            incarnations: RefCell::default(),
+            bookmarks: RefCell::default(),
+            scripts: RefCell::new(ScriptCache::new(seed)),
+            memory: Arc::new(MemoryBudget::with_limit(limits.all_bytes_max)),
+            overdraft: Cell::new(None),
+        }
+    }
+
+    pub(crate) fn update_facts(&self, change: impl FnOnce(&mut HostFacts)) {
+        let mut facts = self.facts.get();
+        change(&mut facts);
+        self.facts.set(facts);
+    }
+
     /// Takes the next client id, which is not signed yet. There is none while the node has no identity.
     pub(crate) fn next_client_id(&self) -> Option<ClientId> {
         self.last_client.set(self.last_client.get().map(|last| ClientId { number: last.number + 1, ..last }));

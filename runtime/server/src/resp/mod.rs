@@ -11,15 +11,15 @@
 //! ```
 //!
 //! All sessions of a node share one [`Endpoint`]. It holds the clients' view of the cluster (which the host keeps up to
-//! date), the limits and the password. Rights, errors and metrics come from the `service` module.
+//! date), the limits and the users. Rights, errors and metrics come from the `service` module.
 //!
 //! | layer       | files                                                                                    |
 //! |-------------|------------------------------------------------------------------------------------------|
 //! | bytes       | `decode`, `reply`, `output`: request parsing and reply encoding                          |
 //! | one request | `pipeline`, `join`, `render`, `options`: the state of a request, and its reply           |
-//! | whole node  | `shared`, with `registry`, `stats`, `slowlog` and `bookmarks`: state of all connections  |
+//! | whole node  | `endpoint`, with `registry`, `stats`, `slowlog` and `bookmarks`: state of all sessions   |
 //! | restores    | `restored_puts`: the puts that may exceed the sibling limits                             |
-//! | connection  | `exchange`, using `client`, `endpoint` and `login`: in-flight requests, reply ordering   |
+//! | connection  | `exchange`, using `client` and `login`: in-flight requests, reply ordering               |
 //! | helpers     | `step`, `projection`: replies of string commands; `contexts`: causal contexts; `glob`    |
 //! | commands    | `commands/`: one file of handlers per kind of command; `transaction`: `MULTI` state      |
 //! | dispatch    | `commands`: the table of `command` rows; `unsupported`: errors for all other commands    |
@@ -65,7 +65,6 @@ mod script;
 mod script_request;
 mod scripting;
 mod session;
-mod shared;
 mod shared_version;
 mod shebang;
 mod slowlog;
@@ -92,4 +91,3 @@ pub(crate) use scripting::{
     Batch, FinishedBatch, InlineRunner, Interpreter, ScriptEffect, ScriptRunner, Scripts, Ticket,
 };
 pub(crate) use session::Session;
-pub(crate) use shared::SharedState;

@@ -54,7 +54,7 @@ pub(crate) struct ScriptCall {
 
 /// The scripts that `EVALSHA` finds on this node.
 #[derive(Debug)]
-pub(super) struct ScriptCache(Cache<Bytes, Bytes, SourceBytes, Xxh3Builder>);
+pub(crate) struct ScriptCache(Cache<Bytes, Bytes, SourceBytes, Xxh3Builder>);
 
 #[derive(Clone, Copy, Debug)]
 struct SourceBytes;

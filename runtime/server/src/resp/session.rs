@@ -22,10 +22,9 @@ use super::login::Authentication;
 use super::output::Output;
 use super::registry::Arrival;
 use super::script_request::ScriptReply;
-use super::shared::SharedState;
 use super::tracker::Tracker;
 use super::unsupported::Unsupported;
-use crate::security::{Remote, Right, Security, User};
+use crate::security::{Remote, Right, User};
 use crate::service::ServiceError;
 use crate::service::memory::{SLOWEST_BYTES_PER_SECOND, SMALL_BYTES, STALL_TIME_MAX};
 use bytes::{Buf, BytesMut};
@@ -68,15 +67,10 @@ pub(crate) struct Session {
 
 impl Session {
     /// Creates the session of a newly accepted connection. `connection` is the host's id for it.
-    pub(crate) fn new(
-        (endpoint, shared): (Rc<Endpoint>, Rc<SharedState>),
-        (security, remote): (Arc<Security>, Remote),
-        connection: u64,
-        arrival: Arrival,
-        now: Now,
-    ) -> Self {
-        let connection = shared.registry.add(connection, arrival, now.monotonic);
-        let exchange = Exchange::new(endpoint, shared, connection, Authentication::new(security, remote));
+    pub(crate) fn new(endpoint: Rc<Endpoint>, remote: Remote, connection: u64, arrival: Arrival, now: Now) -> Self {
+        let connection = endpoint.registry.add(connection, arrival, now.monotonic);
+        let auth = Authentication::new(Arc::clone(&endpoint.security), remote);
+        let exchange = Exchange::new(endpoint, connection, auth);
         Self {
             tracker: Tracker::new(&exchange),
             exchange,
@@ -613,7 +607,7 @@ fn check(
         return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
     }
     let has_window = || {
-        (exchange.client.transaction.queue.is_none() || exchange.endpoint.cluster.allows_non_atomic_multi.get())
+        (exchange.client.transaction.queue.is_none() || exchange.endpoint.allows_non_atomic_multi)
             && matches!(command.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
     };
     let (bytes_max, args_max) = (SessionLimits::PLAIN_BYTES_MAX, SessionLimits::PLAIN_ARGS_MAX);

@@ -6,9 +6,9 @@
 
 use super::command::{Action, Command};
 use super::decode::Request;
+use super::endpoint::Endpoint;
 use super::exchange::Exchange;
 use super::registry::{Connection, Identity};
-use super::shared::SharedState;
 use super::slowlog::{SlowCommand, Slowlog};
 use super::stats::add;
 use super::{commands, pipeline};
@@ -19,7 +19,7 @@ use std::rc::Rc;
 
 #[derive(Debug)]
 pub(super) struct Tracker {
-    shared: Rc<SharedState>,
+    endpoint: Rc<Endpoint>,
     connection: Rc<Connection>,
     in_flight: VecDeque<Started>,
     keys: VecDeque<u8>,
@@ -39,15 +39,15 @@ struct Started {
 
 impl Drop for Tracker {
     fn drop(&mut self) {
-        self.shared.registry.remove(self.connection.id);
+        self.endpoint.registry.remove(self.connection.id);
     }
 }
 
 impl Tracker {
     pub(super) fn new(exchange: &Exchange) -> Self {
-        add(&exchange.shared.stats.connections, 1);
-        let (shared, connection) = (Rc::clone(&exchange.shared), Rc::clone(&exchange.connection));
-        let tracker = Self { shared, connection, in_flight: VecDeque::new(), keys: VecDeque::new(), written: 0 };
+        add(&exchange.endpoint.stats.connections, 1);
+        let (endpoint, connection) = (Rc::clone(&exchange.endpoint), Rc::clone(&exchange.connection));
+        let tracker = Self { endpoint, connection, in_flight: VecDeque::new(), keys: VecDeque::new(), written: 0 };
         tracker.publish_identity(exchange);
         tracker
     }
@@ -78,8 +78,8 @@ impl Tracker {
     /// Counts the outcome of a call as a hit or a miss if it belongs to a read command.
     pub(super) fn on_outcome(&self, sequence: u64, outcome: &Outcome) {
         let counter = match outcome {
-            Outcome::Values(_) => &self.shared.stats.hits,
-            Outcome::Missing => &self.shared.stats.misses,
+            Outcome::Values(_) => &self.endpoint.stats.hits,
+            Outcome::Missing => &self.endpoint.stats.misses,
             _ => return,
         };
         let (slot, _) = pipeline::slot_and_part(sequence);
@@ -103,9 +103,9 @@ impl Tracker {
     fn finish(&self, now: Now, started: &Started, key: impl FnOnce() -> Vec<u8>) {
         let &Started { command, at, key_bytes, arguments, .. } = started;
         let (name, took) = (command.name, now.monotonic.since(at));
-        self.shared.stats.record(commands::row_of(command), name, took.as_micros());
-        if self.shared.slowlog.accepts(took) {
-            self.shared.slowlog.push(SlowCommand {
+        self.endpoint.stats.record(commands::row_of(command), name, took.as_micros());
+        if self.endpoint.slowlog.accepts(took) {
+            self.endpoint.slowlog.push(SlowCommand {
                 finished_at: now.wall,
                 took,
                 name,
@@ -120,7 +120,7 @@ impl Tracker {
 
     /// Records that `received` more bytes of input have been parsed, of which `buffered` remain in the read buffer.
     pub(super) fn on_input(&mut self, exchange: &Exchange, received: usize, buffered: usize) {
-        add(&self.shared.stats.input_bytes, received as u64);
+        add(&self.endpoint.stats.input_bytes, received as u64);
         self.connection.input_bytes.set(buffered);
         self.connection.queued.set(exchange.client.transaction.queue.as_ref().map(|queue| queue.commands.len()));
         self.on_output(exchange);
@@ -128,7 +128,7 @@ impl Tracker {
 
     pub(super) fn on_output(&mut self, exchange: &Exchange) {
         let written = exchange.output.written();
-        add(&self.shared.stats.output_bytes, written - std::mem::replace(&mut self.written, written));
+        add(&self.endpoint.stats.output_bytes, written - std::mem::replace(&mut self.written, written));
         self.connection.output_bytes.set(exchange.output.len());
     }
 

@@ -74,6 +74,12 @@ impl Security {
         Arc::clone(&lock(&self.policy))
     }
 
+    /// Returns the names of the cluster and of this node.
+    pub(crate) fn names(&self) -> (String, String) {
+        let Sources { cluster, node, .. } = &self.policy().sources;
+        (cluster.clone(), node.clone())
+    }
+
     /// Returns a number that changes whenever the users or the TLS configuration change.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)

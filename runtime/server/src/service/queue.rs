@@ -67,6 +67,7 @@ impl Service {
         cluster: &Cluster,
         tokens: Tokens,
         security: Arc<Security>,
+        memory: Arc<MemoryBudget>,
         wakeup: Arc<Notify>,
     ) -> (Arc<Self>, mpsc::Receiver<Call>) {
         let (calls, queue) = mpsc::channel(QUEUED_MAX);
@@ -78,7 +79,7 @@ impl Service {
             tokens,
             view: cluster.watch(),
             batch_max: AtomicUsize::new(usize::MAX),
-            memory: Arc::default(),
+            memory,
             idle_micros: AtomicU64::new(0),
             calls,
             wakeup,

@@ -72,12 +72,6 @@ pub struct Cluster {
     stats: Cell<NodeStats>,
     /// Publishes the view to other threads.
     published_view: watch::Sender<Arc<ClusterView>>,
-    /// The setting `redis.non_atomic_multi`. `Endpoint` is a released type and cannot gain a field for it.
-    pub(crate) allows_non_atomic_multi: Cell<bool>,
-    /// Likewise, `redis.non_atomic_expire`.
-    pub(crate) allows_non_atomic_expire: Cell<bool>,
-    /// Likewise, `redis.ordered_pipelines`.
-    pub(crate) orders_pipelines: Cell<bool>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
 }
@@ -102,9 +96,6 @@ impl Cluster {
             write_limits: RefCell::default(),
             partitions: Cell::default(),
             stats: Cell::default(),
-            allows_non_atomic_expire: Cell::new(false),
-            allows_non_atomic_multi: Cell::new(false),
-            orders_pipelines: Cell::new(true),
             metrics,
         };
         cluster.update_health();

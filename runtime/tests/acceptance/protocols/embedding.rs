@@ -31,7 +31,7 @@ fn serve(addresses: &Addresses, has_password: bool, stop: oneshot::Receiver<()>)
     );
     let settings = Config::load(Some(("embedded.toml", &file)), [], &[]).and_then(|config| config.check()).unwrap();
     let metrics = Arc::new(Metrics::new("test", "none", "0"));
-    let status = Arc::new(Status::new(Arc::clone(&metrics), settings.view(), None, || 0));
+    let status = Arc::new(Status::new(&settings, Arc::clone(&metrics), || 0).unwrap());
     let listener = admin::bind(&settings.sections.listen.admin).unwrap();
     let started = |serving: &Serving| {
         status.follow(serving.host.watch_cluster());

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use quorate_core::types::id::NodeId;
@@ -18,8 +17,12 @@ pub(super) const GRACE_REVIEWS: u8 = 3;
 
 impl Peers {
     /// Sets the certificates and the secret with which connections are authenticated.
-    pub(crate) fn with_security(self, security: Arc<Security>) -> Self {
-        Self { security: AssertUnwindSafe(security), ..self }
+    /// A certificate is checked against the names in the handshake, so those default to the configured ones.
+    pub(crate) fn set_security(&mut self, security: Arc<Security>) {
+        if self.names.cluster.is_empty() {
+            (self.names.cluster, self.names.node) = security.names();
+        }
+        self.security = security;
     }
 
     pub(in crate::peer) fn security(&self) -> Arc<Security> {

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
-use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
@@ -139,7 +138,7 @@ impl Peers {
             is_blocked: false,
             reader: None,
             liveness: ConnectionLiveness::default(),
-            credentials: AssertUnwindSafe(credentials),
+            credentials,
             failed_reviews: 0,
         };
         let replaced = link.connection.replace(connection);

@@ -18,7 +18,6 @@ mod versions;
 pub(super) use connection::serve;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
@@ -63,7 +62,7 @@ pub struct Peers {
     cluster_identity: ClusterIdentity,
     dns_name: Option<DnsNameHash>,
     names: Names,
-    security: AssertUnwindSafe<Arc<Security>>,
+    security: Arc<Security>,
     /// The name of each member, which its certificate must bear.
     member_names: BTreeMap<NodeId, String>,
     /// The nodes that were removed. They may connect, so that they can read of their removal.
@@ -138,7 +137,7 @@ struct Connection {
     is_blocked: bool,
     reader: Option<Waker>,
     liveness: ConnectionLiveness,
-    credentials: AssertUnwindSafe<PeerCredentials>,
+    credentials: PeerCredentials,
     /// The number of consecutive reviews that the credentials have failed.
     failed_reviews: u8,
 }
@@ -162,7 +161,7 @@ impl Peers {
             cluster_identity: ClusterIdentity::UNKNOWN,
             dns_name: None,
             names: Names::default(),
-            security: AssertUnwindSafe(Security::with_password(None)),
+            security: Security::with_password(None),
             member_names: BTreeMap::new(),
             former_members: BTreeSet::new(),
             is_leaving: false,

@@ -11,7 +11,7 @@ const SYNTAX_ERROR: &str = "ERR syntax error";
 
 /// Handles `CLIENT LIST`. Without the admin right, a user sees only its own connections.
 pub(super) fn list(exchange: &mut Exchange, now: Instant, request: &Request<'_>) -> Result<(), String> {
-    let mut connections = exchange.shared.registry.connections();
+    let mut connections = exchange.endpoint.registry.connections();
     let user = exchange.auth.user().ok_or_else(|| exchange.auth.missing_login())?;
     connections.retain(|connection| user.has(Right::Admin) || connection.identity.borrow().user == user.name);
     match (request.arg_if(2).map(<[u8]>::to_ascii_lowercase).as_deref(), request.len()) {
@@ -33,7 +33,7 @@ pub(super) fn list(exchange: &mut Exchange, now: Instant, request: &Request<'_>)
 /// Handles `CLIENT KILL`. A killed connection still gets the replies to the commands that it has in flight.
 pub(super) fn kill(exchange: &mut Exchange, now: Instant, request: &Request<'_>) -> Result<(), String> {
     exchange.auth.authorize(Right::Admin)?;
-    let mut connections = exchange.shared.registry.connections();
+    let mut connections = exchange.endpoint.registry.connections();
     let is_address_only = request.len() == 3;
     if is_address_only {
         connections.retain(|connection| connection.arrival.peer.as_bytes() == request.arg(2));
@@ -52,7 +52,7 @@ pub(super) fn kill(exchange: &mut Exchange, now: Instant, request: &Request<'_>)
         }
         connections.retain(|connection| !skips_me || connection.id != exchange.connection.id);
     }
-    connections.iter().for_each(|connection| exchange.shared.registry.kill(connection));
+    connections.iter().for_each(|connection| exchange.endpoint.registry.kill(connection));
     match (is_address_only, connections.len()) {
         (true, 0) => exchange.error("ERR No such client"),
         (true, _) => exchange.reply(|writer| writer.ok()),

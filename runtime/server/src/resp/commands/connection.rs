@@ -214,7 +214,11 @@ pub(super) fn session(exchange: &mut Exchange, _: &mut CallContext<'_>, request:
             exchange.reply(|writer| writer.bulk(token.as_bytes()));
         }
         (Some(word), 3) if word.eq_ignore_ascii_case(b"token") => {
-            match exchange.contexts.resume(&exchange.endpoint.tokens, request.arg(2), &exchange.shared.limits) {
+            match exchange.contexts.resume(
+                &exchange.endpoint.tokens,
+                request.arg(2),
+                &exchange.endpoint.frontend_limits,
+            ) {
                 Ok(()) => exchange.reply(|writer| writer.ok()),
                 Err(_) => exchange.error("ERR invalid TOKEN; pass a token returned by Q.SESSION in this cluster"),
             }

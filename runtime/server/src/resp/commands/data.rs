@@ -179,7 +179,7 @@ fn allow_restore(exchange: &Exchange, key: &Key, value: &[u8]) -> Result<(), Str
             "TRYAGAIN RESTORE needs an in-sync replica of this key; nothing was written; use another node".into()
         );
     }
-    exchange.shared.restored_puts.add(key.bytes(), value);
+    exchange.endpoint.restored_puts.add(key.bytes(), value);
     Ok(())
 }
 
@@ -223,7 +223,7 @@ pub(super) fn lifetime(exchange: &Exchange, ttl: Ttl, now: WallTime) -> Result<L
     let refusal = |ahead_micros| {
         Err(format!("TRYAGAIN {}; nothing was written, use another node", describe_clock_problem(ahead_micros)))
     };
-    Ok(match (ttl, exchange.shared.clock.get()) {
+    Ok(match (ttl, exchange.endpoint.clock.get()) {
         (Ttl::Keep, _) => Lifetime::AsBefore,
         (Ttl::Clear, _) => Lifetime::Forever,
         (Ttl::After(after), _) => Lifetime::For(after),
@@ -237,7 +237,7 @@ pub(super) fn lifetime(exchange: &Exchange, ttl: Ttl, now: WallTime) -> Result<L
 
 /// Returns whether a write with this TTL may be sent as a delete.
 pub(super) fn has_passed(exchange: &Exchange, key: &Key, ttl: Ttl, now: WallTime) -> Result<bool, String> {
-    let is_in_doubt = matches!(ttl, Ttl::At(_)) && exchange.shared.clock.get() != ClockStatus::Trusted;
+    let is_in_doubt = matches!(ttl, Ttl::At(_)) && exchange.endpoint.clock.get() != ClockStatus::Trusted;
     if is_in_doubt && exchange.is_chain(key.bytes()) {
         // The head decides, by a clock that it trusts.
         return Ok(false);

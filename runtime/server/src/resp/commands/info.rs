@@ -59,13 +59,13 @@ pub(super) fn info(exchange: &mut Exchange, turn: &mut CallContext<'_>, request:
     exchange.reply(|writer| writer.text(&fields.0));
 }
 
-fn server(fields: &mut Fields, Exchange { endpoint, shared, .. }: &Exchange, now: WallTime) {
+fn server(fields: &mut Fields, Exchange { endpoint, .. }: &Exchange, now: WallTime) {
     let (view, uptime_seconds) = (endpoint.cluster.view(), endpoint.cluster.stats().uptime_seconds);
     fields.add("redis_version", REDIS_VERSION);
     fields.add("redis_mode", endpoint.mode());
     fields.add("os", std::env::consts::OS);
     fields.add("arch_bits", usize::BITS);
-    fields.add("process_id", shared.facts.get().process_id);
+    fields.add("process_id", endpoint.facts.get().process_id);
     fields.add("run_id", view.hex_id(view.me()));
     fields.add("tcp_port", view.members()[view.me()].port);
     fields.add("server_time_usec", now.as_micros());
@@ -75,7 +75,7 @@ fn server(fields: &mut Fields, Exchange { endpoint, shared, .. }: &Exchange, now
 
 fn clients(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
     fields.add("connected_clients", exchange.endpoint.cluster.metrics.clients_connected());
-    if let Some(clients_max) = exchange.shared.facts.get().clients_max {
+    if let Some(clients_max) = exchange.endpoint.facts.get().clients_max {
         fields.add("maxclients", clients_max);
     }
     // There are no blocking commands, no client-side caching and no subscriptions.
@@ -83,7 +83,7 @@ fn clients(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
 }
 
 fn memory(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
-    match exchange.shared.facts.get().process {
+    match exchange.endpoint.facts.get().process {
         // The allocator keeps no statistics, so the resident size stands for the used memory too.
         Some(usage) => {
             fields.add_size("used_memory", usage.resident_bytes);
@@ -102,11 +102,11 @@ fn persistence(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
     for name in ["loading", "async_loading", "rdb_bgsave_in_progress", "aof_rewrite_in_progress"] {
         fields.add(name, 0);
     }
-    fields.add("aof_enabled", u8::from(exchange.shared.facts.get().is_durable));
+    fields.add("aof_enabled", u8::from(exchange.endpoint.facts.get().is_durable));
 }
 
 fn stats(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
-    let stats = &exchange.shared.stats;
+    let stats = &exchange.endpoint.stats;
     fields.add("total_connections_received", stats.connections.get());
     fields.add("total_commands_processed", stats.total_commands());
     fields.add("instantaneous_ops_per_sec", stats.commands_per_second.get());
@@ -124,14 +124,14 @@ fn replication(fields: &mut Fields, _: &Exchange, _: WallTime) {
 }
 
 fn cpu(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
-    if let Some(usage) = exchange.shared.facts.get().process {
+    if let Some(usage) = exchange.endpoint.facts.get().process {
         fields.add("used_cpu_sys", format_args!("{:.6}", usage.system_time.as_secs_f64()));
         fields.add("used_cpu_user", format_args!("{:.6}", usage.user_time.as_secs_f64()));
     }
 }
 
 fn commandstats(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
-    for CommandStats { name, calls, micros } in exchange.shared.stats.commands() {
+    for CommandStats { name, calls, micros } in exchange.endpoint.stats.commands() {
         let mean = micros as f64 / calls as f64;
         fields.add(format_args!("cmdstat_{name}"), format_args!("calls={calls},usec={micros},usec_per_call={mean:.2}"));
     }
@@ -143,7 +143,7 @@ fn cluster(fields: &mut Fields, exchange: &Exchange, _: WallTime) {
 
 /// Describes the replicas on this node, from running counts.
 fn keyspace(fields: &mut Fields, exchange: &Exchange, now: WallTime) {
-    let (keys, expiring) = (exchange.endpoint.cluster.stats().keys, exchange.shared.facts.get().expiring_keys);
+    let (keys, expiring) = (exchange.endpoint.cluster.stats().keys, exchange.endpoint.facts.get().expiring_keys);
     let (expires, mean_ttl) = (expiring.count(), expiring.mean_ttl_millis(now));
     fields.add("db0", format_args!("keys={keys},expires={expires},avg_ttl={mean_ttl}"));
 }

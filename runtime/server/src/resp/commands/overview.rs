@@ -22,7 +22,7 @@ pub(super) fn overview(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Req
     let has = |right| u64::from(exchange.auth.user().is_some_and(|user| user.has(right)));
     let limits = [
         ("partition_count", view.bootstrap().partitions().into()),
-        ("max_value", exchange.shared.facts.get().value_bytes_max as u64),
+        ("max_value", exchange.endpoint.facts.get().value_bytes_max as u64),
         ("reads_all_keys", has(Right::Read(b""))),
         ("writes_all_keys", has(Right::Write(b""))),
         ("disk_version", cluster.metrics.disk_version().0.into()),

@@ -43,7 +43,7 @@ pub(super) fn parse(request: &Request<'_>) -> Result<Eval, String> {
 pub(super) fn resolve(exchange: &Exchange, eval: Eval) -> Result<ScriptCall, String> {
     let Eval { script, is_hash, is_read_only, keys, arguments } = eval;
     let script = match is_hash {
-        true => cache(exchange)?.get(&script).ok_or(NO_SCRIPT)?,
+        true => cache(exchange).get(&script).ok_or(NO_SCRIPT)?,
         false => remember(exchange, &script)?,
     };
     let may_write = shebang::parse(&script.source)?.map_or(!is_read_only, |shebang| shebang.may_write);
@@ -79,7 +79,7 @@ fn manage(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request
             exchange.send_to_host(turn, request, HostRequest::Script(call.into()));
         }
         (b"exists", 3..) => {
-            let cache = cache(exchange)?;
+            let cache = cache(exchange);
             let found: Vec<bool> = (2..request.len()).map(|at| cache.get(request.arg(at)).is_some()).collect();
             drop(cache);
             exchange.reply(|writer| {
@@ -88,7 +88,7 @@ fn manage(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request
             });
         }
         (b"flush", 2 | 3) if request.arg_if(2).is_none_or(is_flush_mode) => {
-            cache(exchange)?.clear();
+            cache(exchange).clear();
             exchange.reply(|writer| writer.ok());
         }
         _ => return Err("ERR syntax error: SCRIPT LOAD script | EXISTS hash... | FLUSH [SYNC | ASYNC]".to_owned()),
@@ -100,10 +100,10 @@ fn manage(exchange: &mut Exchange, turn: &mut CallContext<'_>, request: &Request
 fn remember(exchange: &Exchange, source: &[u8]) -> Result<Script, String> {
     shebang::parse(source)?;
     let script = Script::new(source);
-    cache(exchange)?.insert(script.clone());
+    cache(exchange).insert(script.clone());
     Ok(script)
 }
 
-fn cache(exchange: &Exchange) -> Result<RefMut<'_, ScriptCache>, &'static str> {
-    Ok(exchange.shared.scripts.as_ref().ok_or("ERR this host does not run scripts")?.borrow_mut())
+fn cache(exchange: &Exchange) -> RefMut<'_, ScriptCache> {
+    exchange.endpoint.scripts.borrow_mut()
 }

@@ -85,7 +85,7 @@ pub(super) fn repair(exchange: &mut Exchange, _: &mut CallContext<'_>, _: &Reque
 
 /// Handles `TIME`.
 pub(super) fn time(exchange: &mut Exchange, turn: &mut CallContext<'_>, _: &Request<'_>) {
-    let now = exchange.shared.clock.get().corrected(turn.now.wall);
+    let now = exchange.endpoint.clock.get().corrected(turn.now.wall);
     exchange.reply(|writer| write_time(now, writer));
 }
 
@@ -121,8 +121,8 @@ pub(super) fn config(exchange: &mut Exchange, _: &mut CallContext<'_>, request: 
 }
 
 /// Returns the Redis settings that have an equivalent on this node.
-fn settings(Exchange { endpoint, shared, .. }: &Exchange) -> Vec<(&'static str, String)> {
-    let (facts, limits, view) = (shared.facts.get(), endpoint.limits.get(), endpoint.cluster.view());
+fn settings(Exchange { endpoint, .. }: &Exchange) -> Vec<(&'static str, String)> {
+    let (facts, limits, view) = (endpoint.facts.get(), endpoint.limits.get(), endpoint.cluster.view());
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
     let mut settings = vec![
         ("appendfsync", if facts.is_durable { "always" } else { "no" }.to_owned()),
@@ -135,8 +135,8 @@ fn settings(Exchange { endpoint, shared, .. }: &Exchange) -> Vec<(&'static str, 
         ("port", view.members()[view.me()].port.to_string()),
         ("proto-max-bulk-len", facts.value_bytes_max.to_string()),
         ("save", String::new()),
-        ("slowlog-log-slower-than", shared.slowlog.threshold.get().as_micros().to_string()),
-        ("slowlog-max-len", shared.slowlog.entries_max.get().to_string()),
+        ("slowlog-log-slower-than", endpoint.slowlog.threshold.get().as_micros().to_string()),
+        ("slowlog-max-len", endpoint.slowlog.entries_max.get().to_string()),
         ("tcp-keepalive", CLIENT_KEEPALIVE.as_secs().to_string()),
         ("timeout", limits.idle.as_micros().div_ceil(1_000_000).to_string()),
     ];

@@ -10,8 +10,8 @@ use std::rc::Rc;
 
 /// Handles `SLOWLOG`.
 pub(super) fn slowlog(exchange: &mut Exchange, _: &mut CallContext<'_>, request: &Request<'_>) {
-    let shared = Rc::clone(&exchange.shared);
-    let mut entries = shared.slowlog.entries.borrow_mut();
+    let endpoint = Rc::clone(&exchange.endpoint);
+    let mut entries = endpoint.slowlog.entries.borrow_mut();
     match (&request.arg(1).to_ascii_lowercase()[..], request.len()) {
         (b"len", 2) => exchange.reply(|writer| writer.integer(entries.len() as i64)),
         (b"reset", 2) => {

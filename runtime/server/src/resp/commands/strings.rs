@@ -126,7 +126,7 @@ fn send(
             return exchange.send_multi_key(turn, JoinKind::Delete, request, &[1]);
         }
         (Operation::Expire { when, ttl }, reply) if !exchange.is_chain(key.bytes()) => {
-            if when != TtlCondition::default() && !exchange.endpoint.cluster.allows_non_atomic_expire.get() {
+            if when != TtlCondition::default() && !exchange.endpoint.allows_non_atomic_expire {
                 return Err(exchange.refuse(CONDITIONAL_EXPIRE));
             }
             let after = if let Lifetime::For(after) = lifetime(exchange, ttl, now)? { Some(after) } else { None };

@@ -157,7 +157,7 @@ fn execute(
     }
 
     let count = commands.len();
-    let allows_non_atomic = exchange.endpoint.cluster.allows_non_atomic_multi.get();
+    let allows_non_atomic = exchange.endpoint.allows_non_atomic_multi;
     let may_be_split = allows_non_atomic && commands.iter().flatten().any(Queued::is_script);
     let must_be_split = may_be_split && count > steps_max(exchange);
     let commands: Option<Vec<Queued>> = commands.into_iter().collect();

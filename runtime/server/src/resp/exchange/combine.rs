@@ -10,8 +10,8 @@
 use super::{CallContext, Exchange, HostCall, HostRequest, REPLY_OVERHEAD};
 use crate::frontend_limits::FrontendLimit;
 use crate::resp::decode::Request;
+use crate::resp::endpoint::Endpoint;
 use crate::resp::pipeline::ReplyShape;
-use crate::resp::shared::SharedState;
 use crate::resp::step::{Plan, Step, StepReply};
 use quorate_core::cluster::ClusterVersion;
 use quorate_core::io::input::{self, Command, KeyRequest, Lifetime};
@@ -50,12 +50,12 @@ impl CombinedWrites {
         if request.arg_if(1) != Some(first.key.bytes()) || !self.has_room(exchange, first, charge) {
             return None;
         }
-        let shared = &*exchange.shared;
-        let step = parse().filter(|step| is_combinable(step, shared))?;
+        let endpoint = &*exchange.endpoint;
+        let step = parse().filter(|step| is_combinable(step, endpoint))?;
         let slot = exchange.slots.back_mut().expect("an unsent call has a slot");
         let earlier = match self.steps.first() {
             Some(earlier) => earlier.clone(),
-            None => step_of(first, &slot.shape).filter(|step| is_combinable(step, shared))?,
+            None => step_of(first, &slot.shape).filter(|step| is_combinable(step, endpoint))?,
         };
         if earlier.needs_results() != step.needs_results() || slot.is_silent == exchange.client.wants_replies {
             return None;
@@ -69,7 +69,7 @@ impl CombinedWrites {
 
     fn has_room(&self, exchange: &Exchange, first: &KeyRequest, charge: usize) -> bool {
         self.steps.len() < exchange.limits().in_flight_max
-            && !exchange.shared.limits.is_reached(FrontendLimit::CombinedSteps, self.steps.len())
+            && !exchange.endpoint.frontend_limits.is_reached(FrontendLimit::CombinedSteps, self.steps.len())
             && exchange.is_chain(first.key.bytes())
             && exchange.client.transaction.replays_left == 0
             && exchange.endpoint.cluster.view().state().version() > ClusterVersion::INITIAL
@@ -105,7 +105,7 @@ fn step_of(request: &KeyRequest, shape: &ReplyShape) -> Option<Step> {
     }
 }
 
-fn is_combinable(step: &Step, shared: &SharedState) -> bool {
+fn is_combinable(step: &Step, endpoint: &Endpoint) -> bool {
     let operand = match (&step.operation, &step.reply) {
         (Operation::Write { when: Condition::Always, then, ttl }, reply) => match (then, ttl, reply) {
             (Edit::Put(value), Ttl::Clear, StepReply::OkOrNull) | (Edit::Append(value), Ttl::Keep, _) => value,
@@ -115,6 +115,6 @@ fn is_combinable(step: &Step, shared: &SharedState) -> bool {
         (Operation::AddDecimal(increment), _) => increment,
         _ => return false,
     };
-    operand.len() <= shared.facts.get().value_bytes_max
-        && !shared.limits.is_exceeded(FrontendLimit::CombinedOperandBytes, operand.len())
+    operand.len() <= endpoint.facts.get().value_bytes_max
+        && !endpoint.frontend_limits.is_exceeded(FrontendLimit::CombinedOperandBytes, operand.len())
 }

@@ -5,14 +5,13 @@
 
 use super::Exchange;
 use crate::resp::endpoint::Endpoint;
-use crate::resp::shared::SharedState;
 use crate::service::memory::{CONNECTION_BYTES_MIN, REPLY_BYTES_MIN, SMALL_BYTES, Usage};
 
 /// Returns the use of the node's budget.
-pub(crate) fn usage(endpoint: &Endpoint, shared: &SharedState) -> Usage {
+pub(crate) fn usage(endpoint: &Endpoint) -> Usage {
     Usage {
         own: endpoint.occupied.get(),
-        others: shared.memory.as_ref().map_or(0, |memory| memory.call_bytes()),
+        others: endpoint.memory.call_bytes(),
         limit: endpoint.limits.get().all_bytes_max,
     }
 }
@@ -25,7 +24,7 @@ impl Drop for Exchange {
 
 impl Exchange {
     pub(in crate::resp) fn usage(&self) -> Usage {
-        usage(&self.endpoint, &self.shared)
+        usage(&self.endpoint)
     }
 
     /// Updates this connection's contribution to the use of the budget.
@@ -37,10 +36,10 @@ impl Exchange {
     fn set_occupied(&mut self, bytes: usize) {
         let all = self.endpoint.occupied.get() - self.occupied + bytes;
         self.endpoint.occupied.set(all);
-        self.shared.memory.iter().for_each(|memory| memory.set_session_bytes(all));
+        self.endpoint.memory.set_session_bytes(all);
         self.occupied = bytes;
-        if self.shared.overdraft.get() == Some(self.connection.id) && (bytes == 0 || !self.holds_large_request()) {
-            self.shared.overdraft.set(None);
+        if self.endpoint.overdraft.get() == Some(self.connection.id) && (bytes == 0 || !self.holds_large_request()) {
+            self.endpoint.overdraft.set(None);
         }
     }
 
@@ -61,10 +60,10 @@ impl Exchange {
 
     /// Returns whether the connection may allocate `bytes` that no work in flight will free. If not, it waits.
     pub(in crate::resp) fn can_allocate(&mut self, bytes: usize) -> bool {
-        if bytes <= SMALL_BYTES || self.usage().has_room() || self.shared.memory.is_none() {
+        if bytes <= SMALL_BYTES || self.usage().has_room() {
             return true;
         }
-        let overdraft = &self.shared.overdraft;
+        let overdraft = &self.endpoint.overdraft;
         if overdraft.get().is_none() && self.holds_large_request() {
             overdraft.set(Some(self.connection.id));
         }

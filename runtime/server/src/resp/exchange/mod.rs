@@ -29,7 +29,6 @@ use super::registry::Connection;
 use super::render;
 use super::reply::Writer;
 use super::script_request::ScriptRequest;
-use super::shared::SharedState;
 use crate::observe::metrics::Op;
 use crate::service::outcome::{self, RequestContext};
 use bytes::{Bytes, BytesMut};
@@ -161,7 +160,6 @@ pub(super) struct PendingReply {
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) endpoint: Rc<Endpoint>,
-    pub(super) shared: Rc<SharedState>,
     pub(super) connection: Rc<Connection>,
     /// Set by a handler, and taken by the session at once.
     pub(super) requested_listing: Option<ListingCommand>,
@@ -194,15 +192,9 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(
-        endpoint: Rc<Endpoint>,
-        shared: Rc<SharedState>,
-        connection: Rc<Connection>,
-        auth: Authentication,
-    ) -> Self {
+    pub(super) fn new(endpoint: Rc<Endpoint>, connection: Rc<Connection>, auth: Authentication) -> Self {
         Self {
             endpoint,
-            shared,
             client: Client::new(connection.id),
             connection,
             requested_listing: None,
@@ -233,7 +225,7 @@ impl Exchange {
 
     /// Returns whether each request waits until all earlier ones have been answered.
     pub(super) fn is_ordered(&self) -> bool {
-        self.endpoint.cluster.orders_pipelines.get() && !self.client.wants_overlap
+        self.endpoint.orders_pipelines && !self.client.wants_overlap
     }
 
     /// Returns whether listings cover only the slots of which this node is master.
@@ -336,7 +328,7 @@ impl Exchange {
 
     /// Returns whether an incarnation may have been a member of this cluster.
     pub(super) fn was_member(&self, incarnation: Incarnation) -> bool {
-        let (known, view) = (self.shared.incarnations.borrow(), self.endpoint.cluster.view());
+        let (known, view) = (self.endpoint.incarnations.borrow(), self.endpoint.cluster.view());
         // A node knows none until it is a member, and refuses the request with a better reason.
         known.is_empty()
             || known.contains(&incarnation)
@@ -537,8 +529,8 @@ impl Exchange {
         let is_session = self.contexts.is_session;
         let seen = slot.remembered_key(part, &self.endpoint.cluster, is_session);
         let seen = seen.map(|key| (key, response.context.clone()));
-        let now = Now { wall: self.shared.clock.get().corrected(turn.now.wall), ..turn.now };
-        let next = slot.on_response(now, part, response, &self.endpoint.cluster, &self.shared.limits);
+        let now = Now { wall: self.endpoint.clock.get().corrected(turn.now.wall), ..turn.now };
+        let next = slot.on_response(now, part, response, &self.endpoint.cluster, &self.endpoint.frontend_limits);
         self.held_bytes = self.held_bytes + slot.held_bytes() - held_before;
         let freed = match &slot.state {
             _ if slot.is_finished() => slot.charge,
@@ -552,7 +544,7 @@ impl Exchange {
             self.call(number, part + SECOND_STEP, request, turn.calls);
         }
         if let Some((key, context)) = seen.filter(|(_, context)| *context != CausalContext::EMPTY) {
-            self.contexts.remember(&key, context, &self.shared.limits);
+            self.contexts.remember(&key, context, &self.endpoint.frontend_limits);
         }
         self.write_finished();
         self.update_buffer_usage();

@@ -60,7 +60,7 @@ impl Exchange {
         if keys.all(|key| view.keyspace(key).is_none_or(|(_, keyspace)| keyspace.mode == Mode::Lww)) {
             return Ok(Some(SharedVersion::default()));
         }
-        match self.endpoint.cluster.allows_non_atomic_multi.get() {
+        match self.endpoint.allows_non_atomic_multi {
             true => Ok(None),
             false => Err(self.refuse(MIXED_MSET)),
         }
@@ -122,10 +122,10 @@ impl Exchange {
     /// Starts or continues to stream the reply of an `MGET` in the first slot, if it is too large to be held.
     pub(super) fn stream_values(&mut self) {
         let Some(Slot { state: State::Joining(join), is_silent, .. }) = self.slots.front_mut() else { return };
-        let (held, has_spare) = (join.held_bytes(), super::memory::usage(&self.endpoint, &self.shared).has_spare());
+        let (held, has_spare) = (join.held_bytes(), super::memory::usage(&self.endpoint).has_spare());
         if join.kind == JoinKind::Values
             && (join.is_streamed
-                || self.shared.limits.is_exceeded(FrontendLimit::HeldReplyBytes, held)
+                || self.endpoint.frontend_limits.is_exceeded(FrontendLimit::HeldReplyBytes, held)
                 || !has_spare && held > SMALL_BYTES)
         {
             let mut discarded = Output::default();

@@ -51,7 +51,7 @@ impl Reader {
 
     /// Returns the next reads, or none once everything has been read.
     pub(super) fn next_round(&mut self, exchange: &Exchange) -> Vec<HostRequest> {
-        let size = round_size(exchange, exchange.shared.limits.get(FrontendLimit::RoundPages));
+        let size = round_size(exchange, exchange.endpoint.frontend_limits.get(FrontendLimit::RoundPages));
         self.in_flight = self.unfinished.split_off(self.unfinished.len().saturating_sub(size));
         while let Some(position) = self.unstarted.take_if(|_| self.in_flight.len() < size) {
             self.in_flight.push(self.partitions.cursor_at(&position));

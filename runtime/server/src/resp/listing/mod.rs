@@ -124,14 +124,14 @@ fn start(exchange: &Exchange, user: &User, command: ListingCommand) -> Result<Bo
         ListingCommand::Scan { cursor, options, local: None } => match Source::of(exchange)? {
             Source::Local => local_page(cursor, options, LocalScope::All),
             Source::Quorum(partitions) => {
-                let bookmarks = exchange.shared.bookmarks.borrow();
+                let bookmarks = exchange.endpoint.bookmarks.borrow();
                 let form = CursorForm::Number { is_restarted: bookmarks.is_unknown(user, cursor) };
                 Box::new(Page::new(
                     partitions,
                     bookmarks.position(user, cursor),
                     options,
                     form,
-                    &exchange.shared.limits,
+                    &exchange.endpoint.frontend_limits,
                 ))
             }
         },
@@ -139,7 +139,7 @@ fn start(exchange: &Exchange, user: &User, command: ListingCommand) -> Result<Bo
             scope::require_quorum_scan(cluster)?;
             let partitions = Partitions::all(cluster)?.only(partition);
             let position = partitions.position_of(&cursor).ok_or(format!("ERR {}", ScanError::InvalidCursor))?;
-            Box::new(Page::new(partitions, position, options, CursorForm::Text, &exchange.shared.limits))
+            Box::new(Page::new(partitions, position, options, CursorForm::Text, &exchange.endpoint.frontend_limits))
         }
         ListingCommand::Range { options, timeout } => {
             scope::require_quorum_scan(cluster)?;

@@ -150,7 +150,7 @@ impl Job for Page {
             }
             (Some(at), CursorForm::Text) => self.partitions.cursor_at(at).to_string(),
             (Some(at), CursorForm::Number { .. }) => {
-                exchange.shared.bookmarks.borrow_mut().save(user, at, &self.limits).to_string()
+                exchange.endpoint.bookmarks.borrow_mut().save(user, at, &self.limits).to_string()
             }
         };
         Ok(Step::Done(Reply::Page { cursor: Some(cursor.into()), entries: mem::take(&mut self.entries) }))

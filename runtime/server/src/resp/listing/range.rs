@@ -18,7 +18,8 @@ pub(super) struct Range {
 
 impl Range {
     pub(super) fn new(exchange: &Exchange, options: RangeOptions, timeout: Option<Duration>) -> Result<Self, String> {
-        let read = RangeRead::new(exchange.endpoint.cluster.view().state(), &options, &exchange.shared.limits)?;
+        let read =
+            RangeRead::new(exchange.endpoint.cluster.view().state(), &options, &exchange.endpoint.frontend_limits)?;
         Ok(Self { options, timeout, read, entries: Entries::default() })
     }
 }

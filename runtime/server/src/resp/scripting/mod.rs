@@ -54,14 +54,13 @@ use quorate_core::types::time::{Duration, Instant, Now};
 use quorate_core::types::transaction::Transaction;
 use quorate_core::types::version::Version;
 
+use super::endpoint::Endpoint;
 use super::reply::{Protocol, Writer};
 use super::script_request::{ScriptReply, ScriptRequest};
-use super::shared::SharedState;
 use super::step::error_text;
 use crate::observe::metrics::{Api, Op};
 use crate::service::memory::SMALL_BYTES;
 use crate::service::outcome::{self, RequestContext};
-use crate::view::Cluster;
 use interpreter::Execution;
 use random::Entropy;
 
@@ -87,8 +86,7 @@ pub(crate) enum ScriptEffect {
 /// The scripts that wait or run on this node. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Scripts {
-    cluster: Rc<Cluster>,
-    shared: Rc<SharedState>,
+    endpoint: Rc<Endpoint>,
     runner: Box<dyn ScriptRunner>,
     entropy: Entropy,
     /// By number. A cycle has at most one request or batch in flight.
@@ -133,10 +131,9 @@ struct Job {
 
 impl Scripts {
     /// The host must call [`Self::poll`] whenever `runner` wakes it, and at [`Self::next_deadline`].
-    pub(crate) fn new(cluster: Rc<Cluster>, shared: Rc<SharedState>, runner: Box<dyn ScriptRunner>, seed: u64) -> Self {
+    pub(crate) fn new(endpoint: Rc<Endpoint>, runner: Box<dyn ScriptRunner>, seed: u64) -> Self {
         Self {
-            cluster,
-            shared,
+            endpoint,
             runner,
             entropy: Entropy::new(seed),
             cycles: BTreeMap::new(),
@@ -158,7 +155,7 @@ impl Scripts {
             return self.effects.push_back(ScriptEffect::Reply(caller, error_reply(OVERLOADED).into()));
         }
         self.waiting_bytes += call.bytes();
-        let (key, deadline) = (call.key().cloned(), now.monotonic + self.shared.facts.get().request_timeout);
+        let (key, deadline) = (call.key().cloned(), now.monotonic + self.endpoint.facts.get().request_timeout);
         let shared_key = key.clone().filter(|_| call.watched().is_none());
         let job = Job { caller, call, deadline };
         if let Some(number) = shared_key.as_ref().and_then(|key| self.by_key.get(key)) {
@@ -223,11 +220,14 @@ impl Scripts {
         let cycle = self.cycles.get_mut(&number).expect("a cycle outlives its request");
         let (executions, took) = (cycle.uncommitted.take(), now.monotonic.since(cycle.request_sent_at));
         let key = cycle.key.as_ref().expect("only a cycle with a key sends requests");
-        let context =
-            RequestContext::new(self.cluster.view().keyspace(key.bytes()), Consistency::Keyspace, executions.is_none());
+        let context = RequestContext::new(
+            self.endpoint.cluster.view().keyspace(key.bytes()),
+            Consistency::Keyspace,
+            executions.is_none(),
+        );
         let op = if executions.is_none() { Op::Get } else { Op::Put };
-        context.record(&self.cluster.metrics, (Api::Resp, op), &response, took.as_micros());
-        if let Some(error) = outcome::error(&response, &context, &self.cluster.metrics) {
+        context.record(&self.endpoint.cluster.metrics, (Api::Resp, op), &response, took.as_micros());
+        if let Some(error) = outcome::error(&response, &context, &self.endpoint.cluster.metrics) {
             let count = executions.map_or(cycle.jobs_before_read, |executions| executions.len());
             self.fail(number, count, &error.to_string());
             return self.begin(now, number);
@@ -256,8 +256,8 @@ impl Scripts {
                     true => self.entropy.below(150),
                     false
                         if self
-                            .shared
-                            .limits
+                            .endpoint
+                            .frontend_limits
                             .is_reached(FrontendLimit::ScriptCommits, cycle.commits_since_pause as usize) =>
                     {
                         100 + self.entropy.below(200)
@@ -300,8 +300,8 @@ impl Scripts {
         KeyView::new(
             read,
             version,
-            self.shared.clock.get().corrected(now.wall),
-            self.shared.facts.get().value_bytes_max,
+            self.endpoint.clock.get().corrected(now.wall),
+            self.endpoint.facts.get().value_bytes_max,
         )
     }
 
@@ -309,12 +309,12 @@ impl Scripts {
         let cycle = self.cycles.get_mut(&number).expect("the caller has just used it");
         let calls = cycle.jobs.iter().map(|job| job.call.clone()).collect();
         let deadline = cycle.jobs.iter().map(|job| job.deadline).min().expect("a cycle has a job");
-        let (connection, clock) = (cycle.jobs[0].caller.connection, self.shared.clock.get());
+        let (connection, clock) = (cycle.jobs[0].caller.connection, self.endpoint.clock.get());
         cycle.queued = Some((
             deadline,
             self.runner.send(
                 now.monotonic,
-                Batch { number, connection, view, clock, calls, limits: self.shared.limits.clone() },
+                Batch { number, connection, view, clock, calls, limits: self.endpoint.frontend_limits.clone() },
             ),
         ));
         self.queued.insert((deadline, number));
@@ -338,7 +338,7 @@ impl Scripts {
         // A session reserves at most the size of a value for a reply, and its client may have stopped reading.
         let is_large = |execution: &Execution| execution.reply.encoded.len() > Config::VALUE_BYTES_LIMIT + SMALL_BYTES;
         if let Some(at) = executions.iter().position(is_large)
-            && self.shared.memory.as_ref().is_some_and(|memory| memory.usage().is_exhausted())
+            && self.endpoint.memory.usage().is_exhausted()
         {
             let jobs = &mut self.cycles.get_mut(&number).expect("a cycle outlives its batch").jobs;
             jobs.make_contiguous()[..=at].rotate_right(1);
@@ -376,11 +376,9 @@ impl Scripts {
     fn reply(&mut self, number: u64, executions: Vec<Execution>) {
         for Execution { reply, invalid_scripts, refused } in executions {
             self.answer_first(number, reply);
-            if let Some(cache) = &self.shared.scripts {
-                invalid_scripts.iter().for_each(|script| cache.borrow_mut().remove(script));
-            }
+            invalid_scripts.iter().for_each(|script| self.endpoint.scripts.borrow_mut().remove(script));
             if let Some((command, reason)) = refused {
-                self.cluster.metrics.count_refused_command(command, reason);
+                self.endpoint.cluster.metrics.count_refused_command(command, reason);
             }
         }
     }

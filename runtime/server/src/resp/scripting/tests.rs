@@ -338,8 +338,8 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        let cluster = Rc::clone(&endpoint(None, Default::default()).cluster);
-        Self { scripts: Scripts::new(cluster, Rc::default(), Box::<Runner>::default(), 0), now: at(1) }
+        let endpoint = Rc::new(endpoint(None, Default::default()));
+        Self { scripts: Scripts::new(endpoint, Box::<Runner>::default(), 0), now: at(1) }
     }
 
     fn submit(&mut self, source: &str) {
@@ -480,7 +480,7 @@ fn large_calls_leave_room_for_small_ones() {
 fn large_reply_is_refused_while_the_buffers_are_full() {
     let mut host = Host::new();
     // A budget without a limit is exhausted.
-    host.scripts.shared = Rc::new(SharedState::within(Arc::default(), Default::default(), 0));
+    host.scripts.endpoint = Rc::new(Endpoint { memory: Arc::default(), ..endpoint(None, Default::default()) });
     host.submit("redis.call('set', KEYS[1], 1) return ('x'):rep(2^10):rep(2^11)");
     host.answer(true, Outcome::Missing);
     assert!(host.reply().starts_with("-TRYAGAIN this node's buffers") && host.is_idle());

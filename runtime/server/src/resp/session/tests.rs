@@ -2,6 +2,7 @@ use super::*;
 use crate::observe::metrics::Metrics;
 use crate::resp::HostRequest;
 use crate::secret::Secret;
+use crate::security::Security;
 use crate::service::token::Tokens;
 use crate::view::{Cluster, ClusterView, MemberView, NodeStats};
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use quorate_core::types::id::{ClusterId, NodeId};
 use quorate_core::types::keyspace::{Keyspace, Mode};
 use quorate_core::types::time::WallTime;
 use quorate_core::types::version::{CausalContext, Content, Summary, Values, Version};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ mod read_order;
 mod shared_version;
 mod siblings;
 
-pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -> Rc<Endpoint> {
+pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -> Endpoint {
     let ids = [1, 2, 3].map(NodeId);
     let members = ids.map(|id| Member::new(id, "z", format!("r{id}")));
     let keyspace = |prefix: &'static str, mode| Keyspace::new(Bytes::from_static(prefix.as_bytes()), mode, [3, 2, 2]);
@@ -47,22 +48,14 @@ pub(in crate::resp) fn endpoint(password: Option<&str>, limits: SessionLimits) -
     });
     let view = ClusterView::new("test".to_owned(), NodeId(1), bootstrap, views.to_vec());
     let metrics = Arc::new(Metrics::new("0", "0", "0"));
-    let (cluster, password) = (Rc::new(Cluster::new(view, metrics)), password.map(Secret::new));
-    cluster.orders_pipelines.set(false);
-    Rc::new(Endpoint {
-        cluster,
-        limits: Cell::new(limits),
-        occupied: Cell::new(0),
-        last_client: Cell::new(None),
-        refuses_siblings: false,
-        buries_siblings: false,
+    let (cluster, security) =
+        (Rc::new(Cluster::new(view, metrics)), Security::with_password(password.map(Secret::new)));
+    Endpoint {
         room: Cell::new(usize::MAX),
-        wants_comparison: Cell::new(false),
-        proposes: RefCell::new(None),
-        password,
-        tokens: tokens(),
         announce_cluster: true,
-    })
+        orders_pipelines: false,
+        ..Endpoint::new(cluster, security, tokens(), limits, 0)
+    }
 }
 
 fn tokens() -> Tokens {
@@ -89,10 +82,9 @@ struct TestSession {
     clock: u64,
 }
 
-fn session_of(endpoint: Rc<Endpoint>) -> Session {
-    let security = Security::with_password(endpoint.password.clone());
+fn session_of(endpoint: Endpoint) -> Session {
     let arrival = Arrival { peer: "127.0.0.1:5".to_owned(), ..Arrival::default() };
-    Session::new((endpoint, Rc::default()), (security, Remote::default()), 7, arrival, at(0))
+    Session::new(Rc::new(endpoint), Remote::default(), 7, arrival, at(0))
 }
 
 impl TestSession {
@@ -104,6 +96,13 @@ impl TestSession {
         endpoint.cluster.set_stats(NodeStats { keys: 12, is_ready: true, ..NodeStats::default() });
         let session = session_of(endpoint);
         Self { session, store: BTreeMap::new(), in_flight: Vec::new(), clock: 0 }
+    }
+    /// Replaces the session by one whose endpoint has other settings. The keys and the cluster view stay.
+    fn reconnect_with(&mut self, change: impl FnOnce(&mut Endpoint)) {
+        let Endpoint { cluster, limits, .. } = &*self.session.exchange.endpoint;
+        let mut endpoint = Endpoint { cluster: Rc::clone(cluster), ..endpoint(None, limits.get()) };
+        change(&mut endpoint);
+        self.session = session_of(endpoint);
     }
     fn now(&mut self) -> Now {
         self.clock += 10;
@@ -340,7 +339,7 @@ fn q_epoch_next_proposes_a_no_op() {
 #[test]
 fn set_in_siblings_keyspace_uses_connection_context() {
     let mut test = TestSession::new();
-    test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(true);
+    test.reconnect_with(|endpoint| endpoint.allows_non_atomic_multi = true);
     for (line, seen) in [
         ("set k a", None),
         ("set k b", None),
@@ -589,7 +588,7 @@ fn del_reports_partial_progress() {
 #[test]
 fn absolute_expiry_time_needs_a_confirmed_clock() {
     let mut test = TestSession::new();
-    test.session.exchange.shared.clock.set(quorate_core::types::time::ClockStatus::Unconfirmed);
+    test.session.exchange.endpoint.clock.set(quorate_core::types::time::ClockStatus::Unconfirmed);
     for line in ["set k v exat 4000000000", "set k v exat 1", "expireat k 1"] {
         assert!(test.run(line).starts_with("-TRYAGAIN no majority has confirmed"), "{line}");
     }
@@ -698,7 +697,7 @@ fn transaction_across_keys_is_rejected_as_a_whole() {
 #[test]
 fn non_atomic_transaction_has_one_call_in_flight_at_a_time() {
     let mut test = TestSession::new();
-    test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(true);
+    test.reconnect_with(|endpoint| endpoint.allows_non_atomic_multi = true);
     test.feed(b"multi\r\nset a 1\r\nset b 2\r\nget a\r\nexec\r\nping\r\n");
     for _ in 0..3 {
         assert_eq!(test.in_flight.len(), 1);

@@ -2,9 +2,7 @@
 
 use super::TestSession;
 use crate::resp::exchange::HostRequest;
-use crate::resp::script::ScriptCache;
 use crate::resp::script_request::{ScriptReply, ScriptRequest};
-use crate::resp::shared::SharedState;
 
 const PIPELINE: &[u8] = b"MULTI\r\nEVAL a 1 cas/k\r\nEVAL b 1 cas/k\r\nEXEC\r\nPING\r\n";
 
@@ -21,9 +19,7 @@ fn answer(test: &mut TestSession, encoded: &'static str, is_overrun: bool) -> bo
 fn scripts_run_one_by_one_only_after_an_overrun_and_with_non_atomic_multi() {
     for (is_allowed, is_overrun) in [(true, true), (true, false), (false, true)] {
         let mut test = TestSession::new();
-        let scripts = Some(ScriptCache::new(0).into());
-        test.session.exchange.shared = SharedState { scripts, ..SharedState::default() }.into();
-        test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(is_allowed);
+        test.reconnect_with(|endpoint| endpoint.allows_non_atomic_multi = is_allowed);
         test.feed(PIPELINE);
         assert!(answer(&mut test, "-ERR\r\n", is_overrun));
 

@@ -5,11 +5,9 @@ use super::*;
 const MIB: usize = 1 << 20;
 
 fn sessions<const N: usize>(budget: usize) -> [TestSession; N] {
-    let endpoint = endpoint(None, SessionLimits { all_bytes_max: budget, ..SessionLimits::default() });
-    let shared = Rc::new(SharedState::within(Arc::default(), Default::default(), 0));
+    let endpoint = Rc::new(endpoint(None, SessionLimits { all_bytes_max: budget, ..SessionLimits::default() }));
     std::array::from_fn(|id| {
-        let (state, security) = ((Rc::clone(&endpoint), Rc::clone(&shared)), Security::with_password(None));
-        let session = Session::new(state, (security, Remote::default()), id as u64, Arrival::default(), at(0));
+        let session = Session::new(Rc::clone(&endpoint), Remote::default(), id as u64, Arrival::default(), at(0));
         TestSession { session, store: BTreeMap::new(), in_flight: Vec::new(), clock: 0 }
     })
 }

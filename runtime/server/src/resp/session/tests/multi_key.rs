@@ -93,7 +93,7 @@ fn failure_is_one_error_until_the_reply_is_streamed() {
 fn non_atomic_transaction_takes_a_command_with_many_keys() {
     for (is_allowed, reply) in [(false, "4096 arguments"), (true, ":0\r\n")] {
         let mut test = TestSession::with(None, SessionLimits::default());
-        test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(is_allowed);
+        test.reconnect_with(|endpoint| endpoint.allows_non_atomic_multi = is_allowed);
         test.feed(&[command("multi", keys(0)), command("exists", keys(5_000)), command("exec", keys(0))].concat());
         let (written, ..) = serve(&mut test);
         assert!(written.contains(reply) && written.contains("EXECABORT") != is_allowed, "{written}");

@@ -4,8 +4,8 @@ use super::TestSession;
 use quorate_core::types::keyspace::Consistency;
 
 fn ordered() -> TestSession {
-    let test = TestSession::new();
-    test.session.exchange.endpoint.cluster.orders_pipelines.set(true);
+    let mut test = TestSession::new();
+    test.reconnect_with(|endpoint| endpoint.orders_pipelines = true);
     test
 }
 

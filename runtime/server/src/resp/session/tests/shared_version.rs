@@ -75,7 +75,8 @@ fn commands_without_one_winner_are_refused_unless_a_setting_allows_them() {
         assert!(reply.starts_with("-ERR") && reply.contains(setting) && test.store.is_empty(), "{line}: {reply}");
     }
 
-    test.session.exchange.endpoint.cluster.allows_non_atomic_multi.set(true);
-    test.session.exchange.endpoint.cluster.allows_non_atomic_expire.set(true);
+    test.reconnect_with(|endpoint| {
+        (endpoint.allows_non_atomic_multi, endpoint.allows_non_atomic_expire) = (true, true)
+    });
     assert_eq!(commands.map(|(line, _)| test.run(line)), ["+OK", "+OK", ":1"]);
 }

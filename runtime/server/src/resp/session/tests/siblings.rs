@@ -37,7 +37,7 @@ fn metadata_queries_do_not_count_as_reading_the_value() {
 #[test]
 fn siblings_error_mode_rejects_single_value_reads() {
     let mut endpoint = endpoint(None, SessionLimits::default());
-    Rc::get_mut(&mut endpoint).unwrap().refuses_siblings = true;
+    endpoint.refuses_siblings = true;
     let mut test = TestSession::new();
     test.session = session_of(endpoint);
     let two = || Outcome::Values(Values::of(vec!["a".into(), "b".into()]).unwrap());
@@ -60,7 +60,7 @@ fn siblings_error_mode_rejects_single_value_reads() {
 fn siblings_lww_mode_reads_context_of_all_siblings() {
     for buries_siblings in [false, true] {
         let mut endpoint = endpoint(None, SessionLimits::default());
-        Rc::get_mut(&mut endpoint).unwrap().buries_siblings = buries_siblings;
+        endpoint.buries_siblings = buries_siblings;
         let mut test = TestSession::new();
         test.session = session_of(endpoint);
         for line in ["get sib/k", "mget sib/k", "q.get sib/k"] {
