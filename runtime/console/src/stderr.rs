@@ -4,7 +4,7 @@
 //! the pipe, terminal or file behind standard error. If the reader exits or stops reading, or the disk is full, lines
 //! are dropped and counted. Once writing works again, one line reports how many were dropped.
 //!
-//! State: the queued lines, at most [`WAITING_BYTES_MAX`] bytes in total, and the number of dropped lines.
+//! State: the queued lines, at most `WAITING_BYTES_MAX` bytes in total, and the number of dropped lines.
 //!
 //! `tracing-appender` is not used because it limits lines instead of bytes, and cannot be flushed from a panic hook.
 
@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Maximum total size of the queued lines, enough for a few thousand. Further lines are dropped.
-pub const WAITING_BYTES_MAX: usize = 1 << 20;
+pub(crate) const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Maximum time that [`SideChannel::write_and_flush`] and process exit wait for a reader that has stopped reading.
 pub const READER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval for a terminal or pipe that another process has made non-blocking.

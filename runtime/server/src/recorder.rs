@@ -28,7 +28,7 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 
 /// Records a node's steps to a file on a background thread.
 #[derive(Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     path: PathBuf,
     lines: Option<Sender<String>>,
     queued_bytes: Arc<AtomicUsize>,
@@ -39,7 +39,7 @@ impl Recorder {
     ///
     /// # Errors
     /// Fails if the file cannot be created or written.
-    pub fn start(path: &Path, bytes_max: u64, node: &Node) -> io::Result<Self> {
+    pub(crate) fn start(path: &Path, bytes_max: u64, node: &Node) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
         // The recording contains keys and values, so only its owner may read it.
@@ -63,12 +63,12 @@ impl Recorder {
     }
 
     /// Returns whether the recording is still active.
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.lines.is_some()
     }
 
     /// Queues one step for writing. Does not block.
-    pub fn record_step(&mut self, now: Now, input: Input, effects: &[Effect]) {
+    pub(crate) fn record_step(&mut self, now: Now, input: Input, effects: &[Effect]) {
         let Some(lines) = &self.lines else { return };
         let line = Step { now, input: input.into(), effects: effects.iter().cloned().map(Into::into).collect() }.line();
         if self.queued_bytes.fetch_add(line.len(), Ordering::Relaxed) > QUEUED_BYTES_MAX {

@@ -1,6 +1,6 @@
 //! Transport-independent byte stream for client and peer connections.
 //!
-//! A [`Stream`] carries both directions and never blocks. It is read and written during event loop iterations, and only
+//! A `Stream` carries both directions and never blocks. It is read and written during event loop iterations, and only
 //! the task that owns the connection waits for it.
 
 mod encrypted;
@@ -20,7 +20,7 @@ use encrypted::Encrypted;
 
 /// A non-blocking, bidirectional connection.
 #[derive(Debug)]
-pub struct Stream(Transport);
+pub(crate) struct Stream(Transport);
 
 #[derive(Debug)]
 enum Transport {
@@ -35,7 +35,8 @@ impl Stream {
     ///
     /// # Errors
     /// Fails if the remote end has already disconnected.
-    pub fn plain(socket: TcpStream) -> io::Result<Self> {
+    #[cfg(test)]
+    pub(crate) fn plain(socket: TcpStream) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         Ok(Self(Transport::Plain(socket)))
     }
@@ -53,7 +54,7 @@ impl Stream {
     ///
     /// # Errors
     /// After any error, the connection is unusable.
-    pub fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>> {
         match &mut self.0 {
             Transport::Plain(socket) => pin!(socket.read_buf(buffer)).poll(cx),
             Transport::Encrypted(stream) => stream.poll_read(cx, buffer),
@@ -65,7 +66,7 @@ impl Stream {
     /// # Errors
     /// Returns `WouldBlock` if the socket accepts nothing. The next call must then start with the same bytes,
     /// because TLS may have encrypted them already. After any other error, the connection is unusable.
-    pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write_vectored(slices),
             Transport::Encrypted(stream) => stream.try_write(slices),
@@ -77,7 +78,7 @@ impl Stream {
     ///
     /// # Errors
     /// After any error, the connection is unusable.
-    pub fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
             Transport::Plain(socket) => socket.poll_write_ready(cx),
             Transport::Encrypted(stream) => stream.socket.poll_write_ready(cx),
@@ -89,7 +90,7 @@ impl Stream {
     ///
     /// # Errors
     /// Fails if the connection is already broken.
-    pub async fn close_gracefully(mut self, bytes_max: usize, idle_timeout: Duration) -> io::Result<()> {
+    pub(crate) async fn close_gracefully(mut self, bytes_max: usize, idle_timeout: Duration) -> io::Result<()> {
         match &mut self.0 {
             Transport::Plain(socket) => socket.shutdown().await?,
             Transport::Encrypted(stream) => {
@@ -112,7 +113,7 @@ impl Stream {
     ///
     /// # Errors
     /// The same as for [`Self::poll_read`].
-    pub async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         poll_fn(|cx| self.poll_read(cx, buffer)).await
     }
 
@@ -120,7 +121,7 @@ impl Stream {
     ///
     /// # Errors
     /// The same as for [`Self::try_write`], except `WouldBlock`.
-    pub async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             poll_fn(|cx| self.poll_writable(cx)).await?;
             match self.try_write(&[IoSlice::new(bytes)]) {

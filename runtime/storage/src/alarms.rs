@@ -108,7 +108,6 @@ pub struct Alarms(Arc<Mutex<AlarmState>>);
 #[derive(Debug, Default)]
 struct AlarmState {
     active: Vec<Alarm>,
-    total_raised: u64,
     /// The error of each kind of compaction whose last step has failed.
     compaction_failures: BTreeMap<&'static str, String>,
 }
@@ -125,7 +124,6 @@ impl Alarms {
         if state.active.iter().any(|known| known.kind == kind && (applies_to_all_paths || known.path == alarm.path)) {
             return false;
         }
-        state.total_raised += 1;
         if state.active.len() < ALARMS_MAX {
             state.active.push(alarm.clone());
         }
@@ -150,7 +148,7 @@ impl Alarms {
     }
 
     /// Clears the alarm of this kind for one path.
-    pub fn clear_at(&self, kind: AlarmKind, path: &Path) {
+    pub(crate) fn clear_at(&self, kind: AlarmKind, path: &Path) {
         let mut state = self.state();
         let before = state.active.len();
         state.active.retain(|alarm| alarm.kind != kind || alarm.path != path);
@@ -171,11 +169,6 @@ impl Alarms {
     /// Returns whether an alarm of this kind is active.
     pub fn has(&self, kind: AlarmKind) -> bool {
         self.state().active.iter().any(|alarm| alarm.kind == kind)
-    }
-
-    /// Returns the number of alarms raised since startup.
-    pub fn total_raised(&self) -> u64 {
-        self.state().total_raised
     }
 
     pub(crate) fn begin_compaction_failure(&self, work: &'static str, error: String) {
@@ -222,6 +215,5 @@ mod tests {
         );
         alarms.clear(AlarmKind::Damaged);
         assert!(!alarms.has(AlarmKind::Damaged) && alarms.has(AlarmKind::WritingStopped));
-        assert_eq!(alarms.total_raised(), 2);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | path | response |
 //! |---|---|
-//! | `/livez` | 200 while the event loop runs; 503 once it has been stalled for [`STANDSTILL_MAX`] |
+//! | `/livez` | 200 while the event loop runs; 503 once it has been stalled for `STANDSTILL_MAX` |
 //! | `/readyz` | 200 while this node can take requests, otherwise 503; `?verbose` lists each check and member |
 //! | `/readyz?quorum` | like `/readyz`, but also 503 while any partition lacks a majority of its replicas |
 //! | `/readyz?synced` | like `/readyz`, but also 503 while any of this node's replicas is not in sync |
@@ -71,7 +71,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-pub use crate::observe::progress::STANDSTILL_MAX;
+pub(crate) use crate::observe::progress::STANDSTILL_MAX;
 use connections::RequestOrigin;
 use keys::KeyState;
 use responses::{error_response, json};

@@ -1,6 +1,7 @@
 use super::*;
 use crate::config::Config;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
+use crate::observe::metrics::Api;
 use crate::observe::metrics::RequestResult;
 use crate::view::Cluster;
 use quorate_core::cluster::{Change, Metadata};
@@ -322,8 +323,8 @@ fn status_describes_cluster_and_local_node() {
     let member = |name: &str| MemberHealth { name: name.to_owned(), ..MemberHealth::default() };
     let partitions = PartitionHealth { ok: 0, quorum: 0, lost: 16, ..PartitionHealth::default() };
     metrics.set_health(Health { members: vec![member("n2"), member("n3")], partitions, ..Health::default() });
-    metrics.request_ended(
-        crate::observe::metrics::Op::Put,
+    metrics.record_request(
+        (Api::Resp, crate::observe::metrics::Op::Put),
         None,
         crate::observe::metrics::Level::Quorum,
         RequestResult::Timeout,

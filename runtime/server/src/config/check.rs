@@ -59,8 +59,9 @@ pub struct Settings {
 
 /// The storage engine and its options.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum EngineSettings {
-    /// A write-ahead log and an LSM tree, whose library is [`Settings::disk_engine`].
+    /// A write-ahead log and an LSM tree, whose library is `Settings::disk_engine`.
     Lsm(DiskOptions),
     /// In memory only; nothing is durable.
     Memory,
@@ -338,7 +339,7 @@ impl Config {
 
 impl Settings {
     /// Returns the library that keeps the tables of [`EngineSettings::Lsm`].
-    pub fn disk_engine(&self) -> DiskEngine {
+    pub(crate) fn disk_engine(&self) -> DiskEngine {
         DiskEngine::from_name(&self.sections.storage.engine).unwrap_or(DiskEngine::Lsm)
     }
 

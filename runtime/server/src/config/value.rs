@@ -98,12 +98,12 @@ const TIME_UNITS: [(&str, u64); 5] =
 
 impl Span {
     /// Creates a duration from milliseconds.
-    pub const fn millis(millis: u64) -> Self {
+    pub(crate) const fn millis(millis: u64) -> Self {
         Self(Duration::from_millis(millis))
     }
 
     /// Converts to a `std::time::Duration`.
-    pub fn to_std(self) -> std::time::Duration {
+    pub(crate) fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_micros(self.0.as_micros())
     }
 }

@@ -80,6 +80,7 @@ use upgrade::Upgrade;
 
 /// A snapshot of a node's statistics.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct NodeFigures {
     /// The node's membership status.
     pub standing: IdentityStatus,

@@ -7,15 +7,15 @@ use bytes::BytesMut;
 
 use crate::stream::Stream;
 
-/// A connection that never blocks. Its methods behave as those of [`Stream`].
+/// A connection that never blocks. Its methods behave as those of `Stream`.
 pub trait Transport {
-    /// See [`Stream::poll_read`].
+    /// See `Stream::poll_read`.
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<io::Result<usize>>;
 
-    /// See [`Stream::try_write`].
+    /// See `Stream::try_write`.
     fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize>;
 
-    /// See [`Stream::poll_writable`].
+    /// See `Stream::poll_writable`.
     fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
 }
 

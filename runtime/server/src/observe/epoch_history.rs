@@ -6,7 +6,7 @@
 //! Keyspaces with different replication factors, and chain keyspaces, have their own partitions, which are counted
 //! separately.
 //!
-//! State: at most [`CHANGES_MAX`] changes, in memory. Partition steps, which come by the hundred, do not evict
+//! State: at most `CHANGES_MAX` changes, in memory. Partition steps, which come by the hundred, do not evict
 //! membership changes or amendments.
 
 use crate::observe::eviction::eviction_index;
@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 /// Maximum number of changes kept: about as many as it takes to replace a member in a cluster with 256 partitions.
-pub const CHANGES_MAX: usize = 256;
+pub(crate) const CHANGES_MAX: usize = 256;
 
 /// The most recent configuration changes, oldest first.
 #[derive(Debug, Default)]
@@ -145,12 +145,12 @@ impl EpochChange {
     }
 
     /// Returns whether the change affects the membership or the voter set.
-    pub fn concerns_members(&self) -> bool {
+    pub(crate) fn concerns_members(&self) -> bool {
         !self.members.is_empty() || self.voters.is_some()
     }
 
     /// Merges this change with the one that directly follows it.
-    pub fn followed_by(self, next: Self) -> Self {
+    pub(crate) fn followed_by(self, next: Self) -> Self {
         assert_eq!(self.epoch, next.after);
         Self {
             after: self.after,
@@ -264,7 +264,7 @@ impl PartitionSteps {
 }
 
 /// Returns whether a partition is moving to a member that is not yet one of its replicas, or to fewer replicas.
-pub fn is_moving(replicas: Replicas<'_>) -> bool {
+pub(crate) fn is_moving(replicas: Replicas<'_>) -> bool {
     replicas.move_targets().next().is_some() || replicas.is_shrinking()
 }
 

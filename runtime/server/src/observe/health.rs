@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 /// One node's report on the health of the cluster and of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Health {
     /// The other members, sorted by ID.
     pub members: Vec<MemberHealth>,
@@ -32,6 +33,7 @@ pub struct Health {
 
 /// Partition counts by health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PartitionHealth {
     /// Partitions with all replicas reachable.
     pub ok: u64,
@@ -47,6 +49,7 @@ pub struct PartitionHealth {
 
 /// The state of this node's replicas relative to those of other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReplicationStatus {
     /// The members for which this node holds hints, each with the number of affected partitions.
     pub kept_for: Vec<(String, usize)>,
@@ -58,6 +61,7 @@ pub struct ReplicationStatus {
 
 /// The health of one other member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct MemberHealth {
     /// The member's name.
     pub name: String,
@@ -104,7 +108,7 @@ impl Health {
     }
 
     /// Sets each member's `since`, keeping the value from `before` if its reachability has not changed.
-    pub fn update_since(&mut self, before: &Self, now: Instant) {
+    pub(crate) fn update_since(&mut self, before: &Self, now: Instant) {
         let is_up = |member: &MemberHealth| member.way.state == PeerState::Up;
         for member in &mut self.members {
             let known = before.members.iter().find(|known| known.name == member.name && is_up(known) == is_up(member));
@@ -183,7 +187,7 @@ impl Health {
     }
 
     /// Describes all current problems on one line, or returns `None` if there are none.
-    pub fn describe_problems(&self) -> Option<String> {
+    pub(crate) fn describe_problems(&self) -> Option<String> {
         let disk = (!self.disk.is_empty()).then(|| format!("this node's disk: {}", self.disk_state()));
         let clock =
             self.clock.as_ref().map(|reason| format!("{reason}, so it does not timestamp new writes in lww keyspaces"));
@@ -192,7 +196,7 @@ impl Health {
     }
 
     /// Lists the distinct kinds of disk alarm, such as `disk-full, damaged`. Returns `ok` if there are none.
-    pub fn disk_state(&self) -> String {
+    pub(crate) fn disk_state(&self) -> String {
         let mut kinds: Vec<&str> = self.disk.iter().map(|alarm| alarm.kind.label()).collect();
         kinds.dedup();
         if kinds.is_empty() { "ok".to_owned() } else { kinds.join(", ") }
@@ -200,7 +204,7 @@ impl Health {
 
     /// Describes the problems with other members on one line. Disk alarms are omitted because they are logged
     /// separately.
-    pub fn describe_cluster_problems(&self) -> Option<String> {
+    pub(crate) fn describe_cluster_problems(&self) -> Option<String> {
         let unreachable = self.unreachable();
         let PartitionHealth { ok, quorum, lost, .. } = self.partitions;
         let all = ok + quorum + lost;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// Number of seconds of history.
-pub const SECONDS: usize = 60;
+pub(crate) const SECONDS: usize = 60;
 /// Number of histogram buckets. They cover up to two minutes, which is longer than any timeout.
 const BUCKETS: usize = 4 * 26;
 
@@ -36,6 +36,7 @@ pub struct LoadSample {
 
 /// The count and latency percentiles of one kind of request in an interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LatencySummary {
     /// The number of requests.
     pub count: u64,
@@ -130,7 +131,7 @@ impl Load {
     }
 
     /// Moves the current second into the history and starts the next.
-    pub fn end_second(&self) {
+    pub(crate) fn end_second(&self) {
         let take = |buckets: &[AtomicU32; BUCKETS]| {
             LatencyHistogram(buckets.each_ref().map(|count| count.swap(0, Ordering::Relaxed)))
         };
@@ -150,7 +151,7 @@ impl Load {
 }
 
 /// Merges several intervals into one.
-pub fn merge_samples<'a>(seconds: impl IntoIterator<Item = &'a LoadSample>) -> LoadSample {
+pub(crate) fn merge_samples<'a>(seconds: impl IntoIterator<Item = &'a LoadSample>) -> LoadSample {
     seconds.into_iter().fold(LoadSample::default(), |mut sum, second| {
         sum.add(second);
         sum

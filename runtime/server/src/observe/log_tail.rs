@@ -24,30 +24,30 @@ const LINE_BYTES_MAX: usize = 1_000;
 
 /// One log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogLine {
+pub(crate) struct LogLine {
     /// The timestamp, as it appears in the log.
-    pub time: String,
+    pub(crate) time: String,
     /// The severity.
-    pub level: Level,
+    pub(crate) level: Level,
     /// The event name, such as `peer.silent`.
-    pub event: String,
+    pub(crate) event: String,
     /// The message, followed by its structured fields.
-    pub text: String,
+    pub(crate) text: String,
 }
 
 /// The most recent log lines, oldest first.
 #[derive(Debug, Default)]
-pub struct LogTail(Mutex<VecDeque<LogLine>>);
+pub(crate) struct LogTail(Mutex<VecDeque<LogLine>>);
 
 /// Returns the process-wide buffer.
-pub fn log_tail() -> &'static LogTail {
+pub(crate) fn log_tail() -> &'static LogTail {
     static TAIL: LogTail = LogTail(Mutex::new(VecDeque::new()));
     &TAIL
 }
 
 impl LogTail {
     /// Appends a line, evicting an older one if the buffer is full.
-    pub fn push(&self, mut line: LogLine) {
+    pub(crate) fn push(&self, mut line: LogLine) {
         if line.text.len() > LINE_BYTES_MAX {
             line.text.truncate(line.text.floor_char_boundary(LINE_BYTES_MAX));
             line.text.push('…');
@@ -61,7 +61,7 @@ impl LogTail {
     }
 
     /// Returns the buffered lines, oldest first.
-    pub fn lines(&self) -> Vec<LogLine> {
+    pub(crate) fn lines(&self) -> Vec<LogLine> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 /// Time without an event loop iteration after which the loop is considered hung. A healthy loop iterates at least once
 /// per second.
-pub const STANDSTILL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const STANDSTILL_MAX: Duration = Duration::from_secs(5);
 
 /// The event loop's progress counter, readable from other threads.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(crate) struct ProgressWatch(Mutex<(u64, Instant)>);
 
 impl LoopProgress {
     /// Returns the number of completed iterations. A running event loop completes at least one per second.
-    pub fn iterations(&self) -> u64 {
+    pub(crate) fn iterations(&self) -> u64 {
         self.iterations.load(Ordering::Relaxed)
     }
 

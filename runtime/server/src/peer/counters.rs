@@ -4,6 +4,7 @@ use super::handshake::HandshakeError;
 
 /// Totals since the process started, for metrics and tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PeerCounters {
     /// Messages queued in an outbox.
     pub sent: u64,

@@ -57,6 +57,7 @@ pub(crate) struct SeedReply {
 
 /// A failure to fetch an invitation. It has no side effects.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum InvitationError {
     /// The seed did not respond in time.
     #[error("no response within {} s", TIMEOUT.as_secs())]

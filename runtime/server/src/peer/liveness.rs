@@ -12,7 +12,7 @@ use quorate_core::types::time::{Duration, Instant, WallTime};
 use quorate_core::wire::Heartbeat;
 
 /// Number of one-second heartbeat intervals without a received byte after which a peer is silent.
-pub const SILENT_AFTER: u8 = 3;
+pub(crate) const SILENT_AFTER: u8 = 3;
 /// Number of such intervals after which the connection is closed. A shorter pause loses no queued message.
 pub(super) const DROP_AFTER: u8 = 15;
 
@@ -47,6 +47,7 @@ impl PeerState {
 
 /// Statistics of the link to one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PeerLinkStats {
     /// The peer's state.
     pub state: PeerState,

@@ -22,8 +22,8 @@
 //! | `counters`     | traffic statistics                                                     |
 //!
 //! Both sides send a heartbeat every second, so that an idle connection can be told apart from a dead one. A peer is
-//! *silent* once nothing has arrived from it for [`SILENT_AFTER`] heartbeats. The kernel closes half-open connections
-//! within about [`HALF_OPEN_AFTER`], through keepalive probes (when idle) and the TCP user timeout (with unacknowledged
+//! *silent* once nothing has arrived from it for `SILENT_AFTER` heartbeats. The kernel closes half-open connections
+//! within about `HALF_OPEN_AFTER`, through keepalive probes (when idle) and the TCP user timeout (with unacknowledged
 //! data). A newer connection from a peer replaces the older one, because a partitioned peer may reconnect before this
 //! node has noticed the loss. A connection that stays silent is closed, and each dial resolves the name again.
 //!
@@ -51,13 +51,14 @@ pub(crate) use discovery::SeedReply;
 pub use discovery::{Invitation, InvitationError};
 pub(crate) use dns_name::DnsNameHash;
 pub use link::{PeerHost, Peers};
-pub use liveness::{PeerLinkStats, PeerState, SILENT_AFTER};
+pub(crate) use liveness::SILENT_AFTER;
+pub use liveness::{PeerLinkStats, PeerState};
 use outbox::Outbox;
 
 use std::time::Duration;
 
 /// Approximate time until a peer that vanished without closing its connection is detected.
-pub const HALF_OPEN_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const HALF_OPEN_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests;

@@ -68,6 +68,7 @@ use recover::{Recovered, recover};
 
 /// Information about a server that has started.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Serving {
     /// The address for client connections.
     pub client: SocketAddr,
@@ -97,6 +98,7 @@ pub enum Stopped<T> {
 
 /// The reason why a server failed to start or had to stop. No guarantee applies to requests that were not acknowledged.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ServeError {
     /// A listening socket could not be bound.
     #[error("cannot listen for {what} on {address}: {source}")]

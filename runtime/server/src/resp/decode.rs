@@ -16,19 +16,19 @@ use std::ops::Range;
 
 /// Size limits for a request. They are lower for unauthenticated clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     /// Maximum size of a request in bytes, including length lines and line endings.
-    pub frame_bytes_max: usize,
+    pub(crate) frame_bytes_max: usize,
     /// Maximum number of arguments, including the command name.
-    pub args_max: usize,
+    pub(crate) args_max: usize,
     /// A request that declares more than `frame_bytes_max` but at most this size is skipped without buffering and
     /// rejected. The connection stays open. So is one with more than `args_max` arguments, if they can fit in this size.
-    pub skip_bytes_max: usize,
+    pub(crate) skip_bytes_max: usize,
 }
 
 /// The parse state of the request at the front of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub(crate) enum Progress {
     /// More bytes are needed.
     Incomplete {
         /// Lower bound on the total size, counted from the request's first byte.
@@ -143,7 +143,7 @@ enum Stage {
 
 /// The request parser of one connection.
 #[derive(Debug, Default)]
-pub struct Decoder {
+pub(crate) struct Decoder {
     stage: Stage,
     /// Offset of the next byte to parse, counted from the request's first byte, or from the first byte that was not
     /// skipped.
@@ -163,7 +163,7 @@ impl Decoder {
     ///
     /// # Errors
     /// Returns [`Malformed`] on a protocol error. The connection must then be closed.
-    pub fn step(&mut self, input: &[u8], bounds: Bounds) -> Result<Progress, Malformed> {
+    pub(crate) fn step(&mut self, input: &[u8], bounds: Bounds) -> Result<Progress, Malformed> {
         loop {
             match self.stage {
                 Stage::Start => {
@@ -261,12 +261,12 @@ impl Decoder {
     }
 
     /// Returns whether a request has started but is not complete.
-    pub fn is_within_request(&self) -> bool {
+    pub(crate) fn is_within_request(&self) -> bool {
         !matches!(self.stage, Stage::Start | Stage::Complete | Stage::Skipped)
     }
 
     /// Returns how many bytes of the current request were skipped.
-    pub fn skipped(&self) -> usize {
+    pub(crate) fn skipped(&self) -> usize {
         self.skipped
     }
 
@@ -276,7 +276,7 @@ impl Decoder {
     }
 
     /// Returns the complete request. `frame` is its bytes, still in the read buffer.
-    pub fn request<'a>(&'a self, frame: &'a [u8]) -> Request<'a> {
+    pub(crate) fn request<'a>(&'a self, frame: &'a [u8]) -> Request<'a> {
         assert!(self.stage == Stage::Complete);
         let bytes = if self.is_inline { &self.inline } else { frame };
         Request { bytes, shared: None, args: &self.args }
@@ -284,7 +284,7 @@ impl Decoder {
 
     /// Returns the complete request, whose `frame` was split off a read buffer of `buffer_bytes`. That buffer stays
     /// allocated as long as any slice of `frame` does.
-    pub fn shared_request<'a>(&'a self, frame: &'a Bytes, buffer_bytes: usize) -> Request<'a> {
+    pub(crate) fn shared_request<'a>(&'a self, frame: &'a Bytes, buffer_bytes: usize) -> Request<'a> {
         let request = self.request(frame);
         let slice_bytes_min = buffer_bytes.div_ceil(SLICE_SHARE);
         let shared = (!self.is_inline).then_some(Buffer { frame, slice_bytes_min });
@@ -292,7 +292,7 @@ impl Decoder {
     }
 
     /// Consumes the complete or skipped request, so that the next byte starts a new one.
-    pub fn take(&mut self) {
+    pub(crate) fn take(&mut self) {
         assert_matches!(self.stage, Stage::Complete | Stage::Skipped);
         self.skipped = 0;
         self.args.clear();
@@ -484,7 +484,7 @@ fn hex_escape(rest: &[u8]) -> Option<(u8, &[u8])> {
 /// An owned argument is copied if it is smaller than a quarter of the read buffer that it would keep allocated.
 /// Otherwise it is a slice of that buffer.
 #[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     bytes: &'a [u8],
     shared: Option<Buffer<'a>>,
     args: &'a [Range<u32>],
@@ -503,27 +503,27 @@ const JOINT_COPY_BYTES_MAX: usize = 512;
 
 impl<'a> Request<'a> {
     /// Returns the number of arguments, including the command name. An empty line has none.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.args.len()
     }
 
     /// Returns whether the request has no arguments.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.args.is_empty()
     }
 
     /// Returns the size of the whole request in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
     /// Borrows an argument.
-    pub fn arg(&self, index: usize) -> &'a [u8] {
+    pub(crate) fn arg(&self, index: usize) -> &'a [u8] {
         &self.bytes[self.range(index)]
     }
 
     /// Borrows an argument, or returns `None` if there is none at `index`.
-    pub fn arg_if(&self, index: usize) -> Option<&'a [u8]> {
+    pub(crate) fn arg_if(&self, index: usize) -> Option<&'a [u8]> {
         (index < self.len()).then(|| self.arg(index))
     }
 
@@ -533,7 +533,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns an argument as owned bytes.
-    pub fn own(&self, index: usize) -> Bytes {
+    pub(crate) fn own(&self, index: usize) -> Bytes {
         let range = self.range(index);
         match self.shared {
             Some(shared) if range.len() >= shared.slice_bytes_min => shared.frame.slice(range),
@@ -542,7 +542,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns two consecutive arguments as owned bytes. Small ones share one allocation.
-    pub fn own_two(&self, first: usize) -> (Bytes, Bytes) {
+    pub(crate) fn own_two(&self, first: usize) -> (Bytes, Bytes) {
         let (one, two) = (self.range(first), self.range(first + 1));
         let bytes = two.end - one.start;
         if self.shared.is_some_and(|shared| bytes >= shared.slice_bytes_min.min(JOINT_COPY_BYTES_MAX)) {

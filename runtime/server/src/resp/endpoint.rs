@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 /// Resource limits for one connection. The defaults follow the threat model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct SessionLimits {
     /// Maximum request size in bytes. Only commands on several keys may be much larger than one value.
     pub frame_bytes_max: usize,
@@ -49,11 +50,11 @@ pub struct SessionLimits {
 
 impl SessionLimits {
     /// Maximum request size for an unauthenticated client.
-    pub const FRAME_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
+    pub(crate) const FRAME_BYTES_MAX_UNAUTHENTICATED: usize = 16 << 10;
     /// An oversized request that declares at most this size is skipped. A larger one closes the connection.
-    pub const SKIP_BYTES_MAX: usize = 512 << 20;
+    pub(crate) const SKIP_BYTES_MAX: usize = 512 << 20;
     /// Maximum number of arguments for an unauthenticated client.
-    pub const ARGS_MAX_UNAUTHENTICATED: usize = 8;
+    pub(crate) const ARGS_MAX_UNAUTHENTICATED: usize = 8;
     /// The limits of a command that does not run through a window of keys: enough for a 1 MiB value and its options.
     pub(super) const PLAIN_BYTES_MAX: usize = ARG_BYTES_MAX;
     pub(super) const PLAIN_ARGS_MAX: usize = 4_096;

@@ -76,16 +76,15 @@ mod unsupported;
 
 pub use crate::service::token;
 pub(crate) use bookmarks::{Bookmarks, Position};
-pub use decode::{Bounds, Decoder, Malformed, Progress, Request};
+pub use decode::Malformed;
 pub use endpoint::{Endpoint, SessionLimits};
-pub(crate) use exchange::usage;
-pub use exchange::{Close, CloseReason, ListingResult, ScanRequest};
-pub(crate) use exchange::{HostCall, HostRequest};
+pub use exchange::ScanRequest;
+pub(crate) use exchange::{Close, HostCall, HostRequest, ListingResult, usage};
 pub(crate) use glob::matches;
 pub(crate) use listing::require_serving;
 pub use output::Output;
 pub(crate) use registry::Arrival;
-pub use reply::{Protocol, Writer};
+pub(crate) use reply::{Protocol, Writer};
 pub(crate) use script_request::ScriptReply;
 pub(crate) use scripting::{
     Batch, FinishedBatch, InlineRunner, Interpreter, ScriptEffect, ScriptRunner, Scripts, Ticket,

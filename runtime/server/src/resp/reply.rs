@@ -12,7 +12,7 @@ pub(super) const REDIS_VERSION: &str = "7.4.0";
 
 /// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// The default.
     #[default]
     Resp2,
@@ -22,7 +22,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Returns the version number.
-    pub fn number(self) -> i64 {
+    pub(crate) fn number(self) -> i64 {
         match self {
             Self::Resp2 => 2,
             Self::Resp3 => 3,
@@ -32,24 +32,24 @@ impl Protocol {
 
 /// Appends replies to a buffer.
 #[derive(Debug)]
-pub struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     out: &'a mut BytesMut,
     protocol: Protocol,
 }
 
 impl<'a> Writer<'a> {
     /// Creates a writer that appends to `out` in the given protocol.
-    pub fn new(out: &'a mut BytesMut, protocol: Protocol) -> Self {
+    pub(crate) fn new(out: &'a mut BytesMut, protocol: Protocol) -> Self {
         Self { out, protocol }
     }
 
     /// Returns the protocol version.
-    pub fn protocol(&self) -> Protocol {
+    pub(crate) fn protocol(&self) -> Protocol {
         self.protocol
     }
 
     /// Writes a simple string. `text` must not contain a line ending.
-    pub fn simple(&mut self, text: &'static str) {
+    pub(crate) fn simple(&mut self, text: &'static str) {
         self.out.put_u8(b'+');
         self.out.put_slice(text.as_bytes());
         self.end();
@@ -63,42 +63,42 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes `+OK`.
-    pub fn ok(&mut self) {
+    pub(crate) fn ok(&mut self) {
         self.out.put_slice(b"+OK\r\n");
     }
 
     /// Writes an error reply, replacing any line endings in `text` with spaces.
-    pub fn error(&mut self, text: impl Display) {
+    pub(crate) fn error(&mut self, text: impl Display) {
         self.out.put_u8(b'-');
         write!(OneLine(self.out), "{text}").expect("writing to a buffer cannot fail");
         self.end();
     }
 
     /// Writes an integer.
-    pub fn integer(&mut self, value: i64) {
+    pub(crate) fn integer(&mut self, value: i64) {
         self.out.put_u8(b':');
         self.number(value);
     }
 
     /// Writes a bulk string.
-    pub fn bulk(&mut self, bytes: &[u8]) {
+    pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         self.bulk_header(bytes.len());
         self.out.put_slice(bytes);
         self.end();
     }
 
     /// Writes the length line of a bulk string. The caller appends the bytes and the line ending.
-    pub fn bulk_header(&mut self, bytes: usize) {
+    pub(crate) fn bulk_header(&mut self, bytes: usize) {
         self.header(b'$', bytes);
     }
 
     /// Writes the line ending that completes a bulk string started with [`Self::bulk_header`].
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.out.put_slice(b"\r\n");
     }
 
     /// Writes human-readable text, such as the reply of `INFO`: a verbatim string in RESP3, a bulk string in RESP2.
-    pub fn text(&mut self, text: &str) {
+    pub(crate) fn text(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => {
@@ -111,7 +111,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes a null.
-    pub fn null(&mut self) {
+    pub(crate) fn null(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.out.put_slice(b"$-1\r\n"),
             Protocol::Resp3 => self.out.put_slice(b"_\r\n"),
@@ -127,12 +127,12 @@ impl<'a> Writer<'a> {
     }
 
     /// Starts an array of `length` elements.
-    pub fn array(&mut self, length: usize) {
+    pub(crate) fn array(&mut self, length: usize) {
         self.header(b'*', length);
     }
 
     /// Starts a map of `pairs` entries, which is a flat array in RESP2.
-    pub fn map(&mut self, pairs: usize) {
+    pub(crate) fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', pairs * 2),
             Protocol::Resp3 => self.header(b'%', pairs),
@@ -140,7 +140,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Starts a set of `length` elements, which is an array in RESP2.
-    pub fn set(&mut self, length: usize) {
+    pub(crate) fn set(&mut self, length: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', length),
             Protocol::Resp3 => self.header(b'~', length),

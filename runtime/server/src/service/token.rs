@@ -15,7 +15,7 @@ const MAC_BYTES: usize = blake3::OUT_LEN;
 
 /// The text is not a token that this cluster issued for this key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotAToken;
+pub(crate) struct NotAToken;
 
 impl fmt::Display for NotAToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -26,7 +26,7 @@ impl std::error::Error for NotAToken {}
 
 /// The retry token does not belong to an earlier attempt of this write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotThisWrite;
+pub(crate) struct NotThisWrite;
 
 impl fmt::Display for NotThisWrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -40,7 +40,7 @@ impl std::error::Error for NotThisWrite {}
 
 /// Encodes and verifies the tokens of one cluster.
 #[derive(Clone)]
-pub struct Tokens([u8; blake3::KEY_LEN]);
+pub(crate) struct Tokens([u8; blake3::KEY_LEN]);
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,7 +50,7 @@ impl fmt::Debug for Tokens {
 
 impl Tokens {
     /// Derives the token key from the cluster's name and its secret, if it has one.
-    pub fn of(cluster: &str, secret: Option<&Secret>) -> Self {
+    pub(crate) fn of(cluster: &str, secret: Option<&Secret>) -> Self {
         let mut material = Vec::from(secret.map_or(&[][..], Secret::bytes));
         // Put the secret's length between the secret and the name, so that moving the boundary between them changes the
         // key.
@@ -66,7 +66,7 @@ impl Tokens {
     }
 
     /// Encodes the causal context of `key` as a token.
-    pub fn encode(&self, key: &[u8], context: &CausalContext) -> String {
+    pub(crate) fn encode(&self, key: &[u8], context: &CausalContext) -> String {
         self.sign_bytes(key, context.to_bytes())
     }
 
@@ -74,7 +74,7 @@ impl Tokens {
     ///
     /// # Errors
     /// Returns [`NotAToken`] unless [`Self::encode`] produced the text for this key.
-    pub fn decode(&self, key: &[u8], text: &[u8]) -> Result<CausalContext, NotAToken> {
+    pub(crate) fn decode(&self, key: &[u8], text: &[u8]) -> Result<CausalContext, NotAToken> {
         CausalContext::from_bytes(&self.verify_bytes(key, text)?).map_err(|_| NotAToken)
     }
 
@@ -83,7 +83,7 @@ impl Tokens {
     ///
     /// The hash binds the version to the value, because replicas that hold different values under one version would
     /// never converge.
-    pub fn retry_token(&self, key: &[u8], version: Version, value: Option<&[u8]>) -> String {
+    pub(crate) fn retry_token(&self, key: &[u8], version: Version, value: Option<&[u8]>) -> String {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         let text = version.to_string();
         for part in [key, text.as_bytes()] {
@@ -103,7 +103,12 @@ impl Tokens {
     ///
     /// # Errors
     /// Returns [`NotThisWrite`] if the token is malformed or belongs to a different write.
-    pub fn verify_retry_token(&self, key: &[u8], name: &[u8], value: Option<&[u8]>) -> Result<Version, NotThisWrite> {
+    pub(crate) fn verify_retry_token(
+        &self,
+        key: &[u8],
+        name: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Version, NotThisWrite> {
         let text = std::str::from_utf8(name).map_err(|_| NotThisWrite)?;
         let version = text.rsplit_once('.').and_then(|(version, _)| version.parse().ok()).ok_or(NotThisWrite)?;
         if self.retry_token(key, version, value) == text { Ok(version) } else { Err(NotThisWrite) }

@@ -27,7 +27,7 @@ pub(super) struct PendingJoin {
 impl Cluster {
     /// Records a join or rejoin request, with `request` in the text encoding of `JoinRequest`. Returns `true` if no
     /// request was recorded for this incarnation.
-    pub fn record_join_request(&self, node: NodeId, incarnation: Incarnation, request: &str) -> bool {
+    pub(crate) fn record_join_request(&self, node: NodeId, incarnation: Incarnation, request: &str) -> bool {
         let pending = PendingJoin { incarnation, request: JoinRequest::read(request), received_at: Instant::now() };
         let before = self.pending_joins.borrow_mut().insert(node, pending);
         let is_new = before.is_none_or(|before| before.incarnation != incarnation);
@@ -39,7 +39,7 @@ impl Cluster {
 
     /// Discards a node's join request when its connection closes. The next connection with the same ID may come from a
     /// different node, which must send its own request.
-    pub fn clear_join_request(&self, node: NodeId) {
+    pub(crate) fn clear_join_request(&self, node: NodeId) {
         self.pending_joins.borrow_mut().remove(&node);
     }
 

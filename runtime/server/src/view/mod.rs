@@ -1,7 +1,7 @@
 //! The client-facing view of the cluster, shared by all of a node's endpoints regardless of protocol.
 //!
-//! The host keeps it up to date through [`Cluster::set_members`], [`Cluster::set_state`], [`Cluster::set_peers`] and
-//! [`Cluster::set_stats`]. Endpoints read it to find a key's replicas, the reachable members and the state of this
+//! The host keeps it up to date through `Cluster::set_members`, [`Cluster::set_state`], `Cluster::set_peers` and
+//! `Cluster::set_stats`. Endpoints read it to find a key's replicas, the reachable members and the state of this
 //! node. It lives in an `Rc` on the node's thread, contains no protocol code and makes no decisions.
 
 mod cluster_clients;
@@ -35,6 +35,7 @@ use member_changes::PendingJoin;
 
 /// Node statistics that only the host knows and that clients can query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct NodeStats {
     /// The number of keys with a value on this node.
     pub keys: u64,
@@ -119,7 +120,7 @@ impl Cluster {
     }
 
     /// Replaces the members and their addresses. New members start as unreachable.
-    pub fn set_members(&self, members: Vec<MemberView>) {
+    pub(crate) fn set_members(&self, members: Vec<MemberView>) {
         let mut view = self.view.borrow_mut();
         let before: BTreeSet<NodeId> = view.members.iter().map(|member| member.id).collect();
         let me = view.members[view.me].id;
@@ -148,7 +149,7 @@ impl Cluster {
     }
 
     /// Returns whether a member is reachable and serving its replicas.
-    pub fn is_reachable(&self, member: NodeId) -> bool {
+    pub(crate) fn is_reachable(&self, member: NodeId) -> bool {
         let view = self.view();
         if member == view.members[view.me].id {
             !self.is_fenced_or_joining()
@@ -161,7 +162,7 @@ impl Cluster {
     ///
     /// The host calls this every second and whenever a peer connects or disconnects. Entries for this node and for
     /// non-members are ignored.
-    pub fn set_peers(&self, peer_stats: impl Iterator<Item = (NodeId, PeerLinkStats)>) {
+    pub(crate) fn set_peers(&self, peer_stats: impl Iterator<Item = (NodeId, PeerLinkStats)>) {
         let others: BTreeSet<NodeId> = {
             let view = self.view.borrow();
             let me = view.members[view.me].id;
@@ -187,7 +188,7 @@ impl Cluster {
     }
 
     /// Sets the members that bootstrap is still waiting for.
-    pub fn set_awaited(&self, awaited: Vec<NodeId>) {
+    pub(crate) fn set_awaited(&self, awaited: Vec<NodeId>) {
         if *self.awaited.borrow() != awaited {
             self.awaited.replace(awaited);
             self.publish();
@@ -257,12 +258,12 @@ impl Cluster {
     }
 
     /// Replaces the node statistics.
-    pub fn set_stats(&self, stats: NodeStats) {
+    pub(crate) fn set_stats(&self, stats: NodeStats) {
         self.stats.set(stats);
     }
 
     /// Updates only the key count, so that a client that queries it after a write sees the write counted.
-    pub fn set_keys(&self, keys: u64) {
+    pub(crate) fn set_keys(&self, keys: u64) {
         self.stats.set(NodeStats { keys, ..self.stats.get() });
     }
 

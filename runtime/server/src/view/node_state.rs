@@ -10,13 +10,13 @@
 
 use quorate_core::IdentityStatus;
 use quorate_core::io::effect::Unavailable;
-use quorate_core::operator::{Condition, Instruction};
+use quorate_core::operator::Condition;
 
 use super::Cluster;
 
 impl Cluster {
     /// Updates this node's membership status.
-    pub fn set_standing(&self, standing: IdentityStatus) {
+    pub(crate) fn set_standing(&self, standing: IdentityStatus) {
         if self.standing.send_replace(standing) != standing {
             self.update_health();
         }
@@ -38,19 +38,13 @@ impl Cluster {
     }
 
     /// Resolves once this node has been refused.
-    pub async fn until_refused(&self) {
+    pub(crate) async fn until_refused(&self) {
         let mut standing = self.standing.subscribe();
         standing.wait_for(|standing| is_refused(*standing)).await.expect("`self` owns the sender");
     }
 
-    /// Tells this node to rejoin with a new incarnation. Returns an error message unless the node is named `name` and
-    /// has been refused.
-    pub fn rejoin(&self, name: &str) -> Result<(), String> {
-        self.carry_out(&Instruction::Rejoin(name.to_owned())).map(drop).map_err(|refusal| refusal.to_string())
-    }
-
     /// Resolves once an operator has told this node to rejoin.
-    pub async fn until_rejoin_requested(&self) {
+    pub(crate) async fn until_rejoin_requested(&self) {
         self.rejoin_requested.notified().await;
     }
 

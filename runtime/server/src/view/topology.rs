@@ -238,17 +238,17 @@ impl ClusterView {
     }
     /// Returns the number of partitions whose replica on this node is not in sync yet and so does not count toward
     /// quorums.
-    pub fn rebuilding_count(&self) -> usize {
+    pub(crate) fn rebuilding_count(&self) -> usize {
         self.rebuilding_counts().get(&self.members[self.me].id).copied().unwrap_or_default()
     }
     /// Returns the number of a member's replicas that do not count toward quorums. Unlike
-    /// [`Self::rebuilding_count`], it omits the targets of moves, whose sources still count.
+    /// `Self::rebuilding_count`, it omits the targets of moves, whose sources still count.
     pub(crate) fn replicas_out_of_sync(&self, member: NodeId) -> usize {
         let partitions = self.state.all_partitions();
         let replicas = partitions.flat_map(|(group, partition)| self.state.replicas(group, partition).old_replicas());
         replicas.filter(|replica| replica.node == member && !replica.counted).count()
     }
-    /// Returns [`Self::rebuilding_count`] for each member that has such replicas.
+    /// Returns `Self::rebuilding_count` for each member that has such replicas.
     pub(crate) fn rebuilding_counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = BTreeMap::new();
         for (group, partition) in self.state.all_partitions() {
@@ -268,7 +268,7 @@ impl ClusterView {
         member.map_or_else(|| node.to_string(), |member| member.name.clone())
     }
     /// Returns whether a node is a current or former member.
-    pub fn has_known(&self, node: NodeId) -> bool {
+    pub(crate) fn has_known(&self, node: NodeId) -> bool {
         self.bootstrap().has_member(node) || self.state.member_row(node).is_some()
     }
     /// Returns whether a member is leaving the cluster.
@@ -285,7 +285,7 @@ impl ClusterView {
         self.state.is_lost(node)
     }
     /// Returns the description of the cluster for a peer that knows only this node's address.
-    pub fn invitation(&self) -> Invitation {
+    pub(crate) fn invitation(&self) -> Invitation {
         let members = self.members.iter().map(|member| (member.id.0, member.address()));
         Invitation {
             bootstrap: self.bootstrap().clone(),
@@ -302,13 +302,13 @@ impl ClusterView {
         self.me
     }
     /// Returns this node's name.
-    pub fn own_name(&self) -> &str {
+    pub(crate) fn own_name(&self) -> &str {
         &self.members[self.me].name
     }
     /// Returns the ID that `CLUSTER` commands use for the member at index `member`.
     ///
     /// The 40 hex digits are derived from the cluster and member names, so all nodes agree without coordination.
-    pub fn hex_id(&self, member: usize) -> &str {
+    pub(crate) fn hex_id(&self, member: usize) -> &str {
         &self.hex_ids[member]
     }
     /// Returns a member's index in [`Self::members`], or `None` if its address is not known yet.
@@ -376,11 +376,11 @@ impl ClusterView {
     /// Returns the ranges of consecutive slots that share a replica set, as `(first, last, replicas)`. Replicas are
     /// indices into [`Self::members`], and each member comes first in about the same number of slots. A member that
     /// is being drained comes first only where no other can.
-    pub fn slot_ranges(&self) -> Vec<(u16, u16, Vec<usize>)> {
+    pub(crate) fn slot_ranges(&self) -> Vec<(u16, u16, Vec<usize>)> {
         self.slot_ranges_preferring(|_| true)
     }
 
-    /// Like [`Self::slot_ranges`], but the preferred replicas of a range come before the others.
+    /// Like `Self::slot_ranges`, but the preferred replicas of a range come before the others.
     pub(super) fn slot_ranges_preferring(&self, is_preferred: impl Fn(NodeId) -> bool) -> Vec<(u16, u16, Vec<usize>)> {
         let slots_each = SLOTS / self.state.partitions();
         let firsts = (0..SLOTS).step_by(usize::from(slots_each));

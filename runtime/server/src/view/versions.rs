@@ -8,7 +8,7 @@ use super::Cluster;
 impl Cluster {
     /// Asks the host to raise this node's disk version, at most to the one that it supports. The host tries until it
     /// succeeds or stops, and `Metrics::disk_version` shows the result.
-    pub fn request_disk_version(&self, version: ClusterVersion) {
+    pub(crate) fn request_disk_version(&self, version: ClusterVersion) {
         self.requested_disk_version.set(version.max(self.requested_disk_version.get()));
     }
 
@@ -17,7 +17,7 @@ impl Cluster {
     }
 
     /// Returns the highest cluster version that this node or a connected one supports, whether it is a member or not.
-    pub fn supported_version_of(&self, node: NodeId) -> Option<ClusterVersion> {
+    pub(crate) fn supported_version_of(&self, node: NodeId) -> Option<ClusterVersion> {
         let view = self.view();
         if node == view.members[view.me].id {
             return Some(self.metrics.supported_version());

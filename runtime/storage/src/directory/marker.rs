@@ -88,7 +88,7 @@ pub fn raise(data_dir: &Path, version: ClusterVersion) -> Result<ClusterVersion,
 }
 
 /// Writes the marker into a data directory that was opened in the current formats, unless it is up to date.
-pub fn write(data_dir: &Path) -> Result<(), DirectoryError> {
+pub(crate) fn write(data_dir: &Path) -> Result<(), DirectoryError> {
     let version = disk_version(data_dir)?;
     if read(data_dir)?.is_up_to_date(version) {
         return Ok(());

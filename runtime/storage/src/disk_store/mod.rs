@@ -69,6 +69,7 @@ pub enum Failure {
 
 /// A snapshot of the storage statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct StorageStats {
     /// Group commits so far, not counting commit markers.
     pub commits: u64,
@@ -520,12 +521,12 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
     }
 
     /// Returns the duration of each WAL sync completed since the last call.
-    pub fn take_syncs(&mut self) -> Vec<Duration> {
+    pub(crate) fn take_syncs(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.syncs)
     }
 
     /// Returns how long the sync in progress has taken so far.
-    pub fn syncing_for(&self) -> Duration {
+    pub(crate) fn syncing_for(&self) -> Duration {
         self.syncing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
@@ -546,11 +547,6 @@ impl<D: Disk + Send + 'static> DiskStore<D> {
 
     pub(crate) fn expiring_keys(&self) -> ExpiringKeys {
         self.store.tree().expiring_keys()
-    }
-
-    /// Returns the bytes of writes that are waiting for the next batch.
-    pub fn bytes_waiting(&self) -> u64 {
-        self.store.bytes_waiting()
     }
 
     /// A snapshot of the storage statistics.

@@ -162,7 +162,7 @@ fn is_at_path(file: &File, path: &Path) -> bool {
 
 /// Returns whether an error only means that disk space, file descriptors or memory ran out. Nothing was modified, and a
 /// later retry can succeed.
-pub fn is_transient(error: &io::Error) -> bool {
+pub(crate) fn is_transient(error: &io::Error) -> bool {
     // `EMFILE`, `ENFILE` and `ENOMEM`, matched by their raw error numbers instead of by `ErrorKind`.
     const EXHAUSTED_ERRNOS: [i32; 3] = [24, 23, 12];
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)

@@ -18,27 +18,27 @@ impl Metrics {
     }
 
     /// Returns the counter of member transitions to the state `to`.
-    pub fn peer_changes(&self, to: PeerChange) -> Counter {
+    pub(crate) fn peer_changes(&self, to: PeerChange) -> Counter {
         self.peer_changes.get_or_create(&ToLabel { to: to.label() }).clone()
     }
 
     /// Sets a member's state according to gossip: 0 for up, 1 for suspected, 2 for down.
-    pub fn set_suspicion(&self, peer: String, degree: i64) {
+    pub(crate) fn set_suspicion(&self, peer: String, degree: i64) {
         self.peer_suspicion.get_or_create(&PeerLabel { peer }).set(degree);
     }
 
     /// Returns the counter of partitions for which a member exceeded the hint limits.
-    pub fn hints_dropped(&self, reason: DropReason) -> Counter {
+    pub(crate) fn hints_dropped(&self, reason: DropReason) -> Counter {
         self.hints_dropped.get_or_create(&ReasonLabel { reason: reason.label() }).clone()
     }
 
     /// Returns the counter of anti-entropy comparisons with this result.
-    pub fn merkle_exchanges(&self, result: MerkleResult) -> Counter {
+    pub(crate) fn merkle_exchanges(&self, result: MerkleResult) -> Counter {
         self.merkle_exchanges.get_or_create(&ResultLabel { result: result.label() }).clone()
     }
 
     /// Returns the counter of key and value bytes streamed to replicas that are not in sync yet.
-    pub fn rebalance_bytes(&self, direction: Direction) -> Counter {
+    pub(crate) fn rebalance_bytes(&self, direction: Direction) -> Counter {
         self.rebalance_bytes.get_or_create(&DirectionLabel { dir: direction.label() }).clone()
     }
 

@@ -29,7 +29,7 @@ impl std::fmt::Display for NotServing {
 
 impl Metrics {
     /// Sets the number of reachable members, including this node, and of unreachable ones.
-    pub fn set_members(&self, up: usize, down: usize) {
+    pub(crate) fn set_members(&self, up: usize, down: usize) {
         self.members.get_or_create(&StateLabel { state: "up" }).set(up as i64);
         self.members.get_or_create(&StateLabel { state: "down" }).set(down as i64);
     }
@@ -43,7 +43,7 @@ impl Metrics {
     }
 
     /// Updates the cluster health and the per-peer metrics.
-    pub fn set_health(&self, mut health: Health) {
+    pub(crate) fn set_health(&self, mut health: Health) {
         self.set_partitions(health.partitions);
         for member in &health.members {
             self.set_peer(&member.name, &member.way);
@@ -112,7 +112,7 @@ impl Metrics {
     }
 
     /// Updates the hint backlog and anti-entropy status of this node's replicas.
-    pub fn set_copies(&self, copies: ReplicationStatus) {
+    pub(crate) fn set_copies(&self, copies: ReplicationStatus) {
         self.hints_pending.clear();
         for (peer, partitions) in &copies.kept_for {
             self.hints_pending.get_or_create(&PeerLabel { peer: peer.clone() }).set(*partitions as i64);

@@ -33,7 +33,7 @@ pub use labels::{
     StallCause,
 };
 use members::NotServing;
-pub use replicas::ReplicaStats;
+pub(crate) use replicas::ReplicaStats;
 
 use crate::observe::epoch_history::EpochHistory;
 use crate::observe::health::{Health, ReplicationStatus};
@@ -292,7 +292,7 @@ impl Metrics {
     }
 
     /// Records a stall.
-    pub fn record_stall(&self, cause: StallCause, micros: u64) {
+    pub(crate) fn record_stall(&self, cause: StallCause, micros: u64) {
         self.add_stalls(cause, 1, micros);
     }
 
@@ -323,12 +323,12 @@ impl Metrics {
     }
 
     /// Records that a RESP client connected.
-    pub fn on_client_connected(&self) {
+    pub(crate) fn on_client_connected(&self) {
         self.connections(Api::Resp).inc();
     }
 
     /// Records that a RESP client disconnected.
-    pub fn on_client_disconnected(&self) {
+    pub(crate) fn on_client_disconnected(&self) {
         self.connections(Api::Resp).dec();
     }
 
@@ -349,26 +349,26 @@ impl Metrics {
     }
 
     /// Sets the free and total disk space.
-    pub fn set_space(&self, space: Space) {
+    pub(crate) fn set_space(&self, space: Space) {
         for (kind, bytes) in [("free", space.free_bytes), ("total", space.total_bytes)] {
             self.disk_bytes.get_or_create(&KindLabel { kind }).set(bytes as i64);
         }
     }
 
     /// Returns the disk space as last measured.
-    pub fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> Space {
         let [free_bytes, total_bytes] =
             ["free", "total"].map(|kind| self.disk_bytes.get_or_create(&KindLabel { kind }).get().unsigned_abs());
         Space { free_bytes, total_bytes }
     }
 
     /// Returns the number of connected RESP clients.
-    pub fn clients_connected(&self) -> i64 {
+    pub(crate) fn clients_connected(&self) -> i64 {
         self.connections(Api::Resp).get()
     }
 
     /// Sets the node's membership state.
-    pub fn set_node_state(&self, current: NodeState) {
+    pub(crate) fn set_node_state(&self, current: NodeState) {
         self.state_now.store(current as u8, Ordering::Relaxed);
         for &state in NodeState::ALL {
             self.node_state.get_or_create(&StateLabel { state: state.label() }).set(i64::from(state == current));
@@ -381,7 +381,7 @@ impl Metrics {
     }
 
     /// Sets the reason why the node is fenced.
-    pub fn set_fence_reason(&self, reason: String) {
+    pub(crate) fn set_fence_reason(&self, reason: String) {
         *self.not_serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(NotServing::Fenced(reason));
     }
 
@@ -405,14 +405,8 @@ impl Metrics {
         wait.map(NotServing::Joining).or(last).filter(|_| self.node_state() == NodeState::Blank)
     }
 
-    /// Returns the last recorded reason why the node is fenced or awaits admission.
-    pub fn fence_reason(&self) -> Option<String> {
-        let last = self.not_serving.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        last.map(|(NotServing::Fenced(reason) | NotServing::Joining(reason))| reason)
-    }
-
     /// Sets the total number of bytes sent for anti-entropy.
-    pub fn set_repair_bytes(&self, bytes: u64) {
+    pub(crate) fn set_repair_bytes(&self, bytes: u64) {
         self.repair_bytes.inc_by(bytes.saturating_sub(self.repair_bytes.get()));
     }
 
@@ -422,7 +416,7 @@ impl Metrics {
     }
 
     /// Sets the reason why this node's clock is not trusted to timestamp new writes, or `None` if it is trusted.
-    pub fn set_clock_problem(&self, reason: Option<String>) {
+    pub(crate) fn set_clock_problem(&self, reason: Option<String>) {
         *self.clock_doubt.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
@@ -507,7 +501,7 @@ mod tests {
         for &op in Op::ALL {
             for &level in Level::ALL {
                 for &result in RequestResult::ALL {
-                    metrics.request_ended(op, None, level, result, 1);
+                    metrics.record_request((Api::Resp, op), None, level, result, 1);
                 }
             }
         }

@@ -7,16 +7,16 @@ use prometheus_client::metrics::histogram::Histogram;
 
 /// The metric handles for one replica. The caller caches them to avoid a label lookup per message.
 #[derive(Clone, Debug)]
-pub struct ReplicaStats {
+pub(crate) struct ReplicaStats {
     /// Latency from request to reply.
-    pub seconds: Histogram,
+    pub(crate) seconds: Histogram,
     /// Request counters, indexed by operation and then by outcome.
     count: Vec<Counter>,
 }
 
 impl ReplicaStats {
     /// Counts one finished request.
-    pub fn count(&self, op: ReplicaOp, result: ReplicaResult) {
+    pub(crate) fn count(&self, op: ReplicaOp, result: ReplicaResult) {
         self.count[op as usize * ReplicaResult::ALL.len() + result as usize].inc();
     }
 }
@@ -31,7 +31,7 @@ fn labels(peer: &str) -> impl Iterator<Item = ReplicaLabels> + '_ {
 
 impl Metrics {
     /// Returns the metric handles for the member named `peer`.
-    pub fn replica_stats(&self, peer: &str) -> ReplicaStats {
+    pub(crate) fn replica_stats(&self, peer: &str) -> ReplicaStats {
         ReplicaStats {
             seconds: self.replica_seconds.get_or_create(&PeerLabel { peer: peer.to_owned() }).clone(),
             count: labels(peer).map(|labels| self.replica_requests.get_or_create(&labels).clone()).collect(),

@@ -36,18 +36,13 @@ impl Default for RequestSeries {
 
 impl Metrics {
     /// Registers the keyspaces by which requests are labelled. A later call may only append to the list.
-    pub fn name_keyspaces(&self, keyspaces: &[Keyspace]) {
+    pub(crate) fn name_keyspaces(&self, keyspaces: &[Keyspace]) {
         let labels_of = |keyspace: &Keyspace| (keyspace.prefix.escape_ascii().to_string(), keyspace.rules().name);
         *self.cells.keyspaces.lock().unwrap_or_else(PoisonError::into_inner) =
             keyspaces.iter().map(labels_of).collect();
     }
 
-    /// Counts one completed RESP request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
-    pub fn request_ended(&self, op: Op, keyspace: Option<usize>, level: Level, result: RequestResult, micros: u64) {
-        self.record_request((Api::Resp, op), keyspace, level, result, micros);
-    }
-
-    /// Like [`Self::request_ended`], for any protocol.
+    /// Counts one completed request. `keyspace` is the index of its keyspace, or `None` for a multi-key request.
     pub(crate) fn record_request(
         &self,
         (api, op): (Api, Op),
@@ -87,7 +82,7 @@ impl Metrics {
     }
 
     /// Counts one request that could not reach a quorum.
-    pub fn quorum_short(&self, op: Op) {
+    pub(crate) fn quorum_short(&self, op: Op) {
         self.bad_ends.count(FailureKind::Short);
         self.shortfalls.get_or_create(&OpLabel { op: op.label() }).inc();
     }
@@ -103,10 +98,10 @@ mod tests {
         let metrics = Metrics::new("0.1.0", "abc", "1");
         let keyspace = |prefix: String| Keyspace::new(prefix.into(), Mode::Lww, [3, 2, 2]);
         metrics.name_keyspaces(&(0..20).map(|number| keyspace(format!("k{number}:"))).collect::<Vec<_>>());
-        metrics.request_ended(Op::Get, Some(1), Level::Quorum, RequestResult::Miss, 250);
-        metrics.request_ended(Op::Get, Some(1), Level::Quorum, RequestResult::Miss, 350);
+        metrics.record_request((Api::Resp, Op::Get), Some(1), Level::Quorum, RequestResult::Miss, 250);
+        metrics.record_request((Api::Resp, Op::Get), Some(1), Level::Quorum, RequestResult::Miss, 350);
         for number in [15, 16, 19] {
-            metrics.request_ended(Op::Put, Some(number), Level::Quorum, RequestResult::Ok, 350);
+            metrics.record_request((Api::Resp, Op::Put), Some(number), Level::Quorum, RequestResult::Ok, 350);
         }
         let text = metrics.encode();
         let counted = r#"quorate_requests_total{api="resp",op="get",level="quorum",result="miss"} 2"#;

@@ -15,7 +15,7 @@ impl Peers {
     ///
     /// Returns the peers that have just reached [`SILENT_AFTER`] intervals without sending a byte, each with its
     /// connection state.
-    pub fn send_heartbeats(&mut self) -> Vec<(NodeId, PeerState)> {
+    pub(crate) fn send_heartbeats(&mut self) -> Vec<(NodeId, PeerState)> {
         let connected = self.links.iter().filter(|(_, link)| link.connection.is_some()).map(|(&peer, _)| peer);
         let connected: Vec<NodeId> = connected.collect();
         connected.iter().for_each(|&peer| self.send_heartbeat(peer));
@@ -51,7 +51,7 @@ impl Peers {
     }
 
     /// Returns the statistics of the link to each member, ordered by id.
-    pub fn link_stats(&self) -> impl Iterator<Item = (NodeId, PeerLinkStats)> + '_ {
+    pub(crate) fn link_stats(&self) -> impl Iterator<Item = (NodeId, PeerLinkStats)> + '_ {
         self.links.iter().filter(|(_, link)| !link.is_non_member).map(|(&peer, link)| {
             let round_trip = link.connection.as_ref().and_then(|connection| connection.liveness.round_trip());
             let (queued_bytes, dropped) = (link.outbox.len() as u64, link.outbox.dropped());

@@ -17,7 +17,7 @@ impl Peers {
     ///
     /// New members can be dialed and may connect. Removed members are disconnected. A member whose address
     /// changed is dialed at the new one. Returns the peers whose connection was closed as a result.
-    pub fn set_members<'a>(&mut self, members: impl IntoIterator<Item = (NodeId, &'a str)>) -> Vec<NodeId> {
+    pub(crate) fn set_members<'a>(&mut self, members: impl IntoIterator<Item = (NodeId, &'a str)>) -> Vec<NodeId> {
         let me = self.me;
         let members: BTreeMap<NodeId, &str> = members.into_iter().filter(|&(id, _)| id != me).collect();
         let mut lost = Vec::new();
@@ -54,7 +54,7 @@ impl Peers {
     }
 
     /// Returns whether `peer` is a known member.
-    pub fn is_known_member(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_known_member(&self, peer: NodeId) -> bool {
         self.links.get(&peer).is_some_and(|link| !link.is_non_member)
     }
 
@@ -72,7 +72,7 @@ impl Peers {
 
     /// Sets the description that this node sends to request admission; an empty string ends the request. No member
     /// dials a node that has not been admitted, so such a node dials all members itself.
-    pub fn set_join_request(&mut self, join_request: String) {
+    pub(crate) fn set_join_request(&mut self, join_request: String) {
         self.names.applicant = join_request;
     }
 
@@ -92,7 +92,7 @@ impl Peers {
     }
 
     /// The encoded invitation sent to nodes that request the member list.
-    pub fn set_invitation(&mut self, invitation: Vec<u8>) {
+    pub(crate) fn set_invitation(&mut self, invitation: Vec<u8>) {
         self.invitation = invitation;
     }
 

@@ -182,13 +182,13 @@ impl Peers {
     }
 
     /// Sets the maximum number of bytes queued per link.
-    pub fn set_outbox_bytes_max(&mut self, bytes_max: usize) {
+    pub(crate) fn set_outbox_bytes_max(&mut self, bytes_max: usize) {
         self.outbox_bytes_max = bytes_max;
         self.links.values_mut().for_each(|link| link.outbox.set_bytes_max(bytes_max));
     }
 
     /// Sets the node and cluster names that are sent in the handshake.
-    pub fn with_names(self, names: Names) -> Self {
+    pub(crate) fn with_names(self, names: Names) -> Self {
         Self { names, ..self }
     }
 
@@ -250,7 +250,7 @@ impl Peers {
     }
 
     /// Returns whether the peer is connected and not silent.
-    pub fn is_connected(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.links.get(&peer).is_some_and(|link| link.state() == PeerState::Up)
     }
 
@@ -258,11 +258,6 @@ impl Peers {
     pub fn counters(&self) -> PeerCounters {
         let dropped = self.links.values().map(|link| link.outbox.dropped()).sum();
         PeerCounters { dropped, ..self.counters }
-    }
-
-    /// Returns the total bytes queued for all peers.
-    pub fn bytes_waiting(&self) -> usize {
-        self.links.values().map(|link| link.outbox.len()).sum()
     }
 
     pub(super) fn count(&mut self, count: impl FnOnce(&mut PeerCounters)) {

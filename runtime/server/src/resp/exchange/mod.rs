@@ -90,7 +90,7 @@ pub struct ScanRequest {
 
 /// The result of a call to the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ListingResult {
+pub(crate) enum ListingResult {
     /// A page of keys.
     Keys {
         /// The cursor for the next page; 0 at the end.
@@ -106,7 +106,7 @@ pub enum ListingResult {
 
 /// What the host should do with the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Close {
+pub(crate) enum Close {
     /// Keep it open.
     No,
     /// Answer the accepted requests, write all output, then close. No further input is read.
@@ -117,7 +117,7 @@ pub enum Close {
 
 /// The reason why a connection is closed immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CloseReason {
+pub(crate) enum CloseReason {
     /// The client has left a backlog of replies unread for too long.
     OutputFull,
     /// The client did not authenticate in time.

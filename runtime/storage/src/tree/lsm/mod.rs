@@ -43,7 +43,7 @@ use bytes::{Bytes, BytesMut};
 use lsm_tree::config::{
     BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
 };
-use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
+use lsm_tree::{AnyTree, Cache, CompressionType, DescriptorTable, SequenceNumberCounter};
 use quorate_core::io::storage_op::{LostRows, StoreError, WrittenOff};
 use quorate_core::storage::store::{HashUpdate, Piece, Tree, TreeBatch};
 use quorate_core::types::row::{Row, RowKind, RowRange, RowValue};
@@ -52,7 +52,7 @@ use quorate_core::types::version::Record;
 use super::backend::{Backend, RowSink, Rows};
 use super::builtin::{Builtin, LibraryTree};
 use super::descriptors::open_tables_max;
-use super::fault::{Fault, FaultKind, catch_faults};
+use super::fault::{Fault, FaultKind};
 use super::loss::LostRange;
 use super::metadata_backup::{MetadataBackup, POSITION_MAX};
 use crate::alarms::{AlarmKind, Alarms};
@@ -79,6 +79,7 @@ const COPY_BELOW: usize = 16 * 1024;
 
 /// A failure to open a tree. Nothing was modified.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TreeOpenError {
     /// A file is missing, corrupt or unreadable.
     #[error(transparent)]
@@ -404,18 +405,13 @@ impl LsmTree {
     }
 
     /// Returns a second handle to the library's tree.
-    pub fn inner(&self) -> AnyTree {
+    pub(crate) fn inner(&self) -> AnyTree {
         self.backend.as_library().expect("`open` uses the library's backend, and no other tree is public").clone()
     }
 
     /// Returns the size of the active memtable.
-    pub fn memtable_bytes(&self) -> u64 {
+    pub(crate) fn memtable_bytes(&self) -> u64 {
         self.backend.memtable_bytes()
-    }
-
-    /// Returns the number of sealed memtables that are waiting to be flushed.
-    pub fn memtables_waiting(&self) -> usize {
-        catch_faults(|| Ok(self.inner().sealed_memtable_count())).unwrap_or(0)
     }
 
     /// Returns the number of overlapping runs at the top level. More of them mean slower reads and lagging compaction.
@@ -424,7 +420,7 @@ impl LsmTree {
     }
 
     /// Returns the total size of all tables.
-    pub fn table_bytes(&self) -> u64 {
+    pub(crate) fn table_bytes(&self) -> u64 {
         self.backend.table_bytes()
     }
 
@@ -435,7 +431,7 @@ impl LsmTree {
 
     /// Seals the active memtable, so that everything applied so far can be flushed as one consistent snapshot. Returns
     /// false if it is empty.
-    pub fn rotate_memtable(&mut self) -> bool {
+    pub(crate) fn rotate_memtable(&mut self) -> bool {
         self.backend.rotate_memtable()
     }
 }

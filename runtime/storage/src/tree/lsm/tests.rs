@@ -3,6 +3,7 @@
 use std::assert_matches;
 
 use super::*;
+use lsm_tree::AbstractTree;
 use quorate_core::io::storage_op::Fact;
 use quorate_core::types::id::{Boot, GroupId, Incarnation, NodeId, PartitionId};
 use quorate_core::types::version::{Actor, Content, Dot, Hlc, Version};
