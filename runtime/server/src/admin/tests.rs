@@ -1,6 +1,7 @@
 use super::*;
 use crate::config::Config;
 use crate::observe::health::{Health, MemberHealth, PartitionHealth};
+use crate::observe::metrics::Api;
 use crate::observe::metrics::RequestResult;
 use crate::view::Cluster;
 use quorate_core::cluster::Change;
@@ -41,9 +42,9 @@ fn fixture_with_progress(step: u64) -> Fixture {
     let metrics = Arc::new(Metrics::new("0.1.0", "abc", "1"));
     let iterations = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&iterations);
-    let cluster = Config::load(Some(("q.toml", THREE_NODE_CONFIG)), [], &[]).unwrap().check().unwrap().view();
-    let status = Status::new(Arc::clone(&metrics), cluster, None, move || counter.fetch_add(step, Ordering::Relaxed));
-    let status = Arc::new(status);
+    let settings = Config::load(Some(("q.toml", THREE_NODE_CONFIG)), [], &[]).unwrap().check().unwrap();
+    let status = Status::new(&settings, Arc::clone(&metrics), move || counter.fetch_add(step, Ordering::Relaxed));
+    let status = Arc::new(status.unwrap());
     Fixture { status, iterations, metrics }
 }
 
@@ -322,8 +323,8 @@ fn status_describes_cluster_and_local_node() {
     let member = |name: &str| MemberHealth { name: name.to_owned(), ..MemberHealth::default() };
     let partitions = PartitionHealth { ok: 0, quorum: 0, lost: 16, ..PartitionHealth::default() };
     metrics.set_health(Health { members: vec![member("n2"), member("n3")], partitions, ..Health::default() });
-    metrics.request_ended(
-        crate::observe::metrics::Op::Put,
+    metrics.record_request(
+        (Api::Resp, crate::observe::metrics::Op::Put),
         None,
         crate::observe::metrics::Level::Quorum,
         RequestResult::Timeout,

@@ -18,7 +18,6 @@ mod versions;
 pub(super) use connection::serve;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
@@ -63,7 +62,7 @@ pub struct Peers {
     cluster_identity: ClusterIdentity,
     dns_name: Option<DnsNameHash>,
     names: Names,
-    security: AssertUnwindSafe<Arc<Security>>,
+    security: Arc<Security>,
     /// The name of each member, which its certificate must bear.
     member_names: BTreeMap<NodeId, String>,
     /// The nodes that were removed. They may connect, so that they can read of their removal.
@@ -138,7 +137,7 @@ struct Connection {
     is_blocked: bool,
     reader: Option<Waker>,
     liveness: ConnectionLiveness,
-    credentials: AssertUnwindSafe<PeerCredentials>,
+    credentials: PeerCredentials,
     /// The number of consecutive reviews that the credentials have failed.
     failed_reviews: u8,
 }
@@ -162,7 +161,7 @@ impl Peers {
             cluster_identity: ClusterIdentity::UNKNOWN,
             dns_name: None,
             names: Names::default(),
-            security: AssertUnwindSafe(Security::with_password(None)),
+            security: Security::with_password(None),
             member_names: BTreeMap::new(),
             former_members: BTreeSet::new(),
             is_leaving: false,
@@ -183,13 +182,13 @@ impl Peers {
     }
 
     /// Sets the maximum number of bytes queued per link.
-    pub fn set_outbox_bytes_max(&mut self, bytes_max: usize) {
+    pub(crate) fn set_outbox_bytes_max(&mut self, bytes_max: usize) {
         self.outbox_bytes_max = bytes_max;
         self.links.values_mut().for_each(|link| link.outbox.set_bytes_max(bytes_max));
     }
 
     /// Sets the node and cluster names that are sent in the handshake.
-    pub fn with_names(self, names: Names) -> Self {
+    pub(crate) fn with_names(self, names: Names) -> Self {
         Self { names, ..self }
     }
 
@@ -251,7 +250,7 @@ impl Peers {
     }
 
     /// Returns whether the peer is connected and not silent.
-    pub fn is_connected(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.links.get(&peer).is_some_and(|link| link.state() == PeerState::Up)
     }
 
@@ -259,11 +258,6 @@ impl Peers {
     pub fn counters(&self) -> PeerCounters {
         let dropped = self.links.values().map(|link| link.outbox.dropped()).sum();
         PeerCounters { dropped, ..self.counters }
-    }
-
-    /// Returns the total bytes queued for all peers.
-    pub fn bytes_waiting(&self) -> usize {
-        self.links.values().map(|link| link.outbox.len()).sum()
     }
 
     pub(super) fn count(&mut self, count: impl FnOnce(&mut PeerCounters)) {
